@@ -442,7 +442,10 @@ impl Task {
 fn for_good(error: &transport::Error) -> Option<Reason> {
     match error {
         transport::Error::Join { reason: Some(Refusal::Token), .. } => Some(Reason::Token),
-        transport::Error::Join { reason: Some(Refusal::Version), .. } => Some(Reason::Other),
+        transport::Error::Join {
+            reason: Some(Refusal::Version | Refusal::Certificate | Refusal::Unencrypted),
+            ..
+        } => Some(Reason::Other),
         _ => None,
     }
 }

@@ -39,9 +39,10 @@ impl Shared {
     }
 
     /// A caller expects another node, of another cluster, at this address.
-    pub fn mistaken(&self, from: IpAddr, cluster: u128, node: NodeId) {
+    pub fn mistaken(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
         let Some(current) = self.current() else { return };
-        let known = format!("{from} calls this address for node {node} of cluster {cluster:032x}");
+        let cluster = cluster.map_or("another cluster".to_owned(), |id| format!("cluster {id:032x}"));
+        let known = format!("{from} calls this address for node {node} of {cluster}");
         if self.may_be_mistaken(&current) {
             let id = current.view.cluster;
             self.fail(Stop::new(

@@ -199,7 +199,7 @@ pub async fn start(
     let mut effects = Vec::new();
     let controller = Controller::new(start, me, make, durable, options.control, 0, &mut effects)?;
     let (inputs, queue) = mpsc::channel(INPUTS_MAX);
-    let stranger = Stranger { node: file.node, run, token: token.clone() };
+    let stranger = Stranger { node: file.node, run, token: token.clone(), tls: options.tls.clone() };
     let shared = Shared::new(options, vfs, disk, token, inputs, began, (&file).into());
     let waiting = Waiting::start(listener.clone(), stranger.clone(), shared.bounds);
     let mut joining = Some(Joining { listener, node: file.node, run, waiting });

@@ -3,6 +3,7 @@
 use crate::control::{self, NodeReport};
 use crate::placement::{Domain, NodeId};
 use crate::quorum::Consistency;
+use crate::transport::tls::Tls;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ pub struct Options {
     pub join: Vec<String>,
     /// The secret that nodes of one cluster share.
     pub token: Option<String>,
+    /// How connections between nodes are encrypted; `None`: they are not.
+    pub tls: Option<Arc<Tls>>,
     /// The data directory keeps another token: if the others refuse this one, the node ends.
     pub token_is_new: bool,
     /// Where the node stands.
@@ -82,6 +85,7 @@ impl Options {
             http_address: String::new(),
             join: Vec::new(),
             token: None,
+            tls: None,
             token_is_new: false,
             zone: Domain::default(),
             capacity: 1,

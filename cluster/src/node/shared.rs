@@ -147,7 +147,8 @@ impl Joining {
         let address = options.advertise.clone().unwrap_or_else(|| listener.address().to_string());
         let join =
             options.join.iter().filter(|at| **at != address && **at != options.listen).cloned().collect();
-        let identity = Identity { cluster, node, run, token: shared.token.clone(), address };
+        let identity =
+            Identity { cluster, node, run, token: shared.token.clone(), tls: options.tls.clone(), address };
         let seed = (shared.options.random)() as u64;
         let handler = Arc::new(Served(Arc::downgrade(shared)));
         let (transport, noticed) = Transport::start(listener, identity, join, shared.bounds, seed, handler);

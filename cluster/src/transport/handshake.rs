@@ -8,7 +8,7 @@
 //!   sarsen-starts:   decimal      how often the caller was started
 //!   sarsen-boot:     hex          drawn by the caller's process
 //!   sarsen-address:  host:port    where others reach the caller; older nodes do not say it
-//!   authorization:   Bearer TOKEN
+//!   authorization:   Bearer TOKEN only without TLS
 //! ```
 //!
 //! Who joins has no cluster yet, and asks whoever is at an address: it leaves out `sarsen-cluster` and `sarsen-to`. Who is called says `sarsen-protocol`, `sarsen-starts` and `sarsen-boot` of
@@ -17,10 +17,12 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use super::tls::Tls;
 use crate::placement::NodeId;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hint::black_box;
+use std::sync::Arc;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
@@ -42,6 +44,9 @@ const REFUSAL: &str = "sarsen-refusal";
 /// The longest name that DNS allows, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
+/// Begins a token that a release with TLS has drawn.
+const DRAWN: &str = "tls-";
+
 /// A secret that nodes share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
@@ -51,6 +56,21 @@ impl Token {
     pub fn new(text: &str) -> Option<Token> {
         let fits = !text.is_empty() && text.len() <= 1024 && text.bytes().all(|b| b.is_ascii_graphic());
         fits.then(|| Token(text.to_owned()))
+    }
+
+    /// The text of a new token.
+    pub fn draw(random: u128) -> String {
+        format!("{DRAWN}{random:032x}")
+    }
+
+    /// Whether it has the form of [`Token::draw`]: it cannot be guessed, and its cluster speaks TLS.
+    pub fn is_drawn(&self) -> bool {
+        let digits = self.0.strip_prefix(DRAWN).unwrap_or_default();
+        digits.len() >= 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 
     /// Takes as long whatever is different.
@@ -89,6 +109,8 @@ pub struct Identity {
     pub run: Run,
     /// What it shares with the others.
     pub token: Option<Token>,
+    /// `None`: nothing is encrypted.
+    pub tls: Option<Arc<Tls>>,
     /// `host:port` where they reach it.
     pub address: String,
 }
@@ -119,11 +141,17 @@ pub enum Refusal {
     Connections,
     /// Who is called belongs to no cluster yet.
     Waiting,
+    /// A certificate of a foreign authority, or for another name.
+    Certificate,
+    /// A certificate that is not valid at this time.
+    Expired,
+    /// A connection without TLS, where TLS is required.
+    Unencrypted,
 }
 
 impl Refusal {
     /// All of them, by their numbers.
-    pub const ALL: [Refusal; 11] = [
+    pub const ALL: [Refusal; 14] = [
         Refusal::Garbage,
         Refusal::Version,
         Refusal::Token,
@@ -135,6 +163,9 @@ impl Refusal {
         Refusal::Malformed,
         Refusal::Connections,
         Refusal::Waiting,
+        Refusal::Certificate,
+        Refusal::Expired,
+        Refusal::Unencrypted,
     ];
 
     /// One word, for metrics and answers.
@@ -151,12 +182,17 @@ impl Refusal {
             Refusal::Malformed => "malformed",
             Refusal::Connections => "connections",
             Refusal::Waiting => "waiting",
+            Refusal::Certificate => "certificate",
+            Refusal::Expired => "expired",
+            Refusal::Unencrypted => "unencrypted",
         }
     }
 
     fn code(self) -> Code {
         match self {
-            Refusal::Token => Code::Unauthenticated,
+            Refusal::Token | Refusal::Certificate | Refusal::Expired | Refusal::Unencrypted => {
+                Code::Unauthenticated
+            }
             Refusal::Garbage | Refusal::Malformed => Code::InvalidArgument,
             Refusal::Connections => Code::ResourceExhausted,
             _ => Code::FailedPrecondition,
@@ -172,6 +208,16 @@ pub(super) struct Refused {
 }
 
 impl Refused {
+    pub fn token() -> Refused {
+        let why = "the join token is not this cluster's; start with the --join-token that its nodes have";
+        Refused { reason: Refusal::Token, why: why.to_owned() }
+    }
+
+    pub fn garbage() -> Refused {
+        let why = "this is the address for other Sarsen nodes, and what called is none; clients use the HTTP address";
+        Refused { reason: Refusal::Garbage, why: why.to_owned() }
+    }
+
     pub fn status(&self) -> Status {
         let mut status = Status::new(self.reason.code(), self.why.clone());
         status.metadata_mut().insert(REFUSAL, MetadataValue::from_static(self.reason.as_str()));
@@ -193,7 +239,7 @@ fn put(metadata: &mut MetadataMap, key: &'static str, value: &str) {
     }
 }
 
-/// What who joins sends.
+/// The headers of a node that joins. `token`: what the connection needs for want of TLS.
 pub(super) fn greet_stranger(token: Option<&Token>, from: NodeId, own: Run, metadata: &mut MetadataMap) {
     put(metadata, PROTOCOL, &VERSION.to_string());
     put(metadata, FROM, &from.to_string());
@@ -204,8 +250,8 @@ pub(super) fn greet_stranger(token: Option<&Token>, from: NodeId, own: Run, meta
 }
 
 /// What a member sends to the member `to`.
-pub(super) fn greet(own: &Identity, to: NodeId, metadata: &mut MetadataMap) {
-    greet_stranger(own.token.as_ref(), own.node, own.run, metadata);
+pub(super) fn greet(own: &Identity, token: Option<&Token>, to: NodeId, metadata: &mut MetadataMap) {
+    greet_stranger(token, own.node, own.run, metadata);
     put(metadata, CLUSTER, &format!("{:032x}", own.cluster));
     put(metadata, TO, &to.to_string());
     put(metadata, ADDRESS, &own.address);
@@ -267,24 +313,14 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Option<&'a str> {
 pub(super) fn check_stranger(token: Option<&Token>, metadata: &MetadataMap) -> Result<(), Refused> {
     let refused = |reason, why: String| Err(Refused { reason, why });
     let version = text(metadata, PROTOCOL).and_then(|version| version.parse::<u32>().ok());
-    let Some(version) = version else {
-        return refused(
-            Refusal::Garbage,
-            "this is the address for other Sarsen nodes, and what called is none; clients use the HTTP address"
-                .to_owned(),
-        );
-    };
+    let version = version.ok_or_else(Refused::garbage)?;
     if let Some(why) = strange(version) {
         return refused(Refusal::Version, format!("the caller {why}"));
     }
     if let Some(token) = token {
         let given = text(metadata, TOKEN).and_then(|value| value.strip_prefix("Bearer ")).unwrap_or("");
         if !token.is(given.as_bytes()) {
-            return refused(
-                Refusal::Token,
-                "the join token is not this cluster's; start with the --join-token that its nodes have"
-                    .to_owned(),
-            );
+            return Err(Refused::token());
         }
     }
     Ok(())
@@ -314,10 +350,15 @@ pub(super) trait Known {
     fn is_removed(&self, node: NodeId) -> bool;
 }
 
-/// Who calls, if that may be.
-pub(super) fn check(own: &Identity, known: &impl Known, metadata: &MetadataMap) -> Result<NodeId, Refused> {
+/// The caller, if it is admitted. `token`: what it must send, unless its certificate has admitted it.
+pub(super) fn check(
+    own: &Identity,
+    token: Option<&Token>,
+    known: &impl Known,
+    metadata: &MetadataMap,
+) -> Result<NodeId, Refused> {
     let refused = |reason, why: String| Err(Refused { reason, why });
-    check_stranger(own.token.as_ref(), metadata)?;
+    check_stranger(token, metadata)?;
     let hex = |key| text(metadata, key).and_then(|value| u128::from_str_radix(value, 16).ok());
     let (Some(cluster), Some(from), Some(to), Some(run)) = (hex(CLUSTER), hex(FROM), hex(TO), said(metadata))
     else {
@@ -410,7 +451,8 @@ pub fn admit(own: &Identity, run: Run, headers: &[(&str, &[u8])]) -> Result<Node
             metadata.append(name, value);
         }
     }
-    check(own, &run, &MetadataMap::from_headers(metadata)).map_err(|refused| refused.reason)
+    check(own, own.token.as_ref(), &run, &MetadataMap::from_headers(metadata))
+        .map_err(|refused| refused.reason)
 }
 
 #[cfg(test)]
@@ -432,14 +474,21 @@ mod tests {
 
     fn identity(node: u128) -> Identity {
         let run = Run { starts: 3, boot: 0xb };
-        Identity { cluster: 7, node: NodeId(node), run, token: Token::new("secret"), address: String::new() }
+        Identity {
+            cluster: 7,
+            node: NodeId(node),
+            run,
+            token: Token::new("secret"),
+            tls: None,
+            address: String::new(),
+        }
     }
 
     fn told(known: Table, change: impl Fn(&mut MetadataMap)) -> Result<NodeId, Refusal> {
         let mut metadata = MetadataMap::new();
-        greet(&identity(1), NodeId(2), &mut metadata);
+        greet(&identity(1), identity(1).token.as_ref(), NodeId(2), &mut metadata);
         change(&mut metadata);
-        check(&identity(2), &known, &metadata).map_err(|refused| {
+        check(&identity(2), identity(2).token.as_ref(), &known, &metadata).map_err(|refused| {
             // The other side reads the same from the answer.
             assert_eq!(Refused::of(&refused.status()), Some(refused.clone()));
             refused.reason

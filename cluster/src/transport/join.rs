@@ -1,10 +1,12 @@
 //! How a node that is no member yet asks others, and how one that waits for a cluster is found by those that wait, too.
 
+use super::channel::{Channel, Dial};
 use super::codec::Codec;
 use super::frame::{Answer, Request, Status};
 use super::handshake::{self, Identity, Refusal, Refused, Run, Token};
-use super::link::{Channel, JOIN};
+use super::link::JOIN;
 use super::server::Server;
+use super::tls::Tls;
 use super::{Bounds, Counters, Error, Kind, Listener};
 use crate::placement::NodeId;
 use bytes::Bytes;
@@ -27,6 +29,8 @@ pub struct Stranger {
     pub run: Run,
     /// The secret of the cluster.
     pub token: Option<Token>,
+    /// `None`: nothing is encrypted.
+    pub tls: Option<Arc<Tls>>,
 }
 
 /// Asks the node at an address that this one, a stranger to it, may ask: the answer is that of its [`super::Handler::join`]. A name may have several
@@ -87,13 +91,15 @@ async fn ask(
     within: Duration,
 ) -> Result<Bytes, (String, Option<Refusal>)> {
     let counters = Arc::new(Counters::default());
-    let opening = timeout(bounds.connect_timeout, Channel::open(&address, bounds, &counters));
+    let Stranger { node, run, token, tls } = stranger;
+    let dial = Dial { address: &address, peer: None, token: token.as_ref(), tls: tls.as_deref() };
+    let opening = timeout(bounds.connect_timeout, Channel::open(dial, bounds, &counters));
     let opened = opening.await.map_err(|_| ("it did not answer in time".to_owned(), None))?;
-    let (channel, _connection) = opened.map_err(|why| (why, None))?;
+    let (channel, _connection) =
+        opened.map_err(|(why, refused)| (why, refused.map(|refused| refused.reason)))?;
     let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
     let mut request = tonic::Request::new(Request { kind: Kind::Control, id: 0, timeout_ms, body });
-    let Stranger { node, run, token } = stranger;
-    handshake::greet_stranger(token.as_ref(), *node, *run, request.metadata_mut());
+    handshake::greet_stranger(channel.token.as_ref(), *node, *run, request.metadata_mut());
     let mut client = channel.client(bounds);
     client.ready().await.map_err(|error| (error.to_string(), None))?;
     let answer = client.unary(request, PathAndQuery::from_static(JOIN), Codec::<Request, Answer>::new());
@@ -114,8 +120,8 @@ pub struct Waiting(JoinHandle<()>);
 impl Waiting {
     /// Answers at `listener`.
     pub fn start(listener: Listener, stranger: Stranger, bounds: Bounds) -> Waiting {
-        let Stranger { node, run, token } = stranger;
-        let identity = Arc::new(Identity { cluster: 0, node, run, token, address: String::new() });
+        let Stranger { node, run, token, tls } = stranger;
+        let identity = Arc::new(Identity { cluster: 0, node, run, token, tls, address: String::new() });
         Waiting(tokio::spawn(Server::waiting(identity, bounds).run(listener)))
     }
 }

@@ -5,19 +5,15 @@
 //!        └─────────────────▲                   once it was found to be away, they fail at once
 //! ```
 
+use super::channel::{Channel, Connection, Dial, Unconnected};
 use super::codec::Codec;
-use super::frame::{self, Answer, Frame, Request, Status};
+use super::frame::{Answer, Frame, Request, Status};
 use super::handshake::{self, Identity, Known, Refusal, Refused};
-use super::net::{self, Counted};
 use super::peers::Table;
 use super::{Bounds, Counters, Error, Event, Kind, Lane};
 use crate::placement::NodeId;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{Request as HttpRequest, Response, Uri};
-use hyper::body::Incoming;
-use hyper::client::conn::http2::SendRequest;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -25,10 +21,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Streaming;
-use tonic::body::Body;
 
 pub(super) const FRAMES: &str = "/sarsen.Peer/Frames";
 pub(super) const CALL: &str = "/sarsen.Peer/Call";
@@ -215,7 +209,7 @@ impl Link {
         let frame = Request { kind, id: 0, timeout_ms, body };
         self.counters.sent(kind, frame.wire_bytes());
         let mut request = tonic::Request::new(frame);
-        handshake::greet(identity, node, request.metadata_mut());
+        handshake::greet(identity, channel.token.as_ref(), node, request.metadata_mut());
         let mut client = channel.client(&self.bounds);
         let calling = async {
             client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
@@ -320,17 +314,20 @@ impl Link {
         self: &Arc<Link>,
         way: &Way,
         address: &str,
-    ) -> Result<(Streaming<Answer>, Connection), (String, Option<Refused>)> {
+    ) -> Result<(Streaming<Answer>, Connection), Unconnected> {
         let failed = |why: String| (format!("{address}: {why}"), None);
+        let Identity { token, tls, .. } = &*way.identity;
+        let dial = Dial { address, peer: Some(self.node), token: token.as_ref(), tls: tls.as_deref() };
+        let opened = Channel::open(dial, &self.bounds, &self.counters).await;
         let (channel, connection) =
-            Channel::open(address, &self.bounds, &self.counters).await.map_err(failed)?;
+            opened.map_err(|(why, refused)| (format!("{address}: {why}"), refused))?;
         let generation = {
             let mut state = self.state.lock();
             state.generation += 1;
             state.generation
         };
         let mut request = tonic::Request::new(Outgoing { link: self.clone(), generation });
-        handshake::greet(&way.identity, self.node, request.metadata_mut());
+        handshake::greet(&way.identity, channel.token.as_ref(), self.node, request.metadata_mut());
         let mut client = channel.client(&self.bounds);
         client.ready().await.map_err(|error| failed(error.to_string()))?;
         let answers = client
@@ -349,7 +346,7 @@ impl Link {
     }
 
     /// Hands answers to who waits for them, until the connection ends.
-    async fn receive(&self, mut answers: Streaming<Answer>) -> (String, Option<Refused>) {
+    async fn receive(&self, mut answers: Streaming<Answer>) -> Unconnected {
         loop {
             let answer = match answers.message().await {
                 Ok(Some(answer)) => answer,
@@ -367,8 +364,9 @@ impl Link {
         }
     }
 
-    fn down(&self, why: String) {
-        let (queue, waiting);
+    /// Fails what is under way, and ends the stream of frames: that holds the connection open.
+    pub fn down(&self, why: String) {
+        let (queue, waiting, sender);
         {
             let mut state = self.state.lock();
             state.phase = Phase::Down(why);
@@ -377,6 +375,10 @@ impl Link {
             state.queue_bytes = 0;
             queue = std::mem::take(&mut state.queue);
             waiting = std::mem::take(&mut state.waiting);
+            sender = state.waker.take();
+        }
+        if let Some(sender) = sender {
+            sender.wake();
         }
         self.changed.notify_waiters();
         drop(queue);
@@ -441,70 +443,5 @@ impl tokio_stream::Stream for Outgoing {
         }
         state.waker = Some(cx.waker().clone());
         Poll::Pending
-    }
-}
-
-/// An open connection, closed when this is dropped.
-pub(super) struct Connection(JoinHandle<()>);
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Opens streams on a connection.
-#[derive(Clone)]
-pub(super) struct Channel {
-    sender: SendRequest<Body>,
-    origin: Uri,
-}
-
-impl Channel {
-    pub async fn open(
-        address: &str,
-        bounds: &Bounds,
-        counters: &Arc<Counters>,
-    ) -> Result<(Channel, Connection), String> {
-        let origin = Uri::builder().scheme("http").authority(address).path_and_query("/").build();
-        let origin = origin.map_err(|_| "not an address of the form host:port".to_owned())?;
-        let stream = net::connect(address).await.map_err(|error| error.to_string())?;
-        let stream = TokioIo::new(Counted::new(stream, counters.clone()));
-        let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(net::STREAM_WINDOW)
-            .initial_connection_window_size(net::CONNECTION_WINDOW)
-            .max_frame_size(net::HTTP_FRAME)
-            .max_header_list_size(net::HEADERS_MAX)
-            .keep_alive_interval(bounds.ping_interval)
-            .keep_alive_timeout(bounds.ping_timeout)
-            .keep_alive_while_idle(true)
-            .handshake(stream)
-            .await
-            .map_err(|error| error.to_string())?;
-        let driving = tokio::spawn(async move {
-            // Whoever uses the connection learns of its end from their streams.
-            let _ = connection.await;
-        });
-        Ok((Channel { sender, origin }, Connection(driving)))
-    }
-
-    pub fn client(&self, bounds: &Bounds) -> tonic::client::Grpc<Channel> {
-        tonic::client::Grpc::with_origin(self.clone(), self.origin.clone())
-            .max_decoding_message_size(bounds.frame_bytes_max + frame::HEADER_BYTES_MAX)
-    }
-}
-
-impl tower_service::Service<HttpRequest<Body>> for Channel {
-    type Response = Response<Incoming>;
-    type Error = hyper::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Incoming>, hyper::Error>> + Send>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
-        self.sender.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: HttpRequest<Body>) -> Self::Future {
-        Box::pin(self.sender.send_request(request))
     }
 }

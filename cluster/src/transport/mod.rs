@@ -10,8 +10,8 @@
 //!   call ─► queue (bounded) ─► stream ─► peer: handler ─► reply ─► stream ─► caller, by id
 //! ```
 //!
-//! It carries and knows nothing of what it carries. Every stream begins with a [`handshake`]: who calls, whom, of which
-//! cluster, with which token. What must stay true:
+//! It carries and knows nothing of what it carries. Connections are [`tls`]. Every stream begins with a [`handshake`] that names
+//! the cluster and both nodes. What must stay true:
 //!
 //! * Frames of a lane arrive in the order in which they were sent, or not at all; a lost connection fails what was under way.
 //! * Nothing blocks the caller: a full queue is [`Error::Busy`] at once, a peer that is away [`Error::Unreachable`] at once.
@@ -20,6 +20,7 @@
 //!
 //! Locks: a link's state is locked alone and never across an `await`.
 
+mod channel;
 mod codec;
 mod counters;
 pub mod frame;
@@ -31,11 +32,12 @@ mod peers;
 mod server;
 #[cfg(test)]
 mod tests;
+pub mod tls;
 
 pub use counters::{Counters, Flow, Snapshot};
 pub use handshake::{Identity, Refusal, Run, Token};
 pub use join::{Stranger, Waiting, join};
-pub use net::Listener;
+pub use net::{Listener, Stream};
 pub use peers::{Chunks, Queues, Transport};
 pub use server::{Emitter, Reply, Stopped};
 
@@ -171,8 +173,8 @@ pub enum Event {
     Claimed {
         /// Where the call came from.
         from: IpAddr,
-        /// The cluster that the caller names.
-        cluster: u128,
+        /// The cluster that the caller names. It names none to a node whose certificate it does not trust.
+        cluster: Option<u128>,
         /// The node that it wants.
         node: NodeId,
     },

@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,6 +17,14 @@ pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
 pub(super) const HTTP_FRAME: u32 = 64 << 10;
 /// Longest headers of a request.
 pub(super) const HEADERS_MAX: u32 = 8 << 10;
+
+/// A connection, with or without TLS.
+pub type Stream = Box<dyn Duplex>;
+
+/// Bytes in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
 /// Listens for other nodes.
 #[derive(Clone, Debug)]
@@ -57,17 +64,11 @@ pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
 pub(super) struct Counted<S> {
     stream: S,
     counters: Arc<Counters>,
-    /// Whether anything came.
-    spoke: Arc<AtomicBool>,
 }
 
 impl<S> Counted<S> {
     pub fn new(stream: S, counters: Arc<Counters>) -> Counted<S> {
-        Counted { stream, counters, spoke: Arc::default() }
-    }
-
-    pub fn spoke(&self) -> Arc<AtomicBool> {
-        self.spoke.clone()
+        Counted { stream, counters }
     }
 }
 
@@ -82,7 +83,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
         let read = into.filled().len() - before;
         if read > 0 {
             self.counters.socket_received(read);
-            self.spoke.store(true, Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))
     }

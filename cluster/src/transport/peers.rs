@@ -56,6 +56,7 @@ struct Peer {
 impl Drop for Peer {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
+        self.links.iter().for_each(|link| link.down("it has left, or has another address".to_owned()));
     }
 }
 
@@ -65,7 +66,7 @@ impl Table {
     }
 
     /// A caller expects another node, of another cluster, at this address.
-    pub fn claimed(&self, from: IpAddr, cluster: u128, node: NodeId) {
+    pub fn claimed(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
         // When the node stops, the receiver is gone.
         let _ = self.events.send(Event::Claimed { from, cluster, node });
     }

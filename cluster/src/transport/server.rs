@@ -4,8 +4,9 @@ use super::codec::Codec;
 use super::frame::{self, Answer, Frame, Request, Status};
 use super::handshake::{self, Identity, Refusal, Refused};
 use super::link::{CALL, FRAMES, JOIN};
-use super::net::{self, Counted};
+use super::net::{self, Counted, Stream};
 use super::peers::Table;
+use super::tls::{self, Proof};
 use super::{Bounds, Counters, Handler, Kind, Listener};
 use crate::placement::NodeId;
 use bytes::Bytes;
@@ -120,19 +121,50 @@ impl Server {
         }
     }
 
+    /// Waits for the first byte, and makes the TLS handshake if it begins one.
+    async fn admit(&self, stream: TcpStream, from: IpAddr) -> Option<(Stream, Proof)> {
+        let Shared { identity, counters, table, waits, .. } = &*self.0;
+        let mut first = [0];
+        stream.peek(&mut first).await.ok().filter(|read| *read > 0)?;
+        let stream = Box::new(Counted::new(stream, counters.clone()));
+        let Some(tls) = &identity.tls else { return Some((stream, Proof::Clear)) };
+        if first != [tls::FIRST_BYTE] {
+            return Some((stream, tls.proof_in_clear()));
+        }
+        let (stream, proof, wanted) = match tls.accept(stream, *waits).await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                if error.kind() == std::io::ErrorKind::InvalidData {
+                    self.refuse(from, &Refused::garbage());
+                }
+                return None;
+            }
+        };
+        // A caller with another token does not trust this node either, so it makes no call that would name its cluster.
+        if let (Proof::Refused(Refused { reason: Refusal::Token, .. }), Some(wanted)) = (&proof, wanted)
+            && wanted != identity.node
+        {
+            table.claimed(from, None, wanted);
+        }
+        Some((stream, proof))
+    }
+
     async fn connection(self, stream: TcpStream, from: IpAddr) {
         let Shared { bounds, counters, .. } = &*self.0;
-        let opened = Opened::new(counters);
-        let stream = Counted::new(stream, counters.clone());
-        let spoke = stream.spoke();
-        // Whoever has made no request in the time for connecting is no peer.
+        let _opened = Opened::new(counters);
+        // A peer makes its first call within the time for connecting.
+        let deadline = Instant::now() + bounds.connect_timeout;
+        let Ok(Some((stream, proof))) = timeout_at(deadline, self.admit(stream, from)).await else { return };
+        if let Proof::Refused(refused) = &proof {
+            self.refuse(from, refused);
+        }
         let called = Arc::new(AtomicBool::new(false));
         let service = {
-            let (server, called) = (self.clone(), called.clone());
+            let (server, called, proof) = (self.clone(), called.clone(), proof.clone());
             service_fn(move |request| {
                 called.store(true, Ordering::Relaxed);
-                let server = server.clone();
-                async move { Ok::<_, Infallible>(server.answer(from, request).await) }
+                let (server, proof) = (server.clone(), proof.clone());
+                async move { Ok::<_, Infallible>(server.answer(from, proof, request).await) }
             })
         };
         let mut serving = std::pin::pin!(
@@ -147,20 +179,12 @@ impl Server {
                 .keep_alive_timeout(bounds.ping_timeout)
                 .serve_connection(TokioIo::new(stream), service)
         );
-        let ended = tokio::select! {
-            ended = &mut serving => Some(ended),
-            () = tokio::time::sleep(bounds.connect_timeout) => None,
-        };
-        let ended = match ended {
-            Some(ended) => ended.is_ok(),
-            None if called.load(Ordering::Relaxed) => serving.await.is_ok(),
-            None => false,
-        };
-        if !ended && !called.load(Ordering::Relaxed) && spoke.load(Ordering::Relaxed) {
-            let why = "this is the address for other Sarsen nodes, and what called is none; clients use the HTTP address";
-            self.refuse(from, &Refused { reason: Refusal::Garbage, why: why.to_owned() });
+        let ended = timeout_at(deadline, &mut serving).await;
+        match (ended, called.load(Ordering::Relaxed), proof) {
+            (Err(_), true, Proof::Certificate | Proof::Clear) => drop(serving.await),
+            (Err(_) | Ok(Err(_)), false, Proof::Clear) => self.refuse(from, &Refused::garbage()),
+            _ => {}
         }
-        drop(opened);
     }
 
     /// Counted always, logged once for an address and a reason.
@@ -177,19 +201,25 @@ impl Server {
         refused.status().into_http()
     }
 
-    async fn answer(self, from: IpAddr, request: HttpRequest<Incoming>) -> Response<Body> {
+    async fn answer(self, from: IpAddr, proof: Proof, request: HttpRequest<Incoming>) -> Response<Body> {
+        let identity = self.0.identity.clone();
+        let token = match proof {
+            Proof::Certificate => None,
+            Proof::Clear => identity.token.as_ref(),
+            Proof::Refused(refused) => return refused.status().into_http(),
+        };
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let longest = self.0.bounds.frame_bytes_max + frame::HEADER_BYTES_MAX;
         let path = request.uri().path();
         // Neither is anything to be told of.
-        if path == JOIN && handshake::is_self(&self.0.identity, &metadata) {
+        if path == JOIN && handshake::is_self(&identity, &metadata) {
             return handshake::itself().status().into_http();
         }
         if self.0.waits {
             return handshake::waits().status().into_http();
         }
         if path == JOIN {
-            return match handshake::check_stranger(self.0.identity.token.as_ref(), &metadata) {
+            return match handshake::check_stranger(token, &metadata) {
                 Err(refused) => self.refused(from, &refused),
                 Ok(()) => {
                     let mut grpc = tonic::server::Grpc::new(Codec::<Answer, Request>::new())
@@ -198,19 +228,20 @@ impl Server {
                 }
             };
         }
-        let node = match handshake::check(&self.0.identity, &*self.0.table, &metadata) {
+        let node = match handshake::check(&identity, token, &*self.0.table, &metadata) {
             Err(refused) => {
-                if let Some((cluster, node)) = handshake::claimed(&self.0.identity, &metadata) {
-                    self.0.table.claimed(from, cluster, node);
+                if let Some((cluster, node)) = handshake::claimed(&identity, &metadata) {
+                    self.0.table.claimed(from, Some(cluster), node);
                 }
                 return self.refused(from, &refused);
             }
             Ok(node) => node,
         };
+        let _in_clear = token.and(identity.tls.as_ref()).map(|tls| tls.note_clear(node));
         if path == FRAMES {
             self.0.table.called(node, handshake::address(&metadata));
         }
-        let caller = Caller { server: self, from, node };
+        let caller = Caller { server: self, from, node, _in_clear };
         let mut grpc =
             tonic::server::Grpc::new(Codec::<Answer, Request>::new()).max_decoding_message_size(longest);
         match path {
@@ -253,10 +284,13 @@ impl Drop for Opened {
 }
 
 /// A member whose handshake was good.
+#[derive(Clone)]
 struct Caller {
     server: Server,
     from: IpAddr,
     node: NodeId,
+    /// While this is held, the caller may be called back without TLS.
+    _in_clear: Option<Arc<()>>,
 }
 
 impl Caller {
@@ -284,11 +318,10 @@ impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
     }
 
     fn call(&mut self, request: tonic::Request<Streaming<Request>>) -> Self::Future {
-        let Caller { server, from, node } = &self.0;
-        let caller = Caller { server: server.clone(), from: *from, node: *node };
+        let caller = self.0.clone();
         // Bounded by the stream's places: an answer holds its request's until it is sent.
         let (answers, sending) = mpsc::unbounded_channel();
-        let own = server.0.identity.run;
+        let own = caller.server.0.identity.run;
         tokio::spawn(receive(caller, request.into_inner(), answers));
         let mut response = tonic::Response::new(Sending(sending));
         handshake::answer(own, response.metadata_mut());

@@ -21,6 +21,7 @@ pub fn check(bytes: &[u8]) -> bool {
         node: NodeId(2),
         run: Run { starts: 5, boot: 9 },
         token: Token::new(TOKEN),
+        tls: None,
         address: String::new(),
     };
     let Ok(from) = admit(&own, RUN, &headers) else { return false };

@@ -1,6 +1,9 @@
 //! The transport over loopback.
 
+mod encryption;
+
 use super::frame::{Frame, Request};
+use super::tls::{Credentials, Fallback, Tls};
 use super::*;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,9 +92,33 @@ impl Handler for Serving {
     }
 }
 
+/// 2026-01-01.
+const NOW_MS: i64 = 1_767_225_600_000;
+const SECRET: u128 = 0x5ec;
+
+fn token(number: u128) -> Token {
+    Token::new(&Token::draw(number)).unwrap()
+}
+
+/// Of a node with this token, whose clock is so many days ahead.
+fn credentials(secret: u128, previous: Option<u128>, days: i64) -> Credentials {
+    let clock = Arc::new(move || model::Timestamp(NOW_MS + days * 86_400_000));
+    Credentials::new(&token(secret), previous.map(token).as_ref(), clock.into())
+}
+
+fn encrypted(credentials: Credentials) -> Option<Arc<Tls>> {
+    Some(Arc::new(Tls::new(credentials, Fallback::Proven)))
+}
+
+fn stranger(node: u128, secret: u128) -> Stranger {
+    let Identity { node, run, .. } = identity(node);
+    Stranger { node, run, token: Some(token(secret)), tls: encrypted(credentials(secret, None, 0)) }
+}
+
 fn identity(node: u128) -> Identity {
+    let tls = encrypted(credentials(SECRET, None, 0));
     let run = Run { starts: 5, boot: node };
-    Identity { cluster: 7, node: NodeId(node), run, token: Token::new("secret"), address: String::new() }
+    Identity { cluster: 7, node: NodeId(node), run, token: Some(token(SECRET)), tls, address: String::new() }
 }
 
 fn quick() -> Bounds {
@@ -413,7 +440,7 @@ async fn refusal(change: impl Fn(&mut Identity), known: u64, removed: bool) -> (
     connect(&one, 2, two.address());
     match next(&mut events).await {
         Event::Refused { by: TWO, reason, why } => {
-            assert!(two.counters().snapshot().refused[reason as usize] > 0);
+            until(|| two.counters().snapshot().refused[reason as usize] > 0).await;
             let call = one.call(TWO, Kind::Write, Bytes::new(), LONG).await;
             assert!(call.is_err(), "{call:?}");
             (reason, why)
@@ -424,10 +451,12 @@ async fn refusal(change: impl Fn(&mut Identity), known: u64, removed: bool) -> (
 
 #[tokio::test]
 async fn each_refusal_names_its_reason_and_the_way_out() {
-    let (reason, why) = refusal(|own| own.token = Token::new("another"), 5, false).await;
+    let (reason, why) = refusal(|own| own.tls = stranger(1, 2).tls, 5, false).await;
     assert_eq!(reason, Refusal::Token);
     assert!(why.contains("--join-token"), "{why}");
-    let (reason, _) = refusal(|own| own.token = None, 5, false).await;
+    let (reason, _) = refusal(|own| (own.token, own.tls) = (Some(token(2)), None), 5, false).await;
+    assert_eq!(reason, Refusal::Token);
+    let (reason, _) = refusal(|own| (own.token, own.tls) = (None, None), 5, false).await;
     assert_eq!(reason, Refusal::Token);
     let (reason, why) = refusal(|own| own.cluster = 8, 5, false).await;
     assert_eq!(reason, Refusal::Cluster);
@@ -518,22 +547,20 @@ async fn who_joins_needs_the_token_only() {
     let (two, _e2) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
     let address = two.address().to_string();
     let bounds = quick();
-    let stranger = |token| Stranger { node: NodeId(9), run: Run { starts: 1, boot: 9 }, token };
-    let ask = async |token, body| join(&address, &stranger(Token::new(token)), body, &bounds, LONG).await;
-    assert_eq!(ask("secret", Bytes::from_static(b"please")).await, Ok(Bytes::from_static(b"welcome")));
-    let refused = ask("secret", Bytes::from_static(b"now")).await.unwrap_err();
+    let ask = async |token, body| join(&address, &stranger(9, token), body, &bounds, LONG).await;
+    assert_eq!(ask(SECRET, Bytes::from_static(b"please")).await, Ok(Bytes::from_static(b"welcome")));
+    let refused = ask(SECRET, Bytes::from_static(b"now")).await.unwrap_err();
     assert!(refused.to_string().contains("say please"), "{refused}");
-    let refused = ask("other", Bytes::from_static(b"please")).await.unwrap_err();
+    let refused = ask(2, Bytes::from_static(b"please")).await.unwrap_err();
     assert!(matches!(refused, Error::Join { reason: Some(Refusal::Token), .. }), "{refused}");
     let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    assert!(join(&nobody, &stranger(None), Bytes::new(), &bounds, LONG).await.is_err());
+    assert!(join(&nobody, &stranger(9, SECRET), Bytes::new(), &bounds, LONG).await.is_err());
 }
 
 #[tokio::test]
 async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told() {
     let bounds = quick();
-    let own = identity(9);
-    let stranger = Stranger { node: own.node, run: own.run, token: own.token.clone() };
+    let (stranger, other, fellow) = (stranger(9, SECRET), stranger(8, 2), stranger(8, SECRET));
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.address().to_string();
     let waiting = Waiting::start(listener.clone(), stranger.clone(), bounds);
@@ -545,7 +572,6 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
     let (reason, why) = ask(&stranger).await;
     assert!(reason == Some(Refusal::Node) && why.contains("this node itself"), "{why}");
     // Of a node whose token may be wrong or not: nobody knows yet.
-    let other = Stranger { node: NodeId(8), token: Token::new("other"), ..stranger.clone() };
     let (reason, why) = ask(&other).await;
     assert!(reason == Some(Refusal::Waiting) && why.contains("waits for a cluster"), "{why}");
     // As soon as it is a member it answers at the same address, with its own connections only.
@@ -558,14 +584,8 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
         1,
         Arc::new(Serving(Peer::new(Manner::Echo))),
     );
-    let asked = join(
-        &transport.address().to_string(),
-        &Stranger { token: stranger.token.clone(), ..other },
-        Bytes::from_static(b"please"),
-        &bounds,
-        LONG,
-    )
-    .await;
+    let asked =
+        join(&transport.address().to_string(), &fellow, Bytes::from_static(b"please"), &bounds, LONG).await;
     assert_eq!(asked, Ok(Bytes::from_static(b"welcome")));
     let itself = ask(&stranger).await;
     assert_eq!(itself.0, Some(Refusal::Node));
@@ -615,9 +635,11 @@ impl Frame for Raw {
 
 async fn send_raw(address: &str, bytes: Vec<u8>) -> tonic::Status {
     let counters = Arc::new(Counters::default());
-    let (channel, _connection) = link::Channel::open(address, &quick(), &counters).await.unwrap();
+    let own = identity(1);
+    let dial = channel::Dial { address, peer: Some(TWO), token: None, tls: own.tls.as_deref() };
+    let (channel, _connection) = channel::Channel::open(dial, &quick(), &counters).await.unwrap();
     let mut request = tonic::Request::new(tokio_stream::iter([Raw(bytes)]));
-    handshake::greet(&identity(1), TWO, request.metadata_mut());
+    handshake::greet(&own, None, TWO, request.metadata_mut());
     let mut client = channel.client(&Bounds { frame_bytes_max: 1 << 30, ..quick() });
     client.ready().await.unwrap();
     let path = http::uri::PathAndQuery::from_static(link::FRAMES);
