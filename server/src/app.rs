@@ -11,6 +11,7 @@ use crate::metrics::Metrics;
 use crate::pool::Pool;
 use crate::process;
 use crate::reload::InForce;
+use crate::security::Security;
 use ingest::remote_write::Seen;
 use model::Batch;
 use parking_lot::RwLock;
@@ -93,6 +94,8 @@ impl Phase {
 pub struct App {
     /// As configured, now.
     pub config: InForce,
+    /// Certificates and credentials.
+    pub security: Arc<Security>,
     /// This machine's clock.
     pub clock: model::Clock,
     /// Places for evaluations and lookups.
@@ -175,6 +178,7 @@ impl App {
                 body.capacity() + batch.bytes.capacity() + columns * 8 + series <= BUFFER_BYTES_MAX
             }),
             seen: Seen::default(),
+            security: Arc::default(),
             noticed: Noticed::default(),
             metrics: Metrics::new(),
             latency: Writes::default(),

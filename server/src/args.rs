@@ -1,6 +1,6 @@
 //! The command line.
 
-use crate::client::Output;
+use crate::client::{Output, profile};
 use crate::config::Flags;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -12,6 +12,9 @@ pub struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+    /// Take address and credentials from this entry of ~/.config/sarsen/profiles.yaml
+    #[arg(long, global = true, env = "SARSEN_PROFILE", value_name = "NAME", display_order = 900)]
+    pub profile: Option<String>,
 }
 
 /// The subcommands.
@@ -102,8 +105,8 @@ impl ServerArgs {
 /// A node, and how to print its answer.
 #[derive(Debug, Args)]
 pub struct Remote {
-    /// Address of the node
-    #[arg(long, default_value = "http://127.0.0.1:7420", env = "SARSEN_URL", value_name = "URL")]
+    /// Address of the node [env: SARSEN_URL]
+    #[arg(long, default_value = profile::url(), value_name = "URL")]
     pub url: String,
     /// How to print the answer
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
@@ -417,8 +420,8 @@ pub enum TsdbCommand {
         /// Folder of a node that does not run
         #[arg(long, value_name = "DIR", conflicts_with = "url")]
         data_dir: Option<PathBuf>,
-        /// Address of a running node
-        #[arg(long, env = "SARSEN_URL", value_name = "URL")]
+        /// Address of a running node [env: SARSEN_URL]
+        #[arg(long, value_name = "URL")]
         url: Option<String>,
         /// Lines of each list
         #[arg(long, default_value_t = 10)]
@@ -446,6 +449,11 @@ pub struct Offline {
 /// `sarsen check …`
 #[derive(Debug, Subcommand)]
 pub enum CheckCommand {
+    /// Check a web configuration (TLS, users, tokens) and the files that it names.
+    WebConfig {
+        /// The file
+        file: PathBuf,
+    },
     /// Check a configuration file.
     Config {
         /// The file

@@ -4,7 +4,7 @@
 //! condition says it with [`Noticed::set`] and takes it back with [`Noticed::clear`].
 
 use crate::app::{App, Phase};
-use crate::clock;
+use crate::{clock, security};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,14 @@ conditions! {
     Damage = "damage",
     /// A thread panicked, and its work was begun anew.
     WorkRestarted = "work_restarted",
+    /// The HTTP port is on a network and lets every client do everything.
+    Unauthenticated = "unauthenticated",
+    /// Connections between nodes are not encrypted.
+    Unencrypted = "unencrypted",
+    /// A certificate from a file ends soon, or has ended.
+    CertificateExpiring = "certificate_expiring",
+    /// Files with certificates or credentials have changed, and cannot be used.
+    CredentialsInvalid = "credentials_invalid",
 }
 
 /// The conditions that are so. Each has one sentence without a full stop: what is so, why, and what ends it.
@@ -65,6 +73,7 @@ impl Noticed {
 /// What is so at this moment. Cheap enough for every probe of `/-/ready`.
 pub fn now(app: &App) -> Conditions {
     let mut all = app.noticed.0.lock().clone();
+    all.extend(security::conditions(app));
     all.extend(app.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::sentence(doubt))));
     if let Some(db) = app.opened() {
         all.extend(db.engine.read_only().map(|why| (Condition::ReadOnly, why)));

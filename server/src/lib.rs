@@ -19,6 +19,7 @@ pub mod pool;
 pub mod process;
 pub mod reload;
 pub mod safety;
+pub mod security;
 pub mod self_scrape;
 pub mod stderr;
 pub mod surroundings;

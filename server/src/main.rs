@@ -3,6 +3,9 @@
 use clap::Parser;
 use server::args::{CheckCommand, Cli, Command, ServerArgs};
 use server::config::{self, Config, Sources};
+use server::security::Loaded;
+use server::security::files::Files;
+use server::security::web::Web;
 use server::{client, exit, log, node, stderr, surroundings};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +16,10 @@ use std::time::Duration;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let command = match parse() {
+        Ok(command) => command,
+        Err(error) => return fail(&error, exit::USAGE),
+    };
     if !matches!(&command, Command::Server(args) if !args.print_config) {
         end_with_the_reader();
     }
@@ -30,10 +36,22 @@ fn main() -> ExitCode {
         }
         Command::Tsdb(command) => client::tsdb::run(command),
         Command::Check(CheckCommand::Config { file }) => check_config(&file),
+        Command::Check(CheckCommand::WebConfig { file }) => check_web_config(&file),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error, 1),
+    }
+}
+
+fn parse() -> anyhow::Result<Command> {
+    match Cli::parse() {
+        Cli { command: command @ Command::Server(_), .. } | Cli { command, profile: None } => Ok(command),
+        Cli { profile: Some(name), .. } => {
+            client::profile::choose(&name)?;
+            // Once more, since the profile has the default of `--url`.
+            Ok(Cli::parse().command)
+        }
     }
 }
 
@@ -73,6 +91,10 @@ fn serve(args: &ServerArgs) -> ExitCode {
         print!("{}", config.to_yaml());
         return ExitCode::SUCCESS;
     }
+    let credentials = match Loaded::read(&config) {
+        Ok(credentials) => credentials,
+        Err(error) => return fail(&error, exit::USAGE),
+    };
     log::init(config.log_format, config.log_level);
     for (name, meant) in config::suspicious_variables(&sources.environment) {
         tracing::warn!(name, meant, "an environment variable that means nothing; a spelling mistake?");
@@ -84,7 +106,7 @@ fn serve(args: &ServerArgs) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&anyhow::Error::new(error).context("starting threads"), 1),
     };
-    let outcome = runtime.block_on(node::run(config, sources));
+    let outcome = runtime.block_on(node::run(config, sources, credentials));
     // Evaluations that nobody waits for any more must not hold up the end.
     runtime.shutdown_background();
     match outcome {
@@ -102,5 +124,12 @@ fn serve(args: &ServerArgs) -> ExitCode {
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     Config::default().apply_file(file)?;
     println!("{} is valid", file.display());
+    Ok(())
+}
+
+fn check_web_config(file: &std::path::Path) -> anyhow::Result<()> {
+    let web = Web::read(file, &mut Files::default())?;
+    let clients = if web.is_open() { "without" } else { "with" };
+    println!("{} is valid: {}, {clients} authentication", file.display(), web.scheme());
     Ok(())
 }

@@ -6,6 +6,7 @@
 use crate::app::App;
 use crate::config::{Config, Error, Limits, Sources};
 use crate::log;
+use crate::security::Loaded;
 use parking_lot::RwLock;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -104,10 +105,15 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
 }
 
 /// Reads the configuration of a node again, and says in the log what came of it.
-pub fn run(app: &App) -> Result<Reloaded, Error> {
-    let reloaded = app.config.reload().inspect_err(|error| {
-        tracing::error!(%error, "the configuration was read again and has a mistake: nothing is changed");
+pub fn run(app: &App) -> anyhow::Result<Reloaded> {
+    let read = Loaded::read(&app.config).and_then(|credentials| Ok((credentials, app.config.reload()?)));
+    let (credentials, reloaded) = read.inspect_err(|error| {
+        tracing::error!(
+            error = format!("{error:#}"),
+            "the configuration was read again and has a mistake: nothing is changed"
+        );
     })?;
+    app.security.apply(credentials);
     log::set_level(app.config.log_level);
     tracing::info!(changed = reloaded.changed.join(", "), "the configuration was read again");
     if !reloaded.restart.is_empty() {

@@ -1,5 +1,6 @@
 //! Requests to a node.
 
+use super::profile::Profile;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::time::Duration;
@@ -50,7 +51,10 @@ fn exchange(
     if !base.starts_with("http://") && !base.starts_with("https://") {
         bail!("--url {url:?} is not a URL; write it with its scheme, such as http://127.0.0.1:7420");
     }
+    let profile = Profile::current();
+    let tls = if base.starts_with("https://") { profile.tls()? } else { Default::default() };
     let agent: ureq::Agent = ureq::Agent::config_builder()
+        .tls_config(tls)
         .timeout_global(Some(within))
         .http_status_as_error(false)
         .allow_non_standard_methods(true)
@@ -60,16 +64,24 @@ fn exchange(
     query.extend_pairs(params);
     let query = query.finish();
     let separator = if query.is_empty() { "" } else { "?" };
-    let request = ureq::http::Request::builder()
+    let mut request = ureq::http::Request::builder()
         .method(method)
         .uri(format!("{base}{path}{separator}{query}"))
         .header("Content-Type", "application/json")
         .body(body.map(ToString::to_string).unwrap_or_default())
         .with_context(|| format!("--url {url:?} is not a URL"))?;
+    if let Some(value) = profile.authorization()? {
+        request
+            .headers_mut()
+            .insert("Authorization", value.parse().context("the bearer token must be one line")?);
+    }
     let mut response = agent.run(request).map_err(|error| match error {
         ureq::Error::Timeout(_) => anyhow::anyhow!(
             "{base} did not answer within {} s: its process is frozen or has too much to do, or the network between is cut; --url names another node",
             within.as_secs()
+        ),
+        ureq::Error::Io(error) if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) => anyhow::anyhow!(
+            "no TLS connection to {base}: {error}; SARSEN_CA_FILE names the node's authority, SARSEN_CERT_FILE and SARSEN_KEY_FILE a client certificate"
         ),
         error => anyhow::Error::new(error).context(format!(
             "no answer from {base}; is a node running there? `sarsen server` starts one, --url names another"
@@ -89,7 +101,13 @@ fn exchange(
     }
     if body["status"] != "success" {
         let kind = body["errorType"].as_str().unwrap_or("error");
-        bail!("{} ({kind}, HTTP {})", body["error"].as_str().unwrap_or("unknown"), status.as_u16());
+        let fix = match kind {
+            "unauthorized" => {
+                "; set SARSEN_BEARER_TOKEN, or SARSEN_USERNAME and SARSEN_PASSWORD, or use --profile"
+            }
+            _ => "",
+        };
+        bail!("{} ({kind}, HTTP {}){fix}", body["error"].as_str().unwrap_or("unknown"), status.as_u16());
     }
     Ok(Answer { data: body["data"].clone() })
 }

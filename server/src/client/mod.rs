@@ -7,6 +7,7 @@ mod http;
 pub mod jobs;
 pub mod ns;
 mod operation;
+pub mod profile;
 pub mod query;
 pub mod snapshot;
 pub mod status;

@@ -141,9 +141,10 @@ fn amount(of: &Value) -> String {
 fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
     let status = http::get(&remote.url, "/api/v1/status/cluster", &[])?.data;
     let nodes = status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
     let url = |node: &Value| match node["id"] == status["me"] {
         true => remote.url.clone(),
-        false => format!("http://{}", node["http_address"].as_str().unwrap_or_default()),
+        false => format!("{scheme}://{}", node["http_address"].as_str().unwrap_or_default()),
     };
     let ask = |dry_run: bool| {
         let body = serde_json::json!({ "dry_run": dry_run, "trust_clock": trust_clock });

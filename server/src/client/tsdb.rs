@@ -28,7 +28,7 @@ pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
             let data = match (data_dir, url) {
                 (Some(dir), _) => analyze(&dir, limit)?,
                 (None, url) => {
-                    let url = url.as_deref().unwrap_or("http://127.0.0.1:7420");
+                    let url = url.as_deref().unwrap_or(super::profile::url());
                     http::get(url, "/api/v1/status/tsdb", &[("limit", limit.to_string())])?.data
                 }
             };

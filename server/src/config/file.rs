@@ -2,7 +2,7 @@
 
 use super::Error;
 use encoding_rs::{Encoding, UTF_8};
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 use std::path::Path;
@@ -36,9 +36,9 @@ fn text(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Every scalar of the file. `name` is the file's, for messages.
-pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
-    let root: Node = serde_saphyr::from_str(text).map_err(|e| {
+/// Reads YAML. `name` is the file's, for messages; they quote no line, which may hold a secret.
+pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
+    serde_saphyr::from_str(text).map_err(|e| {
         let mut what = what(&e.to_string());
         // It looks like any other blank, and the parser speaks of what it makes of it.
         if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
@@ -48,9 +48,18 @@ pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
             place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())),
             what,
         }
-    })?;
+    })
+}
+
+/// For a key that stands without a value, as when its last entry is commented out.
+pub fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// Every scalar of the file.
+pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
     let mut out = Vec::new();
-    match root {
+    match parse(name, text)? {
         Node::Map(entries) => flatten("", entries, &mut out),
         Node::Empty => {}
         Node::Scalar(_) => {

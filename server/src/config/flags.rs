@@ -4,9 +4,10 @@ use super::entries;
 use clap::{Arg, ArgMatches, Command};
 
 /// Keys whose flags are explained by `--help`. Of all others it shows the names with the defaults.
-const EVERYDAY: [&str; 13] = [
+const EVERYDAY: [&str; 14] = [
     "data_dir",
     "http_listen",
+    "web_config_file",
     "retention",
     "durability",
     "cluster_listen",
@@ -33,6 +34,8 @@ impl clap::Args for Flags {
             let (first, _) = line.doc.trim().split_once(". ").unwrap_or((line.doc.trim(), ""));
             let flag = Arg::new(line.key)
                 .long(line.flag)
+                // As Prometheus spells it.
+                .aliases((line.key == "web_config_file").then_some("web.config.file"))
                 .value_name(line.form)
                 .help(format!("{} [default: {}]", first.trim_end_matches('.'), line.default))
                 .hide(!EVERYDAY.contains(&line.key));

@@ -9,13 +9,14 @@ mod file;
 mod flags;
 mod values;
 
-pub use file::{Scalar, read, scalars};
+pub use file::{Scalar, or_default, parse, read, scalars};
 pub use flags::{Flags, others};
 pub use values::{
-    Auto, Bytes, Durability, Listen, LogFormat, LogLevel, Origins, PathPrefix, Peers, Retention, Secret,
-    Setting, Zone,
+    Auto, Bytes, ClusterTls, Durability, FilePath, Listen, LogFormat, LogLevel, Origins, PathPrefix, Peers,
+    Retention, Secret, Setting, Zone,
 };
 
+use rustls::pki_types::ServerName;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -156,8 +157,10 @@ settings! {
     Config {
         /// Folder of all data. It is made if missing; one process at a time may use it.
         data_dir: PathBuf = "./sarsen-data",
-        /// Address of the HTTP API. Reachable only from this machine by default, since there is no authentication.
+        /// Address of the HTTP API. Reachable only from this machine by default; set `web_config_file` before you change that.
         http_listen: Listen = "127.0.0.1:7420",
+        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes of the file need no restart. See [security](security.md).
+        web_config_file: FilePath = "none",
         /// Web pages whose scripts may use the API from a browser: `none`, origins separated by commas such as
         /// `https://grafana.example`, or `*` for all. Grafana's server needs no entry.
         http_cors_origins: Origins = "none",
@@ -193,6 +196,20 @@ settings! {
         /// What a node must know to talk to this cluster: the same for all its nodes. `auto`: the one in the data directory; a new
         /// cluster draws one and prints it. Better given by the environment than by a flag, which every user of the machine can see.
         join_token: Auto<Secret> = "auto",
+        /// The token before `join_token`, while [the token is changed](security.md#change-the-join-token).
+        join_token_previous: Option<Secret> = "none",
+        /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](security.md#nodes-without-tls).
+        cluster_tls: ClusterTls = "auto",
+        /// Authorities, in PEM, whose certificates admit a node.
+        cluster_tls_ca_file: FilePath = "none",
+        /// This node's certificate chain, in PEM. `none`: certificates follow from the join token.
+        cluster_tls_cert_file: FilePath = "none",
+        /// The key of that certificate, in PEM.
+        cluster_tls_key_file: FilePath = "none",
+        /// A DNS name that the certificates of all nodes have, and no others of `cluster_tls_ca_file`.
+        cluster_tls_name: ServerName<'static> = "node.sarsen.internal",
+        /// Whether the join token still admits a node when `cluster_tls_cert_file` is set.
+        cluster_tls_trust_token: bool = "no",
         /// Where this node stands, from the widest to the narrowest, such as `eu/zone-a/rack-3`. Copies of a shard go to different
         /// places as far as there are such. `none`: nothing is known.
         zone: Zone = "none",
@@ -223,6 +240,8 @@ settings! {
         self_scrape_interval: Duration = "15s",
         /// How long requests under way may take to finish after SIGTERM.
         shutdown_timeout: Duration = "30s",
+        /// Whether SIGTERM writes what is in memory to blocks, as `/drain` does. The next start then has little to replay.
+        shutdown_flush: bool = "no",
         group
         /// What one client may cost.
         limits: Limits,
@@ -373,6 +392,11 @@ impl Config {
             config.apply(&format!("flag --{}", key.replace(['_', '.'], "-")), key, value)?;
         }
         Ok(config)
+    }
+
+    /// Whether the join token admits a node.
+    pub fn trusts_token(&self) -> bool {
+        self.cluster_tls_cert_file.0.is_none() || self.cluster_tls_trust_token
     }
 
     /// Applies one YAML file.

@@ -1,6 +1,7 @@
 //! The types of settings, and how they are written: `16MiB`, `1h30m`, `auto`.
 
 use cluster::placement::Domain;
+use rustls::pki_types::ServerName;
 use std::fmt;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;
@@ -209,9 +210,61 @@ impl Setting for std::path::PathBuf {
     }
 }
 
+impl<T: Setting> Setting for Option<T> {
+    const FORM: &'static str = T::FORM;
+    const EXPECTS: &'static str = T::EXPECTS;
+    const SECRET: bool = T::SECRET;
+
+    fn parse(text: &str) -> Option<Self> {
+        if text == "none" { Some(None) } else { T::parse(text).map(Some) }
+    }
+
+    fn print(&self) -> String {
+        self.as_ref().map_or("none".to_string(), T::print)
+    }
+}
+
+/// The path of a file, or none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilePath(pub Option<std::path::PathBuf>);
+
+impl Setting for FilePath {
+    const FORM: &'static str = "FILE";
+    const EXPECTS: &'static str = "`none`, or the path of a file";
+
+    fn parse(text: &str) -> Option<Self> {
+        Option::parse(text).map(FilePath)
+    }
+
+    fn print(&self) -> String {
+        self.0.print()
+    }
+}
+
+impl Setting for ServerName<'static> {
+    const FORM: &'static str = "NAME";
+    const EXPECTS: &'static str = "a DNS name";
+
+    fn parse(text: &str) -> Option<Self> {
+        text.to_owned().try_into().ok()
+    }
+
+    fn print(&self) -> String {
+        self.to_str().into_owned()
+    }
+}
+
 /// `HOST:PORT` to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen(pub String);
+
+impl Listen {
+    /// Whether only this machine reaches it.
+    pub fn is_loopback(&self) -> bool {
+        let host = self.0.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+}
 
 impl Setting for Listen {
     const FORM: &'static str = "HOST:PORT";
@@ -389,6 +442,20 @@ macro_rules! words {
             }
         }
     };
+}
+
+words! {
+    /// Whether connections between nodes are encrypted.
+    ClusterTls {
+        /// Except with a node that is known to have no TLS.
+        Auto = "auto",
+        /// Always.
+        Required = "required",
+        /// Except with an address that does not answer TLS.
+        Optional = "optional",
+        /// Never.
+        Off = "off",
+    } "`auto`, `required`, `optional` or `off`"
 }
 
 words! {

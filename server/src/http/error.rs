@@ -17,6 +17,8 @@ pub enum Kind {
     NotFound,
     Conflict,
     Unavailable,
+    Unauthorized,
+    Forbidden,
 }
 
 impl Kind {
@@ -28,6 +30,8 @@ impl Kind {
             Kind::Canceled => ("canceled", 499),
             Kind::Timeout => ("timeout", 503),
             Kind::Internal => ("internal", 500),
+            Kind::Unauthorized => ("unauthorized", 401),
+            Kind::Forbidden => ("forbidden", 403),
             Kind::NotFound => ("not_found", 404),
             // What is there stands against it; somebody has to decide.
             Kind::Conflict => ("conflict", 409),

@@ -1,7 +1,7 @@
 //! What comes before every route: the path as it was meant, other origins, `OPTIONS`, `HEAD`.
 //!
 //! A browser lets any page that its user visits send requests to the user's own machine, and to whatever else that machine
-//! reaches. Without authentication the page's origin is the only thing that tells such a request from a wanted one. So
+//! reaches. It adds a password that it has stored. The page's origin is the only thing that tells such a request from a wanted one. So
 //! unless `http_cors_origins` names an origin, its pages can read nothing (no CORS headers) and write nothing (403).
 
 use super::error::ApiError;
@@ -26,6 +26,7 @@ fn writes(path: &str) -> bool {
         "/api/v1/admin/",
         "/metrics/",
         "/-/reload",
+        "/drain",
     ]
     .iter()
     .any(|prefix| path.starts_with(prefix))
@@ -80,6 +81,7 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         response.headers_mut().insert(header::CONTENT_TYPE, text);
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
+    response.headers_mut().extend(app.security.web().headers.clone());
     response
 }
 
@@ -96,7 +98,12 @@ enum Cors {
 
 impl Cors {
     fn of(headers: &HeaderMap, allowed: &Origins) -> Cors {
-        let Some(origin) = headers.get(header::ORIGIN) else { return Cors::Own };
+        let Some(origin) = headers.get(header::ORIGIN) else {
+            // A browser names no origin for a link or an image, and `GET /drain` changes something.
+            let site =
+                headers.get("sec-fetch-site").filter(|site| *site == "cross-site" || *site == "same-site");
+            return site.cloned().map_or(Cors::Own, Cors::Foreign);
+        };
         let text = origin.to_str().unwrap_or_default();
         match allowed {
             Origins::All => return Cors::Allowed(HeaderValue::from_static("*")),

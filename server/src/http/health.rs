@@ -46,7 +46,7 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     app.drain();
     db.cluster.leave().await;
     let engine = db.engine.clone();
-    let flushed = tokio::task::spawn_blocking(move || engine.flush_all()).await;
+    let flushed = tokio::task::spawn_blocking(move || crate::node::flush_for_stop(&engine)).await;
     let flushed = flushed.map_err(|_| ApiError::new(Kind::Internal, "the flush was stopped by a bug"))?;
     let mut json = Json::default();
     json.raw("{\"drained\":true,\"leader\":");
@@ -54,9 +54,7 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
         Some(leader) => json.string(&leader.to_string()),
         None => json.raw("null"),
     };
-    // Only the next start is slower for it.
-    if let Err(error) = flushed {
-        tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
+    if let Some(error) = flushed {
         json.raw(",\"warning\":").string(&error.to_string());
     }
     json.raw("}\n");

@@ -1,11 +1,12 @@
 //! The HTTP API: Prometheus's, exactly.
 //!
 //! ```text
-//! serve ── accept loop ── front ── router ── count ── write      decode and append on this thread, await the fsync
+//! serve ── accept loop ── front ── count ── access ── write      decode and append on this thread, await the fsync
 //!                                                 └── endpoint   parameters, a place in the query gate, then a blocking
 //!                                                                thread: evaluate, write JSON, compress
 //! ```
 
+pub mod access;
 mod autopilot;
 pub mod body;
 mod cluster;
@@ -46,26 +47,20 @@ mod tree;
 mod write;
 
 use crate::app::App;
+use crate::security::accounts::Role;
+use access::Access;
 use axum::Router;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, StatusCode};
-use axum::middleware::{self, Next};
+use axum::http::StatusCode;
+use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post};
 use endpoint::Handler;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// All routes.
-pub fn router(app: Arc<App>) -> Router {
-    let route = |router: Router<Arc<App>>, path: &'static str, methods: MethodRouter<Arc<App>>| {
-        let named =
-            middleware::from_fn_with_state(app.clone(), move |State(app): State<Arc<App>>, request, next| {
-                count(app, path, request, next)
-            });
-        router.route(path, methods.layer(named))
-    };
+/// Every route, with the clients that it serves.
+pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let read = |handler: Handler| {
         get(move |app, request| endpoint::run(app, request, handler))
             .post(move |app, request| endpoint::run(app, request, handler))
@@ -76,21 +71,29 @@ pub fn router(app: Arc<App>) -> Router {
             .post(move |app, request| endpoint::run_as(search::LINES, app, request, handler))
     };
     let pushes = || post(push::push).put(push::push).delete(push::forget);
-    let routes = [
+    let probes = vec![
+        ("/-/healthy", get(health::healthy)),
+        // Where VictoriaMetrics has it: its tools ask before they import.
+        ("/health", get(health::healthy)),
+        ("/-/ready", get(health::ready)),
+    ];
+    let writing = vec![
         ("/api/v1/write", post(write::remote_write)),
         // As senders to Mimir and to M3 have them configured.
         ("/api/v1/push", post(write::remote_write)),
         ("/api/v1/prom/remote/write", post(write::remote_write)),
-        ("/api/v1/read", post(read::remote_read)),
-        ("/api/v1/prom/remote/read", post(read::remote_read)),
         ("/api/v1/import/prometheus", post(import::prometheus)),
         ("/api/v1/import", post(import::lines)),
-        ("/api/v1/export", get(export::export).post(export::export)),
         ("/metrics/job/{*group}", pushes()),
         ("/metrics/job@base64/{*group}", pushes()),
         // Where pushes go at VictoriaMetrics.
         ("/api/v1/import/prometheus/metrics/job/{*group}", pushes()),
         ("/api/v1/import/prometheus/metrics/job@base64/{*group}", pushes()),
+    ];
+    let reading = vec![
+        ("/api/v1/read", post(read::remote_read)),
+        ("/api/v1/prom/remote/read", post(read::remote_read)),
+        ("/api/v1/export", get(export::export).post(export::export)),
         ("/api/v1/query", read(query::instant)),
         ("/api/v1/query_range", read(query::range)),
         ("/api/v1/query_exemplars", read(query::exemplars)),
@@ -121,7 +124,18 @@ pub fn router(app: Arc<App>) -> Router {
         ("/api/v1/status/cluster", get(cluster::status)),
         ("/api/v1/status/placement", get(cluster::placement)),
         ("/api/v1/status/digests", read_only(cluster::digests)),
+        ("/api/v1/admin/jobs", get(operations::jobs)),
+        ("/api/v1/admin/jobs/{id}", get(operations::job)),
+        ("/", get(status::index)),
+        ("/metrics", get(status::metrics)),
+        ("/federate", get(|app, request| endpoint::run_as(federate::TEXT, app, request, federate::federate))),
+    ];
+    let settings = vec![
         ("/api/v1/admin/namespaces", get(cluster::namespaces).post(cluster::apply_namespaces)),
+        ("/api/v1/admin/cluster/autopilot", get(autopilot::get).post(autopilot::pause)),
+        ("/api/v1/admin/cluster/lease", get(autopilot::get).post(autopilot::hold)),
+    ];
+    let administration = vec![
         ("/api/v1/admin/namespaces/{name}", delete(cluster::delete_namespace)),
         ("/api/v1/admin/purge", post(retention::purge)),
         ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
@@ -130,29 +144,36 @@ pub fn router(app: Arc<App>) -> Router {
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
         ("/api/v1/admin/tsdb/snapshot", post(snapshot::snapshot).put(snapshot::snapshot)),
-        ("/api/v1/admin/cluster/autopilot", get(autopilot::get).post(autopilot::pause)),
-        ("/api/v1/admin/cluster/lease", get(autopilot::get).post(autopilot::hold)),
         ("/api/v1/admin/cluster/create", post(create::create)),
         ("/api/v1/admin/cluster/throttle", post(operations::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(operations::start)),
-        ("/api/v1/admin/jobs", get(operations::jobs)),
-        ("/api/v1/admin/jobs/{id}", get(operations::job)),
         ("/api/v1/admin/jobs/{id}/{step}", post(operations::step)),
-        ("/", get(status::index)),
-        ("/metrics", get(status::metrics)),
-        ("/federate", get(|app, request| endpoint::run_as(federate::TEXT, app, request, federate::federate))),
         ("/drain", get(health::drain).post(health::drain)),
-        ("/-/healthy", get(health::healthy)),
-        // Where VictoriaMetrics has it: its tools ask before they import.
-        ("/health", get(health::healthy)),
-        ("/-/ready", get(health::ready)),
         ("/-/reload", post(reload::reload).put(reload::reload)),
     ];
-    let routes = routes
-        .into_iter()
-        .fold(Router::new(), |router, (path, methods)| route(router, path, methods))
-        .fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") })
-        .with_state(app.clone());
+    let groups = [
+        (Access::Probe, probes),
+        (Access::Only(Role::Write), writing),
+        (Access::Only(Role::Read), reading),
+        (Access::Setting, settings),
+        (Access::Only(Role::Admin), administration),
+    ];
+    let each = |(access, group): (Access, Vec<_>)| {
+        group.into_iter().map(move |(path, methods)| (path, access, methods))
+    };
+    groups.into_iter().flat_map(each).collect()
+}
+
+/// Serves all routes.
+pub fn router(app: Arc<App>) -> Router {
+    let routes = routes().into_iter().fold(Router::new(), |router, (path, access, methods)| {
+        let guarded = move |State(app): State<Arc<App>>, request, next| async move {
+            count(&app, path, access.guard(&app, request, next)).await
+        };
+        router.route(path, methods.layer(middleware::from_fn_with_state(app.clone(), guarded)))
+    });
+    let routes =
+        routes.fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") }).with_state(app.clone());
     // Within another router, so that the path may still change.
     Router::new().fallback_service(routes).layer(middleware::from_fn_with_state(app, front::run))
 }
@@ -169,9 +190,9 @@ impl Rejected {
 }
 
 /// Counts a request and its time under the route's name.
-async fn count(app: Arc<App>, path: &'static str, request: Request<Body>, next: Next) -> Response {
+async fn count(app: &App, path: &'static str, answer: impl Future<Output = Response>) -> Response {
     let started = Instant::now();
-    let response = next.run(request).await;
+    let response = answer.await;
     app.metrics.request(path, response.status().as_u16(), started.elapsed());
     if let Some(Rejected(reason)) = response.extensions().get() {
         app.metrics.rejected(path, reason);

@@ -20,8 +20,7 @@ pub async fn reload(State(app): State<Arc<App>>) -> Response {
             text.into_response()
         }
         // Prometheus's words.
-        Err(error) => {
-            (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error}\n")).into_response()
-        }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error:#}\n"))
+            .into_response(),
     }
 }

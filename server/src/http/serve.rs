@@ -6,31 +6,38 @@ use super::linger::{Lingering, Unread};
 use super::socket::{Client, Socket};
 use super::target::{Place, Targets};
 use crate::config::Config;
+use crate::security::Security;
+use crate::security::https::Caller;
 use crate::surroundings;
 use axum::Router;
 use axum::http::Request;
+use cluster::transport::{Stream, tls};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::future::Future;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{join, split};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
 
 /// When no place has become free for so long, another connection is asked to close.
 const CROWDED: Duration = Duration::from_millis(100);
 
 /// How the accept loop treats connections.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone)]
 pub struct Options {
+    /// Has the certificate, if the port speaks TLS.
+    pub security: Arc<Security>,
     /// Open connections; more wait in the kernel's queue until an older one closes.
     pub connections_max: u64,
-    /// Time until the first byte.
+    /// Time until the first byte, or the end of the TLS handshake.
     pub header_timeout: Duration,
     /// Time without a complete request head, at the beginning and between requests.
     pub idle_timeout: Duration,
@@ -44,6 +51,7 @@ impl Options {
     /// What the configuration says, as far as the process may open so many files.
     pub fn of(config: &Config) -> Options {
         Options {
+            security: Arc::default(),
             connections_max: surroundings::connections_max(config),
             header_timeout: config.limits.header_timeout,
             idle_timeout: config.limits.idle_timeout,
@@ -74,8 +82,8 @@ pub async fn serve(
             next = next => next,
             () = &mut stop => break,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // Out of file descriptors, mostly. They come back when connections close.
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -86,7 +94,7 @@ pub async fn serve(
         // Answers are written in one piece; waiting for more only adds latency.
         let _ = stream.set_nodelay(true);
         let router = TowerToHyperService::new(router.clone());
-        let builder = builder.clone();
+        let (builder, options) = (builder.clone(), options.clone());
         let (mut stopped, crowded) = (stopped.clone(), places.crowded.clone());
         tokio::spawn(async move {
             let _place = place;
@@ -96,20 +104,20 @@ pub async fn serve(
                     () = crowded.notified() => {}
                 }
             });
-            tokio::select! {
-                first = timeout(options.header_timeout, stream.readable()) => {
-                    if !matches!(first, Ok(Ok(()))) {
-                        return;
-                    }
-                }
-                () = &mut leave => return,
-            }
             let (unread, client, place) = (Unread::default(), Client::default(), Place::default());
-            let socket = Socket::new(stream, client.clone(), options.response_rate_min);
+            let opening = timeout(options.header_timeout, open(stream, from.ip(), client.clone(), &options));
+            let (socket, caller) = tokio::select! {
+                opened = opening => match opened.unwrap_or_else(|late| Err(late.into())) {
+                    Ok(opened) => opened,
+                    Err(error) => return tracing::debug!(%error, %from, "a connection ended before its first request"),
+                },
+                () = &mut leave => return,
+            };
             let (read, write) = split(Lingering::new(socket, unread.clone()));
             let stream = join(Targets::new(read, place.clone()), write);
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(client.clone());
+                request.extensions_mut().insert(caller.clone());
                 if let Some(query) = place.take_query() {
                     request.extensions_mut().insert(query);
                 }
@@ -135,6 +143,24 @@ pub async fn serve(
         Ok(_) => 0,
         Err(_) => places_max as usize - places.free.available_permits(),
     }
+}
+
+/// Waits for the first byte, and makes the TLS handshake if it begins one. [`super::access`] decides what a client without TLS gets.
+async fn open(
+    stream: TcpStream,
+    address: IpAddr,
+    client: Client,
+    options: &Options,
+) -> std::io::Result<(Stream, Caller)> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    let (socket, web) = (Socket::new(stream, client, options.response_rate_min), options.security.web());
+    let Some(https) = web.https.as_ref().filter(|_| first == [tls::FIRST_BYTE]) else {
+        return Ok((Box::new(socket), Caller { address, is_encrypted: false, names: None }));
+    };
+    let stream = TlsAcceptor::from(https.config.clone()).accept(socket).await?;
+    let names = https.verified_names(stream.get_ref().1);
+    Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))
 }
 
 /// Places for connections.
@@ -165,7 +191,6 @@ mod tests {
     use axum::routing::get;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
 
     /// More than the kernel holds between two processes.
     const BYTES: usize = 32 << 20;

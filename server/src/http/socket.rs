@@ -87,6 +87,11 @@ impl Socket {
     }
 }
 
+/// Whether these next bytes end the client's half: none, or the head of a TLS alert. TLS 1.3 hides the type of a record, but not that it has two bytes.
+fn is_goodbye(next: &[u8]) -> bool {
+    matches!(next, [] | [21, 3, 3, ..] | [23, 3, 3, 0, 19])
+}
+
 impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -121,8 +126,10 @@ impl AsyncWrite for Socket {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.held = None;
         if self.client.0.load(Ordering::Relaxed) {
-            let mut next = [0];
-            if let Poll::Ready(0) = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut next))? {
+            let mut next = [0; 5];
+            if let Poll::Ready(count) = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut next))?
+                && is_goodbye(&next[..count])
+            {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
         }

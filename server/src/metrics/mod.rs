@@ -221,6 +221,10 @@ impl Now {
         }
         let dropped = crate::stderr::dropped() as f64;
         now.counter("sarsen_log_lines_dropped", "Log lines that standard error did not take", dropped);
+        if let Some(expiry) = app.security.expiry() {
+            let help = "When the first of this node's certificates from files ends";
+            now.gauge("sarsen_certificate_expiry_timestamp_seconds", help, expiry.at_s as f64);
+        }
         let bodies = app.bodies.taken() * crate::http::body::STEP;
         now.gauge("sarsen_write_bodies_bytes", "Memory of bodies of writes under way", bodies as f64);
         if let Some(db) = app.opened() {

@@ -3,20 +3,20 @@
 use super::open::reached_at;
 use super::token::Token;
 use crate::app::VERSION;
-use crate::config::{Config, Listen};
+use crate::config::Config;
 use cluster::view::View;
 use std::io::Write;
 use std::net::SocketAddr;
 
 /// Prints it on standard output.
-pub fn print(config: &Config, address: SocketAddr, view: &View, token: &Token) {
-    let text = text(config, address, view, token);
+pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) {
+    let text = text(config, scheme, address, view, token);
     // Standard output may be closed; that is no reason to stop.
     let _ = std::io::stdout().write_all(text.as_bytes()).and_then(|()| std::io::stdout().flush());
 }
 
-fn text(config: &Config, address: SocketAddr, view: &View, token: &Token) -> String {
-    let url = format!("http://{address}");
+fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) -> String {
+    let url = format!("{scheme}://{address}");
     let mut text = format!(
         "Sarsen {VERSION} is ready. Data: {}\n\n  \
          write    {url}/api/v1/write            (remote_write of Prometheus, vmagent, …)\n  \
@@ -38,7 +38,7 @@ fn text(config: &Config, address: SocketAddr, view: &View, token: &Token) -> Str
             token.argument(&config.data_dir),
             nodes + 1
         ));
-        if is_loopback(&config.cluster_listen) {
+        if config.cluster_listen.is_loopback() {
             text.push_str("           (on another machine only after a restart of this one with --cluster-listen ADDRESS:PORT)\n");
         }
     } else {
@@ -46,12 +46,6 @@ fn text(config: &Config, address: SocketAddr, view: &View, token: &Token) -> Str
     }
     text.push_str("  stop     Ctrl-C\n");
     text
-}
-
-fn is_loopback(listen: &Listen) -> bool {
-    let host = listen.0.rsplit_once(':').map_or("", |(host, _)| host);
-    let plain = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || plain.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// The same host with a port that the next node on it can have: ten further, so that cluster and HTTP ports do not meet.
@@ -64,13 +58,14 @@ fn other_port(address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Listen;
 
     #[test]
     fn the_next_node_on_the_same_machine_gets_ports_of_its_own() {
         assert_eq!(other_port("127.0.0.1:7421"), "127.0.0.1:7431");
         assert_eq!(other_port("127.0.0.1:65530"), "127.0.0.1:65520");
         assert_eq!(other_port("127.0.0.1:0"), "127.0.0.1:10");
-        assert!(is_loopback(&Listen("[::1]:7421".into())) && is_loopback(&Listen("localhost:1".into())));
-        assert!(!is_loopback(&Listen("10.0.0.1:7421".into())));
+        assert!(Listen("[::1]:7421".into()).is_loopback() && Listen("localhost:1".into()).is_loopback());
+        assert!(!Listen("10.0.0.1:7421".into()).is_loopback());
     }
 }

@@ -24,7 +24,7 @@ use crate::app::{App, Database};
 use crate::config::{Config, Listen, Sources};
 use crate::http::serve;
 use crate::latency::Foreground;
-use crate::{clock, http, reload, self_scrape, surroundings};
+use crate::{clock, http, reload, security, self_scrape, surroundings};
 use anyhow::Context;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -44,18 +44,20 @@ const LATENCY_INTERVAL: Duration = Duration::from_secs(1);
 pub const SAMPLE_BYTES: u64 = 16;
 
 /// Runs a node until it is told to stop. Everything acknowledged is durable when this returns.
-pub async fn run(config: Config, sources: Sources) -> anyhow::Result<()> {
+pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let (listener, address) = listen(&config.http_listen).await?;
     let app = Arc::new(App::new(config));
     app.config.read_from(sources);
+    app.security.apply(credentials);
+    tokio::spawn(security::watch(app.clone()));
     reload::at_signals(app.clone())?;
     surroundings::log(&app);
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(serve::serve(
         listener,
         http::router(app.clone()),
-        serve::Options::of(&app.config),
+        serve::Options { security: app.security.clone(), ..serve::Options::of(&app.config) },
         until(stopped.clone()),
     ));
 
@@ -77,7 +79,7 @@ pub async fn run(config: Config, sources: Sources) -> anyhow::Result<()> {
         listen = %address,
         "ready"
     );
-    banner::print(&app.config, address, &cluster.view(), &token);
+    banner::print(&app.config, app.security.web().scheme(), address, &cluster.view(), &token);
     let background = [
         tokio::spawn(self_scrape::run(app.clone(), address, until(stopped.clone()))),
         tokio::spawn(clock::watch(app.clone(), until(stopped.clone()))),
@@ -110,13 +112,26 @@ pub async fn run(config: Config, sources: Sources) -> anyhow::Result<()> {
         let _ = task.await;
     }
     cluster.stop().await;
-    let closing = tokio::task::spawn_blocking(move || workers.stop(&engine));
+    let flushes = app.config.shutdown_flush && failure.is_none();
+    let closing = tokio::task::spawn_blocking(move || {
+        if flushes {
+            flush_for_stop(&engine);
+        }
+        workers.stop(&engine)
+    });
     let closed = closing.await.context("closing the data was stopped by a bug")?.context("closing the data");
     match failure {
         // Whatever does not close then may follow from it.
         Some(stop) => Err(stop.into()),
         None => closed.inspect(|()| tracing::info!("stopped")),
     }
+}
+
+/// Writes what is in memory to blocks. A failure only makes the next start slower; it is logged and returned.
+pub fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
+    let error = engine.flush_all().err()?;
+    tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
+    Some(error)
 }
 
 /// Resolves when the channel says so.

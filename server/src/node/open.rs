@@ -179,6 +179,7 @@ fn cluster_options(
     options.http_address = http_address(address, host);
     options.join = config.join.0.clone();
     options.token = Some(token.reveal().to_string());
+    options.tls = app.security.between_nodes(config, token, &app.clock);
     options.zone = config.zone.0.clone();
     options.capacity = config.capacity.get();
     options.standby = config.standby;

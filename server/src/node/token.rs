@@ -62,7 +62,7 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
             Err(error).with_context(|| format!("reading {}", path.display()))
         }
         // A member had one; a wrong new one would only be refused by the others.
-        Err(_) if !config.join.0.is_empty() => bail!(
+        Err(_) if !config.join.0.is_empty() && config.trusts_token() => bail!(
             "joining {} needs its token: give it with --join-token or SARSEN_JOIN_TOKEN; the first node printed it and keeps it \
              in its data directory as `join-token`",
             config.join.0.join(",")
@@ -71,7 +71,7 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
             if member {
                 tracing::info!(file = %path.display(), "there was no join token; a new one was drawn");
             }
-            let drawn = Secret::parse(&format!("{:032x}", random())).context("BUG: a drawn token is none")?;
+            let drawn = Secret::parse(&cluster::transport::Token::draw(random())).context("BUG: a drawn token is none")?;
             Ok(Token::Drawn(drawn))
         }
     }
@@ -106,7 +106,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config { data_dir: dir.path().to_path_buf(), ..Config::default() };
         let drawn = choose(&config, false, || 7).unwrap();
-        assert_eq!(drawn.argument(dir.path()), format!("{:032x}", 7));
+        assert_eq!(drawn.argument(dir.path()), format!("tls-{:032x}", 7));
         keep(dir.path(), drawn.secret()).unwrap();
         let kept = choose(&config, true, || 8).unwrap();
         assert_eq!(kept, Token::Kept(drawn.secret().clone()));

@@ -1,0 +1,131 @@
+//! The command line's credentials: from a named profile, or from the environment. No flag takes one, since `ps` shows flags.
+
+use crate::config;
+use crate::security::files::Files;
+use anyhow::{Context, Result, bail};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::env;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+
+/// Where a node listens by default.
+const URL: &str = "http://127.0.0.1:7420";
+
+/// A process of the command line has one.
+static CHOSEN: OnceLock<Profile> = OnceLock::new();
+
+/// How a database is reached. Without a named profile, each key is read from `SARSEN_` and its name in capitals.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Profile {
+    url: Option<String>,
+    bearer_token: Option<String>,
+    bearer_token_file: Option<String>,
+    username: Option<String>,
+    password: Option<String>,
+    password_file: Option<String>,
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
+    /// What paths are relative to.
+    #[serde(skip)]
+    dir: PathBuf,
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Uses the profile of this name from now on.
+pub fn choose(name: &str) -> Result<()> {
+    let home =
+        variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".config")));
+    let dir = home
+        .context("profiles are in the home folder, and there is none; set XDG_CONFIG_HOME")?
+        .join("sarsen");
+    let path = dir.join("profiles.yaml");
+    let mut all: BTreeMap<String, Profile> =
+        config::parse(&path.display().to_string(), &config::read(&path)?)?;
+    let Some(profile) = all.remove(name) else {
+        bail!("{} has no profile {name:?}; it has {:?}", path.display(), all.keys());
+    };
+    assert!(CHOSEN.set(Profile { dir, ..profile }).is_ok(), "BUG: a profile is chosen twice");
+    Ok(())
+}
+
+/// The node to ask when no flag names one. A profile goes before `SARSEN_URL`, so that its credentials do not reach another database by accident.
+pub fn url() -> &'static str {
+    let chosen = CHOSEN.get().and_then(|profile| profile.url.as_deref());
+    chosen.or_else(|| Some(variable("SARSEN_URL")?.leak())).unwrap_or(URL)
+}
+
+impl Profile {
+    /// The one that was chosen, or else the environment.
+    pub(super) fn current() -> &'static Profile {
+        let read = |key| variable(&config::variable(key));
+        CHOSEN.get_or_init(|| Profile {
+            bearer_token: read("bearer_token"),
+            bearer_token_file: read("bearer_token_file"),
+            username: read("username"),
+            password: read("password"),
+            password_file: read("password_file"),
+            ca_file: read("ca_file"),
+            cert_file: read("cert_file"),
+            key_file: read("key_file"),
+            ..Profile::default()
+        })
+    }
+
+    fn secret(&self, text: &Option<String>, file: &Option<String>) -> Result<Option<String>> {
+        let (None, Some(file)) = (text, file) else { return Ok(text.clone()) };
+        Ok(Some(config::read(&self.dir.join(file))?.trim_end_matches(['\r', '\n']).to_owned()))
+    }
+
+    /// The value of the `Authorization` header.
+    pub(super) fn authorization(&self) -> Result<Option<String>> {
+        let token = self.secret(&self.bearer_token, &self.bearer_token_file)?;
+        Ok(match (token, &self.username, self.secret(&self.password, &self.password_file)?) {
+            (None, None, None) => None,
+            (Some(token), None, None) => Some(format!("Bearer {}", token.trim())),
+            (None, Some(name), Some(password)) => {
+                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
+            }
+            _ => bail!(
+                "credentials are either a bearer token, or a username with a password; check the profile, or the variables SARSEN_…"
+            ),
+        })
+    }
+
+    /// The authorities to trust, by default those of the system, and the client's certificate.
+    pub(super) fn tls(&self) -> Result<TlsConfig> {
+        let pem = |file: &str| Files::default().pem(&self.dir.join(file));
+        let convert = |all: Vec<rustls::pki_types::CertificateDer>| -> Vec<Certificate<'static>> {
+            all.iter().map(|one| Certificate::from_der(one).to_owned()).collect()
+        };
+        let roots = match &self.ca_file {
+            Some(file) => pem(file)?.certificates()?,
+            None => rustls_native_certs::load_native_certs().certs,
+        };
+        let own = match (&self.cert_file, &self.key_file) {
+            (Some(chain), Some(key)) => {
+                let (chain, key) = (pem(chain)?, pem(key)?);
+                Files::default().certified_key(&chain, &key)?;
+                Some(ClientCert::new_with_certs(
+                    &convert(chain.certificates()?),
+                    PrivateKey::from_pem(key.text.as_bytes())?,
+                ))
+            }
+            (None, None) => None,
+            _ => bail!("a client certificate needs both `cert_file` and `key_file`"),
+        };
+        Ok(TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
+            .root_certs(RootCerts::new_with_certs(&convert(roots)))
+            .client_cert(own)
+            .build())
+    }
+}

@@ -1,0 +1,65 @@
+//! The role that a route needs, and the answer to a request that lacks it.
+
+use super::Rejected;
+use super::error::{ApiError, Kind};
+use crate::app::App;
+use crate::security::accounts::Role;
+use crate::security::web::Denial;
+use axum::body::Body;
+use axum::http::{HeaderValue, Method, Request, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+/// Which clients a route serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// All, also without TLS: the probes of load balancers and of Kubernetes have no credentials.
+    Probe,
+    /// Those with this role.
+    Only(Role),
+    /// `GET` needs `read`, other methods `admin`.
+    Setting,
+}
+
+impl Access {
+    fn role(self, method: &Method) -> Option<Role> {
+        match self {
+            Access::Probe => None,
+            Access::Only(role) => Some(role),
+            Access::Setting if method == Method::GET => Some(Role::Read),
+            Access::Setting => Some(Role::Admin),
+        }
+    }
+
+    /// Hands a request on to its route, or refuses it before its body is read.
+    pub(super) async fn guard(self, app: &App, request: Request<Body>, next: Next) -> Response {
+        if let Some(role) = self.role(request.method()) {
+            let caller = request.extensions().get().expect("BUG: a request without its caller");
+            let authorization = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+            if let Err(denial) = app.security.web().admit(caller, authorization, role).await {
+                return refusal(denial, role);
+            }
+        }
+        next.run(request).await
+    }
+}
+
+fn refusal(denial: Denial, role: Role) -> Response {
+    let role = role.word();
+    let unauthorized = |text: &str| ApiError::new(Kind::Unauthorized, text).by(Rejected("unauthorized"));
+    let forbidden = |text: &str| ApiError::new(Kind::Forbidden, text).by(Rejected("forbidden"));
+    let error = match denial {
+        Denial::Plain => ApiError::bad_data("this port speaks TLS; use https://").by(Rejected("plain_http")),
+        Denial::Certificate => forbidden("this needs a client certificate that `tls_server_config` allows"),
+        Denial::Anonymous => unauthorized(&format!("this needs credentials with the role `{role}`")),
+        Denial::Wrong => unauthorized("the user, the password or the token is wrong"),
+        Denial::Role => forbidden(&format!("these credentials lack the role `{role}`")),
+        Denial::Crowded => ApiError::busy("too many wrong credentials came from this address", 5)
+            .by(Rejected("failed_logins")),
+        Denial::Rate => {
+            ApiError::busy("more requests than `rate_limit` allows", 1).by(Rejected("rate_limit"))
+        }
+    };
+    let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"Sarsen\", charset=\"UTF-8\"")];
+    ((error.kind == Kind::Unauthorized).then_some(challenge), error).into_response()
+}

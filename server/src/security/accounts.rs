@@ -1,0 +1,125 @@
+//! Users, tokens and client certificates, and the roles of each.
+
+use anyhow::{Result, ensure};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::ops::BitOr;
+
+/// What a client may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Query, and look at the status.
+    Read,
+    /// Send samples.
+    Write,
+    /// Everything.
+    Admin,
+}
+
+impl Role {
+    /// All of them.
+    pub const ALL: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
+
+    /// As it is written.
+    pub fn word(self) -> &'static str {
+        match self {
+            Role::Read => "read",
+            Role::Write => "write",
+            Role::Admin => "admin",
+        }
+    }
+}
+
+/// A set of roles. `admin` includes the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "Vec<Role>")]
+pub struct Roles(u8);
+
+impl Roles {
+    /// Whether they allow what needs this role.
+    pub fn allow(self, role: Role) -> bool {
+        self.0 & (Roles::from(role) | Role::Admin.into()).0 != 0
+    }
+}
+
+impl From<Role> for Roles {
+    fn from(role: Role) -> Roles {
+        Roles(1 << role as u8)
+    }
+}
+
+impl From<Vec<Role>> for Roles {
+    fn from(roles: Vec<Role>) -> Roles {
+        roles.into_iter().map(Roles::from).fold(Roles::default(), Roles::bitor)
+    }
+}
+
+impl BitOr for Roles {
+    type Output = Roles;
+
+    fn bitor(self, other: Roles) -> Roles {
+        Roles(self.0 | other.0)
+    }
+}
+
+/// The SHA-256 of a secret. Comparing these tells nothing of the secret by its time.
+pub(super) type Fingerprint = [u8; 32];
+
+pub(super) fn fingerprint(secret: &[u8]) -> Fingerprint {
+    digest(&SHA256, secret).as_ref().try_into().expect("BUG: SHA-256 has 32 bytes")
+}
+
+/// What can stand in an `Authorization` header.
+#[derive(Default)]
+pub(super) struct Accounts {
+    /// By name: the bcrypt hash of the password.
+    users: BTreeMap<String, (String, Roles)>,
+    tokens: BTreeMap<Fingerprint, Roles>,
+}
+
+impl Accounts {
+    pub fn add_user(&mut self, name: String, hash: String, roles: Roles) -> Result<()> {
+        ensure!(
+            hash.parse::<bcrypt::HashParts>().is_ok(),
+            "the password of {name:?} is no bcrypt hash; `htpasswd -nBC 10 {name}` makes one"
+        );
+        self.users.insert(name, (hash, roles));
+        Ok(())
+    }
+
+    pub fn add_token(&mut self, name: &str, token: &str, roles: Roles) -> Result<()> {
+        let token = token.trim();
+        ensure!(
+            !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
+            "the token {name:?} must be one word of ASCII; `openssl rand -hex 24` makes one"
+        );
+        let known = self.tokens.entry(fingerprint(token.as_bytes())).or_default();
+        *known = *known | roles;
+        Ok(())
+    }
+
+    /// The roles of an `Authorization` header, if it is right. With a password this takes as long as bcrypt does.
+    pub fn verify(&self, header: &[u8]) -> Option<Roles> {
+        let (scheme, value) = str::from_utf8(header).ok()?.split_once(' ')?;
+        let token = |token: &[u8]| self.tokens.get(&fingerprint(token)).copied();
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return token(value.trim().as_bytes());
+        }
+        let pair =
+            BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let colon = pair.iter().position(|byte| *byte == b':')?;
+        let (name, password) = (str::from_utf8(&pair[..colon]).ok()?, &pair[colon + 1..]);
+        // A browser can send a token only as a password.
+        token(password).or_else(|| {
+            let user = self.users.get(name);
+            // An unknown name takes as long as a known one.
+            let (hash, _) = user.or(self.users.values().next())?;
+            let is_right = bcrypt::verify(password, hash).unwrap_or(false);
+            user.filter(|_| is_right).map(|(_, roles)| *roles)
+        })
+    }
+}

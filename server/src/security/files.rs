@@ -1,0 +1,129 @@
+//! Reads certificates, keys and secrets, and keeps a digest of them to notice a change by.
+
+use crate::config;
+use anyhow::{Context, Result, anyhow, ensure};
+use ring::digest;
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The end of a certificate is a condition this long before it, but only in the last quarter of its life: short ones are renewed at a third.
+const WARNING_S: i64 = 14 * 86_400;
+
+/// Text in PEM.
+pub struct Pem {
+    /// The file or the key that it is from, for messages.
+    pub origin: String,
+    /// The text.
+    pub text: String,
+}
+
+impl Pem {
+    /// Its certificates, at least one.
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
+        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.text.as_bytes()).collect();
+        let all = all.with_context(|| format!("{} is damaged", self.origin))?;
+        ensure!(
+            !all.is_empty(),
+            "{} has no certificate; it needs PEM (-----BEGIN CERTIFICATE-----)",
+            self.origin
+        );
+        Ok(all)
+    }
+
+    /// Its certificates as authorities.
+    pub fn roots(&self) -> Result<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        for certificate in self.certificates()? {
+            roots.add(certificate).with_context(|| format!("{} is damaged", self.origin))?;
+        }
+        Ok(roots)
+    }
+}
+
+/// When a certificate ends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expiry {
+    /// Seconds since the epoch.
+    pub at_s: i64,
+    life_s: i64,
+    origin: String,
+}
+
+impl Expiry {
+    /// A sentence, if it is time to renew the certificate.
+    pub fn warning(&self, now_s: i64) -> Option<String> {
+        let at = jiff::Timestamp::from_second(self.at_s).ok()?;
+        let verb = if now_s > self.at_s { "expired" } else { "expires" };
+        (self.at_s - now_s < WARNING_S.min(self.life_s / 4)).then(|| {
+            format!("the certificate in {} {verb} at {at}; replace it, which needs no restart", self.origin)
+        })
+    }
+}
+
+/// One reading of several files.
+pub struct Files {
+    digest: digest::Context,
+    expiries: Vec<Expiry>,
+}
+
+impl Default for Files {
+    fn default() -> Files {
+        Files { digest: digest::Context::new(&digest::SHA256), expiries: Vec::new() }
+    }
+}
+
+impl Files {
+    /// The text of a file.
+    pub fn text(&mut self, path: &Path) -> Result<String> {
+        let text = config::read(path)?;
+        self.digest.update(path.as_os_str().as_encoded_bytes());
+        self.digest.update(text.as_bytes());
+        Ok(text)
+    }
+
+    /// A file in PEM.
+    pub fn pem(&mut self, path: &Path) -> Result<Pem> {
+        Ok(Pem { origin: path.display().to_string(), text: self.text(path)? })
+    }
+
+    /// A chain and its key, which must belong together.
+    pub fn certified_key(&mut self, chain: &Pem, key: &Pem) -> Result<Arc<CertifiedKey>> {
+        let certificates = chain.certificates()?;
+        let (_, leaf) = x509_parser::parse_x509_certificate(&certificates[0])
+            .with_context(|| format!("{} is damaged", chain.origin))?;
+        let at_s = leaf.validity().not_after.timestamp();
+        let life_s = at_s - leaf.validity().not_before.timestamp();
+        self.expiries.push(Expiry { at_s, life_s, origin: chain.origin.clone() });
+        let private = PrivateKeyDer::from_pem_slice(key.text.as_bytes())
+            .map_err(|_| anyhow!("{} has no private key; it needs PEM without a passphrase", key.origin))?;
+        let certified =
+            CertifiedKey::from_der(certificates, private, &rustls::crypto::ring::default_provider());
+        certified.map(Arc::new).with_context(|| {
+            format!("the key in {} cannot be used with the certificate in {}", key.origin, chain.origin)
+        })
+    }
+
+    /// The digest of all that was read, and the certificate that ends first.
+    pub(super) fn finish(self) -> (Vec<u8>, Option<Expiry>) {
+        (self.digest.finish().as_ref().to_vec(), self.expiries.into_iter().min())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_is_announced_two_weeks_ahead_unless_the_certificate_is_short() {
+        let warns = |life_days: i64, left_days: i64| {
+            Expiry { at_s: left_days * 86_400, life_s: life_days * 86_400, origin: "a.pem".into() }.warning(0)
+        };
+        assert_eq!((warns(90, 15), warns(6, 2)), (None, None));
+        assert!(warns(90, 13).unwrap().contains("a.pem expires at 1970-01-14"));
+        assert!(warns(6, -1).unwrap().contains("expired"));
+    }
+}

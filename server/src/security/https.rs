@@ -1,0 +1,208 @@
+//! `tls_server_config` of the web configuration, with the keys and values that Prometheus has.
+
+use super::files::{Files, Pem};
+use crate::config;
+use anyhow::{Context, Result, bail, ensure};
+use cluster::transport::tls::KeyOnly;
+use rustls::crypto::CryptoProvider;
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
+use rustls::version::{TLS12, TLS13};
+use rustls::{NamedGroup, ServerConfig, ServerConnection};
+use serde::Deserialize;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use x509_parser::extensions::GeneralName;
+
+/// As it is written. An empty text is as good as none.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Section {
+    cert: String,
+    cert_file: String,
+    key: String,
+    key_file: String,
+    client_ca: String,
+    client_ca_file: String,
+    client_auth_type: ClientAuth,
+    #[serde(deserialize_with = "config::or_default")]
+    client_allowed_sans: Vec<String>,
+    min_version: Option<Version>,
+    max_version: Option<Version>,
+    #[serde(deserialize_with = "config::or_default")]
+    cipher_suites: Vec<String>,
+    prefer_server_cipher_suites: Option<bool>,
+    #[serde(deserialize_with = "config::or_default")]
+    curve_preferences: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+enum ClientAuth {
+    #[default]
+    #[serde(alias = "")]
+    NoClientCert,
+    RequestClientCert,
+    #[serde(alias = "RequireClientCert")]
+    RequireAnyClientCert,
+    VerifyClientCertIfGiven,
+    RequireAndVerifyClientCert,
+}
+
+#[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum Version {
+    Tls10,
+    Tls11,
+    Tls12,
+    Tls13,
+}
+
+/// TLS of the HTTP port.
+pub struct Https {
+    /// For handshakes.
+    pub config: Arc<ServerConfig>,
+    client_auth: ClientAuth,
+    allowed_names: Vec<String>,
+}
+
+/// What a connection says of its client. Every request has it as an extension.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Where it comes from.
+    pub address: IpAddr,
+    /// Whether it speaks TLS.
+    pub is_encrypted: bool,
+    /// The alternative names in its certificate, if that was verified.
+    pub names: Option<Arc<[String]>>,
+}
+
+impl Section {
+    /// `None`: the section asks for no TLS. Paths are relative to `dir`.
+    pub(super) fn build(self, dir: &Path, files: &mut Files) -> Result<Option<Https>> {
+        let mut pem = |key: &str, text: &str, path: &str| match (text, path) {
+            ("", "") => Ok(None),
+            (_, "") => Ok(Some(Pem { origin: format!("`{key}`"), text: text.to_owned() })),
+            _ => files.pem(&dir.join(path)).map(Some),
+        };
+        let authority = pem("client_ca", &self.client_ca, &self.client_ca_file)?;
+        let own = match (pem("cert", &self.cert, &self.cert_file)?, pem("key", &self.key, &self.key_file)?) {
+            (Some(chain), Some(key)) => files.certified_key(&chain, &key)?,
+            (None, None) if authority.is_none() && self.client_auth_type == ClientAuth::NoClientCert => {
+                return Ok(None);
+            }
+            _ => bail!("TLS needs `cert_file` and `key_file`"),
+        };
+        let wanted = self.min_version.unwrap_or(Version::Tls12)..=self.max_version.unwrap_or(Version::Tls13);
+        let versions = [(Version::Tls12, &TLS12), (Version::Tls13, &TLS13)];
+        let versions: Vec<_> =
+            versions.iter().filter(|(name, _)| wanted.contains(name)).map(|pair| pair.1).collect();
+        ensure!(!versions.is_empty(), "`min_version` and `max_version` must allow TLS12 or TLS13");
+        let mut config = ServerConfig::builder_with_provider(self.provider()?.into())
+            .with_protocol_versions(&versions)?
+            .with_client_cert_verifier(self.verifier(authority)?)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        config.ignore_client_order = self.prefer_server_cipher_suites.unwrap_or(true);
+        let https = Https {
+            config: config.into(),
+            client_auth: self.client_auth_type,
+            allowed_names: self.client_allowed_sans,
+        };
+        ensure!(
+            https.allowed_names.is_empty() || https.verifies_clients(),
+            "`client_allowed_sans` needs `client_auth_type: RequireAndVerifyClientCert`"
+        );
+        Ok(Some(https))
+    }
+
+    /// Ciphers and curves that are listed and not implemented are left out. As in Go, those of TLS 1.3 cannot be chosen.
+    fn provider(&self) -> Result<CryptoProvider> {
+        let mut provider = rustls::crypto::ring::default_provider();
+        if !self.cipher_suites.is_empty() {
+            let is_listed = |name: &str| self.cipher_suites.iter().any(|listed| listed == name);
+            provider
+                .cipher_suites
+                .retain(|suite| suite.tls13().is_some() || suite.suite().as_str().is_some_and(is_listed));
+        }
+        if !self.curve_preferences.is_empty() {
+            let group = |name: &String| {
+                let wanted = match name.as_str() {
+                    "X25519" => NamedGroup::X25519,
+                    "CurveP256" => NamedGroup::secp256r1,
+                    "CurveP384" => NamedGroup::secp384r1,
+                    _ => return None,
+                };
+                provider.kx_groups.iter().copied().find(|group| group.name() == wanted)
+            };
+            provider.kx_groups = self.curve_preferences.iter().filter_map(group).collect();
+            ensure!(
+                !provider.kx_groups.is_empty(),
+                "`curve_preferences` needs one of X25519, CurveP256, CurveP384"
+            );
+        }
+        Ok(provider)
+    }
+
+    fn verifier(&self, authority: Option<Pem>) -> Result<Arc<dyn ClientCertVerifier>> {
+        let verifying = || {
+            let authority = authority.as_ref().context("this `client_auth_type` needs `client_ca_file`")?;
+            anyhow::Ok(WebPkiClientVerifier::builder(authority.roots()?.into()))
+        };
+        Ok(match self.client_auth_type {
+            ClientAuth::NoClientCert if authority.is_some() => {
+                bail!(
+                    "`client_ca_file` has no effect without `client_auth_type`; set it to RequireAndVerifyClientCert"
+                )
+            }
+            ClientAuth::NoClientCert => WebPkiClientVerifier::no_client_auth(),
+            ClientAuth::RequestClientCert => Arc::new(KeyOnly { is_mandatory: false }),
+            ClientAuth::RequireAnyClientCert => Arc::new(KeyOnly { is_mandatory: true }),
+            ClientAuth::VerifyClientCertIfGiven => verifying()?.allow_unauthenticated().build()?,
+            ClientAuth::RequireAndVerifyClientCert => verifying()?.build()?,
+        })
+    }
+}
+
+impl Https {
+    pub(super) fn verifies_clients(&self) -> bool {
+        matches!(
+            self.client_auth,
+            ClientAuth::VerifyClientCertIfGiven | ClientAuth::RequireAndVerifyClientCert
+        )
+    }
+
+    /// Whether only clients with a verified certificate are served.
+    pub(super) fn requires_certificate(&self) -> bool {
+        self.client_auth == ClientAuth::RequireAndVerifyClientCert || !self.allowed_names.is_empty()
+    }
+
+    /// Whether a client has the certificate that is asked for now. Its connection may be older than that rule.
+    pub(super) fn allows(&self, caller: &Caller) -> bool {
+        match &caller.names {
+            None => !self.requires_certificate(),
+            Some(names) => {
+                self.allowed_names.is_empty() || names.iter().any(|name| self.allowed_names.contains(name))
+            }
+        }
+    }
+
+    /// [`Caller::names`] of a connection that was made with this configuration.
+    pub fn verified_names(&self, connection: &ServerConnection) -> Option<Arc<[String]>> {
+        let leaf = connection.peer_certificates().filter(|_| self.verifies_clients())?.first()?;
+        let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;
+        let names =
+            leaf.subject_alternative_name().ok()?.into_iter().flat_map(|all| &all.value.general_names);
+        let text = |name: &GeneralName| match *name {
+            GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
+                Some(name.to_owned())
+            }
+            GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+            GeneralName::IPAddress(bytes) => {
+                Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string())
+            }
+            _ => None,
+        };
+        Some(names.filter_map(text).collect())
+    }
+}

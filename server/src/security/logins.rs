@@ -1,0 +1,127 @@
+//! Verifies credentials once, and slows down guessing.
+//!
+//! Credentials that are new from an address take turns, and a wrong one pauses the next, right or wrong: a quick answer to the right guess would
+//! make the pause useless. Credentials that the address has sent before need no turn, so a guesser holds up no working client beside it.
+
+use super::accounts::{Accounts, Fingerprint, Roles, fingerprint};
+use quick_cache::sync::Cache;
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// After wrong credentials.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The longest wait for a turn.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Addresses share so many queues.
+const QUEUES: usize = 256;
+/// Pairs of address and credentials whose outcome is kept.
+const KNOWN_MAX: usize = 16_384;
+
+/// Why credentials were not accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    Wrong,
+    /// They got no turn, and were not looked at.
+    Crowded,
+}
+
+/// Accounts, and what was tried on them. Changed accounts get a new one.
+pub(super) struct Logins {
+    accounts: Arc<Accounts>,
+    known: Cache<(IpAddr, Fingerprint), Option<Roles>>,
+    /// When the next turn of each queue may begin.
+    queues: Vec<Mutex<Instant>>,
+    spread: RandomState,
+    /// bcrypt gets one core.
+    core: Arc<Semaphore>,
+}
+
+impl Logins {
+    pub fn new(accounts: Accounts) -> Logins {
+        let now = Instant::now();
+        Logins {
+            accounts: accounts.into(),
+            known: Cache::new(KNOWN_MAX),
+            queues: (0..QUEUES).map(|_| Mutex::new(now)).collect(),
+            spread: RandomState::new(),
+            core: Semaphore::new(1).into(),
+        }
+    }
+
+    /// The roles of an `Authorization` header.
+    pub async fn check(&self, from: IpAddr, header: &[u8]) -> Result<Roles, Failure> {
+        let key = (network(from), fingerprint(header));
+        let roles = match self.known.get(&key) {
+            Some(known) => known,
+            None => self.verify(key, header).await?,
+        };
+        if roles.is_none() {
+            sleep(PAUSE).await;
+        }
+        roles.ok_or(Failure::Wrong)
+    }
+
+    async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Roles>, Failure> {
+        let queue = &self.queues[self.spread.hash_one(key.0) as usize % QUEUES];
+        let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::Crowded)?;
+        if let Some(known) = self.known.get(&key) {
+            return Ok(known);
+        }
+        sleep_until(*next).await;
+        let core = self.core.clone().acquire_owned().await.expect("BUG: never closed");
+        // Before the outcome is known: a client that hangs up pauses the queue, too.
+        *next = Instant::now() + PAUSE;
+        let (accounts, header) = (self.accounts.clone(), header.to_vec());
+        let verifying = tokio::task::spawn_blocking(move || {
+            let _core = core;
+            accounts.verify(&header)
+        });
+        let roles = verifying.await.map_err(|_| Failure::Crowded)?;
+        match roles {
+            Some(_) => *next = Instant::now(),
+            None => tracing::warn!(from = %key.0, "a client sent wrong credentials"),
+        }
+        self.known.insert(key, roles);
+        Ok(roles)
+    }
+}
+
+/// One machine can have a whole /64 of IPv6.
+fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::accounts::Role;
+
+    #[tokio::test(start_paused = true)]
+    async fn guesses_take_turns_and_a_working_client_beside_them_does_not_wait() {
+        let mut accounts = Accounts::default();
+        accounts.add_token("a", "working", Role::Write.into()).unwrap();
+        accounts.add_token("b", "guess99", Role::Admin.into()).unwrap();
+        let (logins, from) = (Arc::new(Logins::new(accounts)), IpAddr::from([192, 0, 2, 1]));
+        assert_eq!(logins.check(from, b"Bearer working").await, Ok(Role::Write.into()));
+        let mut guesses = tokio::task::JoinSet::new();
+        for number in 0..100 {
+            let logins = logins.clone();
+            guesses
+                .spawn(async move { logins.check(from, format!("Bearer guess{number}").as_bytes()).await });
+        }
+        assert_eq!(guesses.join_next().await.unwrap().unwrap(), Err(Failure::Wrong));
+        let before = Instant::now();
+        assert!(logins.check(from, b"Bearer working").await.is_ok() && Instant::now() == before);
+        let outcomes = guesses.join_all().await;
+        assert!(outcomes.iter().all(Result::is_err), "the right guess got no turn");
+        let tried = outcomes.iter().filter(|outcome| **outcome == Err(Failure::Wrong)).count();
+        assert!((9..=12).contains(&tried), "{tried}");
+    }
+}

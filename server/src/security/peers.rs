@@ -1,0 +1,57 @@
+//! What the settings `cluster_tls*` mean for the connections between nodes.
+
+use super::files::Files;
+use crate::config::{ClusterTls, Config, Secret};
+use anyhow::{Result, bail, ensure};
+use cluster::transport::Token;
+use cluster::transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
+use std::sync::Arc;
+
+/// A shorter token may be found by trying, with nothing but a certificate of its cluster.
+const TOKEN_BYTES_SAFE: usize = 16;
+
+/// The certificates that the user provides.
+pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
+    let own = match (&config.cluster_tls_cert_file.0, &config.cluster_tls_key_file.0) {
+        (Some(chain), Some(key)) => {
+            let (chain, key) = (files.pem(chain)?, files.pem(key)?);
+            Some(files.certified_key(&chain, &key)?)
+        }
+        (None, None) => None,
+        _ => bail!("`cluster_tls_cert_file` and `cluster_tls_key_file` go together; set both"),
+    };
+    let roots = config.cluster_tls_ca_file.0.as_ref().map(|path| files.pem(path)?.roots()).transpose()?;
+    ensure!(
+        own.is_none() || roots.is_some(),
+        "`cluster_tls_cert_file` needs `cluster_tls_ca_file`, to verify other nodes by"
+    );
+    ensure!(
+        roots.is_none() || config.cluster_tls != ClusterTls::Off,
+        "`cluster_tls_ca_file` is set and `cluster_tls` is off; remove one"
+    );
+    let trust = roots.map(|roots| Trust { roots, name: config.cluster_tls_name.clone() });
+    Ok(Provided { own, trust, is_exclusive: !config.trusts_token() })
+}
+
+/// `None`: it is turned off.
+pub fn tls(config: &Config, token: &Secret, clock: &model::Clock, provided: Provided) -> Option<Arc<Tls>> {
+    let fallback = match config.cluster_tls {
+        ClusterTls::Off => return None,
+        ClusterTls::Optional => Fallback::Always,
+        ClusterTls::Auto => Fallback::Proven,
+        ClusterTls::Required => Fallback::Never,
+    };
+    if config.trusts_token()
+        && token.reveal().len() < TOKEN_BYTES_SAFE
+        && !config.cluster_listen.is_loopback()
+    {
+        tracing::warn!(
+            "the join token is short enough to be guessed; docs/security.md says how to change it"
+        );
+    }
+    let convert = |secret: &Secret| Token::new(secret.reveal()).expect("BUG: a secret that is no token");
+    let previous = config.join_token_previous.as_ref().map(convert);
+    let credentials = Credentials::new(&convert(token), previous.as_ref(), clock.clone());
+    credentials.provide(provided);
+    Some(Arc::new(Tls::new(credentials, fallback)))
+}
