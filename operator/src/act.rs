@@ -8,6 +8,8 @@ use crate::database::{self, Client as Database};
 use crate::observe::ready_ips;
 use crate::plan::{Action, End, Facts, Note, Observed, Request, Shared};
 use crate::render;
+use crate::render::security::{self, Origin};
+use crate::secrets;
 use hyper::Method;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
@@ -29,6 +31,12 @@ pub enum Error {
     /// The database.
     #[error(transparent)]
     Database(#[from] database::Error),
+    /// A certificate could not be made.
+    #[error(transparent)]
+    Certificate(#[from] rcgen::Error),
+    /// The API server does not know the kind Certificate.
+    #[error("cert-manager is not installed: install it, or remove spec.security.tls.issuerRef")]
+    NoCertManager,
     /// What it is about is not there any more.
     #[error("{0} is not there any more")]
     Gone(String),
@@ -66,7 +74,7 @@ impl Error {
     pub fn refusal(&self) -> Option<String> {
         match self {
             Error::Kube(kube::Error::Api(status)) => Some(status.message.clone()),
-            Error::Database(database::Error::Refused { .. }) => Some(self.to_string()),
+            Error::Database(database::Error::Refused { .. }) | Error::NoCertManager => Some(self.to_string()),
             _ => None,
         }
     }
@@ -113,8 +121,18 @@ impl Hands<'_> {
             Action::RemoveFinalizer => {
                 Ok(set_finalizer(self.client, self.cluster, names::FINALIZER, false).await?)
             }
-            Action::CreateToken => self.create_token().await,
-            Action::Apply(shared) => self.apply(shared).await,
+            Action::CreateToken => {
+                self.create_secret(&render::token_secret(self.cluster, &secrets::join_token())).await
+            }
+            Action::Apply(shared) if shared.kind == "Secret" => self.generate(&shared.name).await,
+            Action::Apply(shared) => self.apply(shared).await.map_err(|error| match error {
+                Error::Kube(kube::Error::Api(status))
+                    if status.code == 404 && shared.kind == "Certificate" =>
+                {
+                    Error::NoCertManager
+                }
+                error => error,
+            }),
             Action::DeleteShared(shared) => self.delete_shared(shared).await,
             Action::CreateClaim { instance, group, replaces } => {
                 self.create_claim(instance, group, replaces.as_ref()).await
@@ -188,12 +206,21 @@ impl Hands<'_> {
         }
     }
 
-    async fn create_token(&self) -> Result<(), Error> {
-        let mut bytes = [0; 24];
-        getrandom::fill(&mut bytes).expect("the operating system has no randomness");
-        let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    /// Makes a Secret of `spec.security`.
+    async fn generate(&self, name: &str) -> Result<(), Error> {
+        let data = match security::secrets(self.cluster).iter().find(|(secret, _)| secret == name) {
+            Some((_, Origin::Tokens)) => secrets::tokens(),
+            Some((_, Origin::SelfSigned)) => {
+                secrets::certificate(security::dns_names(self.cluster), self.observed.now)?
+            }
+            _ => return Err(Error::Gone(format!("Secret {name}"))),
+        };
+        self.create_secret(&render::secret(self.cluster, name.to_owned(), data)).await
+    }
+
+    async fn create_secret(&self, secret: &Secret) -> Result<(), Error> {
         let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace());
-        match api.create(&PostParams::default(), &render::token_secret(self.cluster, &token)).await {
+        match api.create(&PostParams::default(), secret).await {
             // It outlives the cluster object: the claims of an earlier one are of no use without it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             other => Ok(other.map(drop)?),

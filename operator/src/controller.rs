@@ -7,7 +7,6 @@
 
 use crate::act::{self as doing, Hands, set_finalizer};
 use crate::api::{ClusterStatus, SarsenCluster, names};
-use crate::database::Client as Database;
 use crate::events::Events;
 use crate::metrics::Metrics;
 use crate::observe::{Ended, Eyes, Key, Look, Triggers};
@@ -56,8 +55,6 @@ pub struct Context {
     pub client: Client,
     /// What there is.
     pub eyes: Eyes,
-    /// For the database.
-    pub database: Database,
     /// What is counted.
     pub metrics: Arc<Metrics>,
     /// For Events.
@@ -239,7 +236,7 @@ async fn act(
     observed: &Observed,
     plan: &Plan,
 ) -> (Outcome, BTreeSet<usize>) {
-    let hands = Hands { client: &context.client, database: &context.database, cluster, observed };
+    let hands = Hands { client: &context.client, database: &context.eyes.nodes(key), cluster, observed };
     let (mut worst, mut done) = (Outcome::Nothing, BTreeSet::new());
     let mut refused = BTreeSet::new();
     for (place, action) in plan.actions.iter().enumerate() {

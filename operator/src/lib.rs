@@ -20,5 +20,6 @@ pub mod plugin;
 pub mod refusals;
 pub mod render;
 pub mod run;
+mod secrets;
 #[cfg(test)]
 mod told;

@@ -125,19 +125,18 @@ async fn act(client: Client, args: RunArgs, metrics: Arc<Metrics>, ended: watch:
         };
         sight.tell();
         let (caches, triggers) = Caches::watch(&client, &args.namespace, sight);
-        let database = Database::default();
+        let database = Database::new(kube::Api::namespaced(client.clone(), &args.namespace));
         let reporter = Reporter { controller: MANAGER.into(), instance: Some(args.identity.clone()) };
         let context = Arc::new(Context {
             client: client.clone(),
             eyes: Eyes {
                 client: client.clone(),
                 caches,
-                database: database.clone(),
+                database,
                 me: format!("{MANAGER}/{}", args.namespace),
                 has_monitors: sight.monitors,
                 memory: HashMap::new().into(),
             },
-            database,
             metrics: metrics.clone(),
             events: Events::new(client.clone(), reporter),
             put_off: HashMap::new().into(),

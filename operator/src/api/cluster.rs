@@ -1,6 +1,6 @@
 //! `SarsenCluster`: a database.
 
-use super::{ClusterStatus, Grace, Span, schema};
+use super::{ClusterStatus, Grace, Security, Span, schema};
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::{CustomResource, KubeSchema};
@@ -125,6 +125,10 @@ pub struct ClusterSpec {
     /// Whether voluntary disruptions, such as draining a machine, are held back while copies are missing.
     #[serde(default)]
     pub disruption_budget: DisruptionBudget,
+
+    /// Authentication, TLS and a NetworkPolicy.
+    #[serde(default)]
+    pub security: Security,
 
     /// How the database is watched.
     #[serde(default)]

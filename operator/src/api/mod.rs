@@ -11,6 +11,7 @@ mod drill;
 mod duration;
 mod namespace;
 mod schema;
+mod security;
 mod status;
 
 pub use cluster::*;
@@ -18,6 +19,7 @@ pub use drill::*;
 pub use duration::{Grace, Span};
 pub use namespace::*;
 pub use schema::crds;
+pub use security::*;
 pub use status::*;
 
 /// The group of all kinds, and the prefix of labels and annotations.

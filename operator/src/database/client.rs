@@ -1,12 +1,14 @@
 //! A client of the database's admin API. It asks one node, at the address of its pod, and waits for no longer than a bound.
 
+use super::access::{Protection, Sessions};
 use crate::render::HTTP_PORT;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, header};
-use hyper_util::client::legacy::{self, connect::HttpConnector};
-use hyper_util::rt::TokioExecutor;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer may take.
@@ -52,38 +54,45 @@ pub enum Error {
 pub type Said = Result<Value, Error>;
 
 impl Error {
-    /// Another node may answer otherwise: this one does not, or cannot have anything agreed on.
+    /// Another node may answer otherwise: this one does not, cannot have anything agreed on, or has not seen a new token yet.
     fn is_its_own(&self) -> bool {
         match self {
             Error::Silent { .. } => true,
-            Error::Refused { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE,
+            Error::Refused { status, .. } => {
+                matches!(*status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::UNAUTHORIZED)
+            }
             Error::Nobody | Error::Nonsense { .. } => false,
         }
     }
 }
 
 /// Asks nodes. Cheap to clone; connections are kept for a while.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Client {
-    http: legacy::Client<HttpConnector, Full<Bytes>>,
+    sessions: Arc<Sessions>,
+    /// By the address of a pod.
+    protections: BTreeMap<String, Protection>,
     port: u16,
     timeout: Duration,
 }
 
-impl Default for Client {
-    fn default() -> Client {
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(Duration::from_secs(2)));
-        let http = legacy::Client::builder(TokioExecutor::new())
-            // A pod's address may be another pod's soon.
-            .pool_idle_timeout(Duration::from_secs(30))
-            .pool_max_idle_per_host(1)
-            .build(connector);
-        Client { http, port: HTTP_PORT, timeout: TIMEOUT }
-    }
-}
-
 impl Client {
+    /// A client that takes its credentials from these Secrets.
+    pub fn new(secrets: kube::Api<Secret>) -> Client {
+        Client {
+            sessions: Sessions::new(secrets).into(),
+            protections: BTreeMap::new(),
+            port: HTTP_PORT,
+            timeout: TIMEOUT,
+        }
+    }
+
+    /// The same client, with what it takes to get into these pods.
+    pub fn of(&self, pods: &[Arc<Pod>]) -> Client {
+        let protected = |pod: &Arc<Pod>| Some((pod.status.as_ref()?.pod_ip.clone()?, Protection::of(pod)?));
+        Client { protections: pods.iter().filter_map(protected).collect(), ..self.clone() }
+    }
+
     /// The same client, for questions whose answer takes long.
     pub fn within(self, timeout: Duration) -> Client {
         Client { timeout, ..self }
@@ -120,11 +129,33 @@ impl Client {
     }
 
     async fn send(&self, method: Method, ip: &str, path: &str, body: Bytes) -> Said {
+        let said = self.exchange(method, ip, path, body).await;
+        if let Err(error @ (Error::Silent { .. } | Error::Refused { status: StatusCode::UNAUTHORIZED, .. })) =
+            &said
+            && self.protections.get(ip).is_some_and(|protection| self.sessions.doubt(protection))
+        {
+            tracing::info!(%error, "a request to a node failed; its Secrets are read again");
+        }
+        said
+    }
+
+    async fn exchange(&self, method: Method, ip: &str, path: &str, body: Bytes) -> Said {
+        let protection = self.protections.get(ip);
+        let scheme =
+            if protection.is_some_and(|protection| protection.tls.is_some()) { "https" } else { "http" };
         let host = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
-        let url = format!("http://{host}:{}{path}", self.port);
+        let url = format!("{scheme}://{host}:{}{path}", self.port);
         let silent =
             |source: Box<dyn std::error::Error + Send + Sync>| Error::Silent { url: url.clone(), source };
-        let request = Request::builder()
+        let session = self.sessions.get(protection).await.map_err(|error| {
+            tracing::warn!(%error, "the operator has no access to a node");
+            silent(error.into())
+        })?;
+        let mut request = Request::builder();
+        if let Some(token) = &session.token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request
             .method(method)
             .uri(&url)
             .header(header::CONTENT_TYPE, "application/json")
@@ -132,7 +163,10 @@ impl Client {
             .body(Full::new(body))
             .map_err(|error| silent(error.into()))?;
         let exchange = async {
-            let response = self.http.request(request).await.map_err(|error| silent(error.into()))?;
+            let response = session.http.request(request).await;
+            // With its causes, which say what is wrong with a certificate.
+            let response =
+                response.map_err(|error| silent(format!("{:#}", anyhow::Error::new(error)).into()))?;
             let status = response.status();
             let body =
                 Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(silent)?;
@@ -153,7 +187,6 @@ mod tests {
     use hyper_util::rt::TokioIo;
     use serde_json::json;
     use std::convert::Infallible;
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::net::TcpListener;
 
@@ -189,7 +222,9 @@ mod tests {
     }
 
     fn client(port: u16, timeout: Duration) -> Client {
-        Client { port, timeout, ..Client::default() }
+        // No Secret is read for nodes without protection.
+        let unused = kube::Config::new(format!("http://127.0.0.1:{port}").parse().unwrap());
+        Client { port, timeout, ..Client::new(kube::Api::default_namespaced(unused.try_into().unwrap())) }
     }
 
     #[tokio::test]

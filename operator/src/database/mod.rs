@@ -1,5 +1,6 @@
 //! The database, asked over its HTTP API at one of its nodes.
 
+mod access;
 mod answer;
 mod client;
 

@@ -4,7 +4,6 @@ use super::copies::agree;
 use crate::act::set_finalizer;
 use crate::api::{DrillResult, DrillStatus, SarsenCluster, SarsenDrill, names};
 use crate::controller::{self, Error, write_status};
-use crate::database::Client as Database;
 use crate::observe::{Key, ready_ips, seen};
 use crate::plan::Pod;
 use crate::plan::drill::{Seen, Standing, Step, begin, decide, is_held, news, verify};
@@ -37,8 +36,6 @@ type Guarded = DeserializeGuard<SarsenDrill>;
 /// What a look needs.
 struct Context {
     shared: Arc<controller::Context>,
-    /// For questions whose answer takes long.
-    database: Database,
     /// All objects of the Kubernetes namespace.
     all: Store<Guarded>,
 }
@@ -51,8 +48,7 @@ pub async fn run(
 ) {
     let objects = Api::<Guarded>::namespaced(shared.client.clone(), namespace);
     let controller = Controller::new(objects, watcher::Config::default());
-    let database = shared.database.clone().within(COMPARE);
-    let context = Context { all: controller.store(), database, shared };
+    let context = Context { all: controller.store(), shared };
     controller
         // One after the other: each sees whether another has begun.
         .with_config(Config::default().concurrency(1).debounce(controller::DEBOUNCE))
@@ -180,7 +176,8 @@ impl Context {
         let pods = self.shared.eyes.caches.pods_of(key);
         let pods: Vec<Pod> = pods.iter().filter_map(|pod| Some(seen::pod(pod)?.1)).collect();
         let path = format!("/api/v1/status/digests?start={}&end={}", data.from, data.to);
-        let asked = ready_ips(&pods).into_iter().map(|ip| self.database.get(ip, &path));
+        let nodes = self.shared.eyes.nodes(key).within(COMPARE);
+        let asked = ready_ips(&pods).into_iter().map(|ip| nodes.get(ip, &path));
         let answers: Result<Vec<_>, _> = join_all(asked).await.into_iter().collect();
         agree(&answers.map_err(|error| error.to_string())?, standing.shards, standing.factor)
     }

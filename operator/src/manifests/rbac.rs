@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 const READ: [&str; 3] = ["get", "list", "watch"];
 /// For what it makes and takes away. Changes are patches; nothing is ever replaced as a whole.
 const OWN: [&str; 6] = ["get", "list", "watch", "create", "patch", "delete"];
+/// The same for what it reads by name only.
+const UNWATCHED: [&str; 4] = ["get", "create", "patch", "delete"];
 
 fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
     json!({ "apiGroups": [group], "resources": resources, "verbs": verbs })
@@ -29,10 +31,12 @@ pub fn namespaced(namespace: &str) -> Vec<Value> {
         rule("", &["pods/status"], &["patch"]),
         rule("", &["pods/eviction"], &["create"]),
         rule("", &["services", "configmaps"], &OWN),
-        // The token of each cluster: made once, never changed, never listed.
+        // Tokens and certificates: made once, never changed, never listed.
         rule("", &["secrets"], &["get", "create"]),
         rule("policy", &["poddisruptionbudgets"], &OWN),
         rule("monitoring.coreos.com", &["servicemonitors"], &OWN),
+        rule("networking.k8s.io", &["networkpolicies"], &UNWATCHED),
+        rule("cert-manager.io", &["certificates"], &UNWATCHED),
         rule("events.k8s.io", &["events"], &["create", "patch"]),
         // Why a volume cannot be mounted is said nowhere else.
         rule("", &["events"], &["list"]),
@@ -104,7 +108,7 @@ mod tests {
     #[test]
     fn nothing_is_allowed_by_a_star() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
-        assert_eq!(rules(&objects).count(), 17);
+        assert_eq!(rules(&objects).count(), 19);
         for rule in rules(&objects) {
             for field in ["apiGroups", "resources", "verbs"] {
                 assert!(!has(rule, field, "*"), "{rule}");

@@ -130,7 +130,8 @@ impl Context {
         let pods = self.shared.eyes.caches.pods_of(&Key { namespace, name: cluster.clone() });
         let pods: Vec<Pod> = pods.iter().filter_map(|pod| Some(seen::pod(pod)?.1)).collect();
         let ips: Vec<String> = ready_ips(&pods).into_iter().map(str::to_owned).collect();
-        let ask = self.shared.database.any(ips.iter().map(String::as_str), Method::GET, PATH, None);
+        let nodes = self.nodes(object);
+        let ask = nodes.any(ips.iter().map(String::as_str), Method::GET, PATH, None);
         let said = match ask.await {
             Ok(said) => database::namespaces(&said).map_or_else(
                 || Database::Silent("the database lists its namespaces in a way that this version does not know: let the operator and the database be of versions that belong together".into()),
@@ -150,7 +151,7 @@ impl Context {
     ) -> Verdict {
         let wanted = json!({ object.spec.name.clone(): settings });
         let ips = ips.iter().map(String::as_str);
-        match self.shared.database.any(ips, Method::POST, PATH, Some(&wanted)).await {
+        match self.nodes(object).any(ips, Method::POST, PATH, Some(&wanted)).await {
             Ok(_) => {
                 tracing::info!(namespace = object.name_any(), %wanted, "applied");
                 self.shared
@@ -162,9 +163,16 @@ impl Context {
         }
     }
 
+    fn nodes(&self, object: &SarsenNamespace) -> database::Client {
+        self.shared.eyes.nodes(&Key {
+            namespace: object.namespace().unwrap_or_default(),
+            name: object.spec.cluster.clone(),
+        })
+    }
+
     async fn delete(&self, object: &SarsenNamespace, ips: &[String]) -> Result<(), Verdict> {
         let (path, ips) = (format!("{PATH}/{}", object.spec.name), ips.iter().map(String::as_str));
-        match self.shared.database.any(ips, Method::DELETE, &path, None).await {
+        match self.nodes(object).any(ips, Method::DELETE, &path, None).await {
             Ok(_) => Ok(()),
             // Somebody else has.
             Err(database::Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(()),

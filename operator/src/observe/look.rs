@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1 as core;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -56,8 +56,10 @@ pub struct Memory {
     answered: Option<String>,
     /// When the lease was last renewed.
     lease: Option<Instant>,
-    /// The ServiceMonitor, which is not watched: the hash of the one that there is, if there is one. `None`: not known.
-    pub(super) monitor: Option<Option<String>>,
+    /// By kind that is not watched, as far as it is known: the hash of the object, if there is one.
+    pub(super) unwatched: BTreeMap<String, Option<String>>,
+    /// Secrets that were found.
+    pub(super) secrets: BTreeSet<String>,
     /// What is rendered from the specification.
     pub(super) rendered: Option<Arc<Rendered>>,
     /// Names that something else has, and what to say of it.
@@ -92,11 +94,12 @@ impl Eyes {
             of_claims.filter_map(read).collect()
         });
         let mut memory = self.remember(&key);
-        let mut database = self.ask(cluster, &pods, &mut memory).await;
+        let nodes = &self.database.of(&objects);
+        let mut database = self.ask(nodes, cluster, &pods, &mut memory).await;
         let decides = database.as_ref().is_some_and(|database| database.has_leader);
-        self.ask_each(&mut pods, !decides).await;
+        Eyes::ask_each(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
-            self.versions(database, &pods, &mut memory).await;
+            Eyes::versions(nodes, database, &pods, &mut memory).await;
         }
         let now = jiff::Timestamp::now().as_millisecond();
         mounts::ask(&self.client, &namespace, now, &mut pods, &claims).await;
@@ -127,6 +130,11 @@ impl Eyes {
             database,
             refusals: BTreeMap::new(),
         })
+    }
+
+    /// A client for the nodes of a cluster.
+    pub fn nodes(&self, key: &Key) -> Database {
+        self.database.of(&self.caches.pods_of(key))
     }
 
     /// A cluster that is no more.
@@ -171,6 +179,7 @@ impl Eyes {
     /// Asks the database: whoever answered last first, then others.
     async fn ask(
         &self,
+        nodes: &Database,
         cluster: &SarsenCluster,
         pods: &BTreeMap<String, Pod>,
         memory: &mut Memory,
@@ -190,7 +199,7 @@ impl Eyes {
             let (now, after) = rest.split_at(at_a_time.min(rest.len()));
             (rest, at_a_time) = (after, ASKED_MAX);
             let ask = now.iter().map(|ip| async move {
-                self.database.get(ip, "/api/v1/status/cluster").await.ok().map(|said| (said, *ip))
+                nodes.get(ip, "/api/v1/status/cluster").await.ok().map(|said| (said, *ip))
             });
             for (said, ip) in futures_util::future::join_all(ask).await.into_iter().flatten() {
                 // One that has a leader knows what is agreed on; one that has none may be cut off.
@@ -209,11 +218,10 @@ impl Eyes {
         let is_known = Some(memory.placement.epoch) == epoch && memory.placed == said["cluster"];
         if !is_known || memory.placement.shards.is_empty() {
             memory.placed = said["cluster"].clone();
-            memory.placement =
-                Placement::read(&self.database.get(ip, "/api/v1/status/placement").await.ok()?)?;
+            memory.placement = Placement::read(&nodes.get(ip, "/api/v1/status/placement").await.ok()?)?;
             // It has changed between the two questions: neither is worth anything without the other.
             if Some(memory.placement.epoch) != epoch {
-                said = self.database.get(ip, "/api/v1/status/cluster").await.ok()?;
+                said = nodes.get(ip, "/api/v1/status/cluster").await.ok()?;
             }
             if Some(memory.placement.epoch) != said["epoch"].as_u64() || memory.placed != said["cluster"] {
                 memory.placement = Placement::default();
@@ -228,7 +236,7 @@ impl Eyes {
         // Another operator that holds it is waited for, until its lease ends.
         if due && wanted && (ours || holder.is_none()) && said["leader"].is_string() {
             let body = json!({ "holder": self.me, "ttl_s": LEASE.as_secs() });
-            if let Ok(told) = self.database.post(ip, "/api/v1/admin/cluster/lease", &body).await {
+            if let Ok(told) = nodes.post(ip, "/api/v1/admin/cluster/lease", &body).await {
                 memory.lease = Some(Instant::now());
                 said["autopilot"] = told;
             }
@@ -238,7 +246,7 @@ impl Eyes {
 
     /// Which version each member runs. A pod is asked once: another version is another pod.
     async fn versions(
-        &self,
+        nodes: &Database,
         database: &mut plan::Database,
         pods: &BTreeMap<String, Pod>,
         memory: &mut Memory,
@@ -248,7 +256,7 @@ impl Eyes {
         let new = pods.values().filter(|pod| pod.containers_ready && !versions.contains_key(&pod.uid));
         let ask =
             new.filter_map(|pod| Some((pod.uid.clone(), pod.ip.as_deref()?))).map(|(uid, ip)| async move {
-                let said = self.database.get(ip, "/api/v1/status/node").await.ok()?;
+                let said = nodes.get(ip, "/api/v1/status/node").await.ok()?;
                 Some((uid, said["version"].as_str()?.to_owned()))
             });
         let told: Vec<_> = futures_util::future::join_all(ask).await;
@@ -260,11 +268,11 @@ impl Eyes {
     }
 
     /// What nodes say of themselves: those that are not ready, and all while there is no database that decides.
-    async fn ask_each(&self, pods: &mut BTreeMap<String, Pod>, all: bool) {
+    async fn ask_each(nodes: &Database, pods: &mut BTreeMap<String, Pod>, all: bool) {
         let asked = pods.values_mut().filter(|pod| all || !pod.containers_ready);
         let ask = asked.filter_map(|pod| Some((pod.ip.clone()?, pod)));
         let ask = ask.map(|(ip, pod)| async move {
-            let Ok(said) = self.database.get(&ip, "/api/v1/status/node").await else { return };
+            let Ok(said) = nodes.get(&ip, "/api/v1/status/node").await else { return };
             pod.answer = database::reply(&said).filter(|_| all);
             // How its container ended before says less than what it says now.
             pod.trouble = database::failed_disk(&said).or(pod.trouble.take());

@@ -4,6 +4,7 @@ use super::caches::Key;
 use super::look::{Eyes, Memory};
 use crate::api::{Group, SarsenCluster, names};
 use crate::plan::{Budget, Shared, Wanted};
+use crate::render::security::{self, Origin};
 use crate::render::{self, APPLIED_HASH};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::{DynamicObject, PartialObjectMeta};
@@ -12,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const MONITOR: &str = "ServiceMonitor";
+/// Kinds that are not watched. A cluster has at most one of each, with its own name.
+const UNWATCHED: [&str; 3] = [MONITOR, "NetworkPolicy", "Certificate"];
 
 /// What is rendered from a specification. It is the same until that is another one, or the budget.
 #[derive(Debug)]
@@ -59,6 +62,9 @@ impl Eyes {
     ) -> Wanted {
         let of = (cluster.uid(), cluster.metadata.generation, budget);
         let known = memory.rendered.take().filter(|rendered| rendered.of == of);
+        if known.is_none() {
+            memory.secrets.clear();
+        }
         let rendered = known.unwrap_or_else(|| Arc::new(Rendered::new(cluster, budget)));
         memory.rendered = Some(rendered.clone());
         self.still_taken(cluster, key, memory).await;
@@ -75,18 +81,28 @@ impl Eyes {
                     let kept = |one: &&Arc<_>| render::is_budget(one, cluster, budget);
                     hash_of(&budgets, name).filter(|_| budgets.iter().any(|one| kept(&one)))
                 }
-                _ if !self.has_monitors => continue,
+                MONITOR if !self.has_monitors => continue,
                 _ => {
-                    if memory.monitor.as_ref().is_none_or(|known| known != hash) {
-                        let monitor = self.meta(key, kind, name).await;
-                        let hash = |found: Option<_>| hash_of(found.map(Arc::new).as_slice(), name);
-                        memory.monitor = monitor.map(hash).ok();
+                    if memory.unwatched.get(kind) != Some(hash) {
+                        memory.unwatched.remove(kind);
+                        if let Ok(Some(found)) = self.meta(key, kind, name).await {
+                            memory.unwatched.insert(kind.clone(), hash_of(&[Arc::new(found)], name));
+                        }
                     }
-                    memory.monitor.clone().flatten()
+                    memory.unwatched.get(kind).cloned().flatten()
                 }
             };
             if found != *hash && !memory.taken.contains_key(shared) {
                 stale.push(shared.clone());
+            }
+        }
+        let mut problems: Vec<_> = rendered.problems.iter().chain(memory.taken.values()).cloned().collect();
+        for (name, origin) in self.missing_secrets(cluster, key, memory).await {
+            match origin {
+                Origin::Tokens | Origin::SelfSigned => stale.push(Shared { kind: "Secret".into(), name }),
+                Origin::Given => problems.push(format!("the Secret {name} of spec.security does not exist: create it")),
+                Origin::Issued => problems.push(format!(
+                    "cert-manager has not made the Secret {name} yet: `kubectl describe certificate {}` says why", key.name)),
             }
         }
         let mut surplus = self.surplus(cluster, key, &rendered, memory).await;
@@ -97,7 +113,6 @@ impl Eyes {
         surplus.extend(configs.filter(|shared| shared.name.starts_with(&prefix)));
         let needed = rendered.names("PodDisruptionBudget");
         surplus.extend(unneeded(budgets, cluster, "PodDisruptionBudget", &needed));
-        let problems = rendered.problems.iter().chain(memory.taken.values()).cloned().collect();
         Wanted { budget, hashes: rendered.hashes.clone(), stale, surplus, problems }
     }
 
@@ -118,7 +133,28 @@ impl Eyes {
         }
     }
 
-    /// The ServiceMonitor, if it was made from an earlier specification and this one does not want it.
+    /// The Secrets of `spec.security` without which a new pod would not start.
+    async fn missing_secrets(
+        &self,
+        cluster: &SarsenCluster,
+        key: &Key,
+        memory: &mut Memory,
+    ) -> Vec<(String, Origin)> {
+        let mut missing = Vec::new();
+        for (name, origin) in security::secrets(cluster) {
+            if !memory.secrets.contains(&name) {
+                match self.meta(key, "Secret", &name).await {
+                    Ok(Some(_)) => drop(memory.secrets.insert(name)),
+                    Ok(None) => missing.push((name, origin)),
+                    // It is asked for again.
+                    Err(_) => {}
+                }
+            }
+        }
+        missing
+    }
+
+    /// Objects that are not watched, were made from an earlier specification, and are not wanted by this one.
     async fn surplus(
         &self,
         cluster: &SarsenCluster,
@@ -127,17 +163,19 @@ impl Eyes {
         memory: &mut Memory,
     ) -> Vec<Shared> {
         let mut surplus = Vec::new();
-        let unwanted = self.has_monitors && rendered.names(MONITOR).is_empty();
-        if unwanted && memory.monitor != Some(None) {
-            let name = key.name.clone();
-            match self.meta(key, MONITOR, &name).await {
+        for kind in UNWATCHED.into_iter().filter(|kind| self.has_monitors || *kind != MONITOR) {
+            if !rendered.names(kind).is_empty() || memory.unwatched.get(kind) == Some(&None) {
+                continue;
+            }
+            memory.unwatched.remove(kind);
+            match self.meta(key, kind, &key.name).await {
                 Ok(Some(found)) if is_owned(&found, cluster) => {
-                    memory.monitor = None;
-                    surplus.push(Shared { kind: MONITOR.into(), name });
+                    surplus.push(Shared { kind: kind.into(), name: key.name.clone() })
                 }
-                Ok(_) => memory.monitor = Some(None),
-                // It is asked for again.
-                Err(_) => memory.monitor = None,
+                // It is asked for again, unless the kind is unknown or the Role is older than it.
+                Err(error) if !matches!(&error, kube::Error::Api(status) if matches!(status.code, 403 | 404)) =>
+                    {}
+                _ => drop(memory.unwatched.insert(kind.into(), None)),
             }
         }
         surplus

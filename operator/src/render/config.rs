@@ -1,6 +1,6 @@
 //! The configuration file of the nodes.
 
-use super::{hash, names};
+use super::{hash, names, security};
 use crate::api::SarsenCluster;
 use kube::ResourceExt;
 use serde_json::{Map, Value};
@@ -8,15 +8,21 @@ use std::collections::BTreeMap;
 
 /// The file's name in its ConfigMap.
 pub const FILE: &str = "sarsen.yaml";
+/// The web configuration beside it.
+const WEB_FILE: &str = "web.yaml";
+/// Where the ConfigMap is mounted.
+pub const MOUNT: &str = "/etc/sarsen";
 
 /// Settings that are not a person's to make here, and what makes them.
-const TAKEN: [(&str, &str); 12] = [
+const TAKEN: [(&str, &str); 14] = [
     ("data_dir", "the operator sets it to where the volume is mounted"),
     ("http_listen", "the operator sets it, since probes and services rely on it"),
     ("cluster_listen", "the operator sets it, since the nodes find each other by it"),
     ("cluster_advertise", "the operator sets it to the name of the pod"),
     ("join", "the operator sets it to the name of the headless service"),
     ("join_token", "the operator keeps it in a secret"),
+    ("join_token_previous", "spec.security.joinToken names its secret"),
+    ("web_config_file", "the operator writes it from spec.security"),
     ("rejoin", "the operator replaces a node that has lost its part of the control plane"),
     ("zone", "it is the name of the group"),
     ("standby", "the operator gives nodes their shards"),
@@ -45,17 +51,28 @@ fn has_list(value: &Value) -> bool {
 }
 
 /// The text of the file.
-pub fn text(cluster: &SarsenCluster) -> String {
+fn text(cluster: &SarsenCluster) -> String {
     let mut settings: Map<String, Value> = cluster.spec.config.clone().into_iter().collect();
     // Whatever is refused has no effect either, for as long as it takes a person to notice.
     settings.retain(|key, _| !TAKEN.iter().any(|(taken, _)| taken == key));
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
+    if security::web_config(cluster).is_some() {
+        settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
+        // In place of the hook that asks `/drain`.
+        settings.insert("shutdown_flush".into(), true.into());
+    }
     serde_saphyr::to_string(&settings).expect("BUG: settings that are no YAML")
 }
 
-/// The name of the ConfigMap with this text. Another text is another ConfigMap, so that a pod keeps the one it was started with.
+/// The files of the ConfigMap, by name.
+pub fn files(cluster: &SarsenCluster) -> BTreeMap<String, String> {
+    let web = security::web_config(cluster).map(|web| (WEB_FILE.to_owned(), web));
+    web.into_iter().chain([(FILE.to_owned(), text(cluster))]).collect()
+}
+
+/// The name of the ConfigMap with these files. Another text is another ConfigMap, so that a pod keeps the one it was started with.
 pub fn name(cluster: &SarsenCluster) -> String {
-    names::config(&cluster.name_any(), &hash::of(&text(cluster)))
+    names::config(&cluster.name_any(), &hash::of(&files(cluster).into_values().collect::<String>()))
 }
 
 #[cfg(test)]

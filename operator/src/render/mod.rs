@@ -1,8 +1,8 @@
 //! What the operator makes: from a specification to Kubernetes objects, purely.
 //!
 //! ```text
-//! SarsenCluster ─┬─ once ────────► Secret                                              (no owner: outlives the cluster)
-//!                ├─ shared ──────► ConfigMap, 2 Services, PodDisruptionBudget, ServiceMonitor
+//! SarsenCluster ─┬─ once ────────► Secrets                                             (no owner: outlive the cluster)
+//!                ├─ shared ──────► ConfigMap, 2 Services, PodDisruptionBudget, ServiceMonitor, NetworkPolicy, Certificate
 //!                └─ an instance ─► PersistentVolumeClaim (no owner: outlives everything), Pod
 //! ```
 //!
@@ -17,6 +17,7 @@ pub mod names;
 mod pod;
 #[cfg(test)]
 pub(crate) mod sample;
+pub mod security;
 mod shared;
 
 pub use claim::claim;
@@ -24,10 +25,11 @@ pub use config::invalid_settings;
 pub use hash::APPLIED_HASH;
 pub use names::instance_of_address;
 pub use pod::{asks_for_more, pod, spec_hash};
-pub use shared::{is_budget, shared, token_secret};
+pub use shared::{is_budget, secret, shared, token_secret};
 
 use crate::api::{self, SarsenCluster};
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::ApiResource;
@@ -51,6 +53,11 @@ pub fn resource(kind: &str) -> ApiResource {
         "ConfigMap" => ApiResource::erase::<ConfigMap>(&()),
         "Service" => ApiResource::erase::<Service>(&()),
         "PodDisruptionBudget" => ApiResource::erase::<PodDisruptionBudget>(&()),
+        "Secret" => ApiResource::erase::<Secret>(&()),
+        "NetworkPolicy" => ApiResource::erase::<NetworkPolicy>(&()),
+        "Certificate" => {
+            ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
+        }
         "ServiceMonitor" => {
             ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "ServiceMonitor"))
         }

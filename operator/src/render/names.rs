@@ -30,6 +30,11 @@ pub fn client(cluster: &str) -> String {
     cluster.to_owned()
 }
 
+/// The DNS name of that service, which the certificate of every node has.
+pub fn host(cluster: &str, namespace: &str) -> String {
+    format!("{}.{namespace}.svc", client(cluster))
+}
+
 /// The secret with the token that nodes must know to talk to each other.
 pub fn secret(cluster: &str) -> String {
     format!("{cluster}-join-token")

@@ -1,6 +1,6 @@
 //! The pod of an instance.
 
-use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, selector};
+use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector};
 use crate::api::{self, Group, SarsenCluster};
 use crate::plan::thousandths;
 use k8s_openapi::api::core::v1::*;
@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 
 /// Where the volume is mounted.
 const DATA: &str = "/var/lib/sarsen";
-/// Where the configuration is mounted.
-const CONFIG: &str = "/etc/sarsen";
 /// The user that has no name: `nonroot` of the usual base images.
 const USER: i64 = 65532;
 /// Stands for the instance in the template that is hashed.
@@ -92,6 +90,12 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Container {
             ..Probe::default()
         })
     };
+    let mut mounts =
+        vec![mount("data", DATA, false), mount("config", config::MOUNT, true), mount("tmp", "/tmp", false)];
+    mounts.extend(
+        security::volumes(cluster)
+            .map(|(name, _)| mount(name, &format!("{}/{name}", security::MOUNTS), true)),
+    );
     Container {
         name: "sarsen".into(),
         image: Some(cluster.spec.image.clone()),
@@ -107,15 +111,12 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Container {
         readiness_probe: probe("/-/ready", 5, 5, 3),
         // A node that is slow under load is not helped by a restart: only one that does not answer for a minute is stuck.
         liveness_probe: probe("/-/healthy", 10, 10, 6),
-        lifecycle: Some(Lifecycle {
+        // A hook cannot take a token from a Secret. A protected node does the same work at SIGTERM.
+        lifecycle: security::web_config(cluster).is_none().then(|| Lifecycle {
             pre_stop: Some(LifecycleHandler { http_get: Some(http("/drain")), ..Default::default() }),
             ..Lifecycle::default()
         }),
-        volume_mounts: Some(vec![
-            mount("data", DATA, false),
-            mount("config", CONFIG, true),
-            mount("tmp", "/tmp", false),
-        ]),
+        volume_mounts: Some(mounts),
         // Why a process ended is in the status of its pod.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         security_context: Some(SecurityContext {
@@ -133,7 +134,7 @@ fn arguments(cluster: &SarsenCluster, group: &Group) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let flags = [
         ("--data-dir", DATA.to_owned()),
-        ("--config", format!("{CONFIG}/{}", config::FILE)),
+        ("--config", format!("{}/{}", config::MOUNT, config::FILE)),
         ("--http-listen", format!("0.0.0.0:{HTTP_PORT}")),
         ("--cluster-listen", format!("0.0.0.0:{CLUSTER_PORT}")),
         ("--cluster-advertise", names::address(&name, &namespace, "$(POD_NAME)")),
@@ -153,22 +154,25 @@ fn environment(cluster: &SarsenCluster) -> Vec<EnvVar> {
         }),
         ..EnvVar::default()
     };
-    let token = SecretKeySelector {
-        name: names::secret(&cluster.name_any()),
-        key: names::SECRET_KEY.into(),
-        ..SecretKeySelector::default()
+    let token = |name: &str, secret: String| {
+        let key = SecretKeySelector { name: secret, key: names::SECRET_KEY.into(), optional: None };
+        EnvVar {
+            name: name.into(),
+            value_from: Some(EnvVarSource { secret_key_ref: Some(key), ..EnvVarSource::default() }),
+            ..EnvVar::default()
+        }
     };
+    let given = cluster.spec.security.join_token.as_ref();
+    let secret = given.map_or_else(|| names::secret(&cluster.name_any()), |given| given.secret_name.clone());
     let mut variables = vec![
         field("POD_NAME", "metadata.name"),
         field("POD_IP", "status.podIP"),
-        EnvVar {
-            name: "SARSEN_JOIN_TOKEN".into(),
-            value_from: Some(EnvVarSource { secret_key_ref: Some(token), ..EnvVarSource::default() }),
-            ..EnvVar::default()
-        },
+        token("SARSEN_JOIN_TOKEN", secret),
         // There is no flag for it.
         EnvVar { name: "SARSEN_STANDBY".into(), value: Some("yes".into()), ..EnvVar::default() },
     ];
+    let previous = given.and_then(|given| given.previous_secret_name.clone());
+    variables.extend(previous.map(|secret| token("SARSEN_JOIN_TOKEN_PREVIOUS", secret)));
     // A variable twice is no pod: what the operator needs is not changed.
     let own: Vec<String> = variables.iter().map(|variable| variable.name.clone()).collect();
     let more = cluster.spec.pod_template.env.iter().filter(|variable| !own.contains(&variable.name));
@@ -177,7 +181,7 @@ fn environment(cluster: &SarsenCluster) -> Vec<EnvVar> {
 }
 
 fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Volume> {
-    vec![
+    let mut volumes = vec![
         Volume {
             name: "data".into(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
@@ -199,7 +203,17 @@ fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Volume> {
             }),
             ..Volume::default()
         },
-    ]
+    ];
+    volumes.extend(security::volumes(cluster).map(|(name, secret)| Volume {
+        name: name.into(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret),
+            default_mode: Some(0o440),
+            ..Default::default()
+        }),
+        ..Volume::default()
+    }));
+    volumes
 }
 
 /// The group's machines only, and one machine for each node. Not by spread constraints: after an outage, with volumes that cannot move, these

@@ -1,6 +1,6 @@
 //! What there is once in a cluster.
 
-use super::{CLUSTER_PORT, HTTP_PORT, config, free, hash, map, names, owned, selector};
+use super::{CLUSTER_PORT, HTTP_PORT, config, free, hash, map, names, owned, security, selector};
 use crate::api::SarsenCluster;
 use crate::plan::Budget;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServicePort, ServiceSpec};
@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// The objects of a cluster of which an eviction must leave so many pods, each stamped with its hash. A ServiceMonitor is of a kind that not every Kubernetes
 /// knows: then the caller leaves it out.
@@ -25,24 +26,29 @@ pub fn shared(cluster: &SarsenCluster, budget: Budget) -> Vec<DynamicObject> {
     if cluster.spec.monitoring.service_monitor {
         objects.push(hash::stamped(&monitor(cluster)));
     }
+    let protecting = [security::network_policy(cluster), security::certificate(cluster)];
+    objects.extend(protecting.iter().flatten().map(hash::stamped));
     objects
+}
+
+/// A Secret without an owner: clients keep their access when a cluster object is made anew around its claims.
+pub fn secret(cluster: &SarsenCluster, name: String, data: BTreeMap<String, String>) -> Secret {
+    Secret { metadata: free(cluster, name, "database"), string_data: Some(data), ..Secret::default() }
 }
 
 /// The secret with the token that nodes must know to talk to each other. It has no owner, since the claims that outlive a cluster are of
 /// no use without it.
 pub fn token_secret(cluster: &SarsenCluster, token: &str) -> Secret {
     Secret {
-        metadata: free(cluster, names::secret(&cluster.name_any()), "database"),
-        string_data: Some(map([(names::SECRET_KEY, token)])),
         immutable: Some(true),
-        ..Secret::default()
+        ..secret(cluster, names::secret(&cluster.name_any()), map([(names::SECRET_KEY, token)]))
     }
 }
 
 fn config_map(cluster: &SarsenCluster) -> ConfigMap {
     ConfigMap {
         metadata: owned(cluster, config::name(cluster), "database"),
-        data: Some(map([(config::FILE, &config::text(cluster))])),
+        data: Some(config::files(cluster)),
         immutable: Some(true),
         ..ConfigMap::default()
     }
@@ -119,6 +125,8 @@ fn monitor(cluster: &SarsenCluster) -> Value {
     let mut labels = monitoring.labels.clone();
     labels.append(metadata.labels.get_or_insert_default());
     metadata.labels = Some(labels);
+    let mut endpoint = json!({ "port": "http", "path": "/metrics", "interval": monitoring.interval });
+    security::admit_scraper(cluster, &mut endpoint);
     json!({
         "apiVersion": "monitoring.coreos.com/v1",
         "kind": "ServiceMonitor",
@@ -128,7 +136,7 @@ fn monitor(cluster: &SarsenCluster) -> Value {
             "jobLabel": "app.kubernetes.io/name",
             "targetLabels": [crate::api::names::CLUSTER],
             "podTargetLabels": [crate::api::names::GROUP],
-            "endpoints": [{ "port": "http", "path": "/metrics", "interval": monitoring.interval }],
+            "endpoints": [endpoint],
         },
     })
 }

@@ -480,6 +480,109 @@ spec:
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                 type: object
+              security:
+                default: {}
+                description: Authentication, TLS and a NetworkPolicy.
+                properties:
+                  authentication:
+                    description: >-
+                      Clients need a token of the Secret NAME-credentials, which the operator makes
+                      if it is missing.
+                    properties:
+                      anonymousRoles:
+                        default: []
+                        description: What a client without a token may do.
+                        items:
+                          description: A role that needs no token.
+                          enum:
+                          - read
+                          - write
+                          type: string
+                        maxItems: 2
+                        type: array
+                    type: object
+                  joinToken:
+                    description: Another join token than the one that the operator has made.
+                    properties:
+                      previousSecretName:
+                        description: The token before it. Needed until every pod has the new one.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: The token in force.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  networkPolicy:
+                    description: A NetworkPolicy lets only the database's pods reach the port between nodes.
+                    properties:
+                      clients:
+                        default: []
+                        description: The pods that reach the HTTP API, besides the operator. Without any, all do.
+                        items:
+                          description: Pods that reach the HTTP API.
+                          properties:
+                            namespace:
+                              description: Their namespace, if it is not that of the database.
+                              maxLength: 63
+                              minLength: 1
+                              type: string
+                            podLabels:
+                              additionalProperties:
+                                type: string
+                              description: "Labels that they have. Without any: all pods of the namespace."
+                              maxProperties: 32
+                              type: object
+                          type: object
+                        maxItems: 64
+                        type: array
+                    type: object
+                  tls:
+                    description: >-
+                      The HTTP API speaks TLS. Without `secretName` and `issuerRef` the operator
+                      makes a certificate.
+                    properties:
+                      allowPlainHttp:
+                        default: false
+                        description: Clients without TLS are served too, while they move to it.
+                        type: boolean
+                      issuerRef:
+                        description: An issuer of cert-manager, which then makes and renews the certificate.
+                        properties:
+                          group:
+                            description: Its API group, if that is not cert-manager.io.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          kind:
+                            description: Its kind, if that is not Issuer.
+                            maxLength: 63
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Its name.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      secretName:
+                        description: >-
+                          A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must have the
+                          name NAME.NAMESPACE.svc.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a certificate comes from secretName or from issuerRef; remove one
+                      rule: "!has(self.secretName) || !has(self.issuerRef)"
+                type: object
               storage:
                 description: The volume of each node.
                 properties:

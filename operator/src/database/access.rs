@@ -1,0 +1,126 @@
+//! How the operator gets into a node: with the Secrets that its pod mounts. During a rollout, pods of one database differ in that.
+
+use crate::api;
+use crate::render::names;
+use crate::render::security::{CREDENTIALS_VOLUME, OPERATOR_KEY, TLS_VOLUME};
+use anyhow::Context;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::{Api, ResourceExt};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+/// Secrets are not watched. They are read again when a request fails, but not more often than this.
+const READ_AGAIN: Duration = Duration::from_secs(5);
+
+/// The Secrets that protect a node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Protection {
+    /// The name in its certificate.
+    host: String,
+    credentials: Option<String>,
+    pub tls: Option<String>,
+}
+
+impl Protection {
+    /// `None`: there are none.
+    pub fn of(pod: &Pod) -> Option<Protection> {
+        let volumes = pod.spec.as_ref()?.volumes.as_ref()?;
+        let secret =
+            |name| volumes.iter().find(|volume| volume.name == name)?.secret.as_ref()?.secret_name.clone();
+        let (credentials, tls) = (secret(CREDENTIALS_VOLUME), secret(TLS_VOLUME));
+        credentials.as_ref().or(tls.as_ref())?;
+        Some(Protection {
+            host: names::host(pod.labels().get(api::names::CLUSTER)?, &pod.namespace()?),
+            credentials,
+            tls,
+        })
+    }
+}
+
+/// Connections, and the token to send on them.
+pub(super) struct Session {
+    pub http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    pub token: Option<String>,
+    made: Instant,
+}
+
+impl Session {
+    fn new(roots: RootCertStore, host: ServerName<'static>, token: Option<String>) -> Arc<Session> {
+        let mut tcp = HttpConnector::new();
+        tcp.set_connect_timeout(Some(Duration::from_secs(2)));
+        tcp.enforce_http(false);
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+            .https_or_http()
+            .with_server_name_resolver(FixedServerNameResolver::new(host))
+            .enable_http1()
+            .wrap_connector(tcp);
+        let http = legacy::Client::builder(TokioExecutor::new())
+            // A pod's address may be another pod's soon.
+            .pool_idle_timeout(Duration::from_secs(30))
+            .pool_max_idle_per_host(1)
+            .build(connector);
+        Arc::new(Session { http, token, made: Instant::now() })
+    }
+}
+
+/// A session for each protection.
+pub(super) struct Sessions {
+    secrets: Api<Secret>,
+    unprotected: Arc<Session>,
+    protected: Mutex<HashMap<Protection, Arc<Session>>>,
+}
+
+impl Sessions {
+    pub fn new(secrets: Api<Secret>) -> Sessions {
+        let unprotected = Session::new(RootCertStore::empty(), std::net::Ipv4Addr::UNSPECIFIED.into(), None);
+        Sessions { secrets, unprotected, protected: Mutex::default() }
+    }
+
+    pub async fn get(&self, protection: Option<&Protection>) -> anyhow::Result<Arc<Session>> {
+        let Some(protection) = protection else { return Ok(self.unprotected.clone()) };
+        if let Some(session) = self.protected().get(protection) {
+            return Ok(session.clone());
+        }
+        let mut roots = RootCertStore::empty();
+        if let Some(name) = &protection.tls {
+            roots.add_parsable_certificates(
+                CertificateDer::pem_slice_iter(&self.read(name, "ca.crt").await?).flatten(),
+            );
+        }
+        let token = match &protection.credentials {
+            Some(name) => {
+                Some(String::from_utf8_lossy(&self.read(name, OPERATOR_KEY).await?).trim().to_owned())
+            }
+            None => None,
+        };
+        let session = Session::new(roots, protection.host.clone().try_into()?, token);
+        self.protected().insert(protection.clone(), session.clone());
+        Ok(session)
+    }
+
+    /// A request has failed, perhaps because a Secret has changed. Says whether it will be read again.
+    pub fn doubt(&self, protection: &Protection) -> bool {
+        let mut all = self.protected();
+        let is_old = all.get(protection).is_some_and(|session| session.made.elapsed() > READ_AGAIN);
+        is_old && all.remove(protection).is_some()
+    }
+
+    async fn read(&self, name: &str, key: &str) -> anyhow::Result<Vec<u8>> {
+        let value = self.secrets.get(name).await?.data.unwrap_or_default().remove(key);
+        Ok(value.with_context(|| format!("the Secret {name} lacks the key {key}"))?.0)
+    }
+
+    fn protected(&self) -> MutexGuard<'_, HashMap<Protection, Arc<Session>>> {
+        self.protected.lock().expect("BUG: a holder panicked")
+    }
+}

@@ -1,0 +1,155 @@
+//! What `spec.security` adds: Secrets in the pods, the web configuration, a NetworkPolicy, a Certificate of cert-manager.
+
+use super::{CLUSTER_PORT, HTTP_PORT, MANAGER, names, owned, selector};
+use crate::api::{Clients, SarsenCluster};
+use kube::ResourceExt;
+use serde_json::{Map, Value, json};
+
+/// The pod's volume with the tokens of clients.
+pub const CREDENTIALS_VOLUME: &str = "credentials";
+/// The pod's volume with the certificate.
+pub const TLS_VOLUME: &str = "tls";
+/// Where these are mounted.
+pub(super) const MOUNTS: &str = "/etc/sarsen-secrets";
+
+/// The operator's own key among the credentials. A key begins with its role.
+pub const OPERATOR_KEY: &str = "admin-operator";
+/// The key with which the ServiceMonitor scrapes.
+pub const MONITOR_KEY: &str = "read-monitoring";
+
+/// Where a Secret comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The operator draws tokens.
+    Tokens,
+    /// The operator makes an authority and a certificate.
+    SelfSigned,
+    /// cert-manager makes it.
+    Issued,
+    /// The user makes it.
+    Given,
+}
+
+fn credentials(cluster: &SarsenCluster) -> Option<String> {
+    cluster.spec.security.authentication.as_ref().map(|_| format!("{}-credentials", cluster.name_any()))
+}
+
+/// Each origin has its own name, so that pods keep their certificate until a rollout gives them the other.
+fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
+    let tls = cluster.spec.security.tls.as_ref()?;
+    Some(match (&tls.secret_name, &tls.issuer_ref) {
+        (Some(name), _) => (name.clone(), Origin::Given),
+        (None, Some(_)) => (format!("{}-tls-issued", cluster.name_any()), Origin::Issued),
+        (None, None) => (format!("{}-tls", cluster.name_any()), Origin::SelfSigned),
+    })
+}
+
+/// The Secrets that pods need because of `spec.security`.
+pub fn secrets(cluster: &SarsenCluster) -> Vec<(String, Origin)> {
+    let tokens = cluster.spec.security.join_token.iter();
+    let tokens = tokens.flat_map(|token| token.previous_secret_name.iter().chain([&token.secret_name]));
+    let tokens = tokens.map(|name| (name.clone(), Origin::Given));
+    tokens.chain(credentials(cluster).map(|name| (name, Origin::Tokens))).chain(tls(cluster)).collect()
+}
+
+/// Volumes, each with its Secret. The kubelet keeps them current, so a rotation restarts nothing.
+pub(super) fn volumes(cluster: &SarsenCluster) -> impl Iterator<Item = (&'static str, String)> {
+    let credentials = credentials(cluster).map(|name| (CREDENTIALS_VOLUME, name));
+    credentials.into_iter().chain(tls(cluster).map(|(name, _)| (TLS_VOLUME, name)))
+}
+
+/// The text of the nodes' web configuration, if they need one.
+pub(super) fn web_config(cluster: &SarsenCluster) -> Option<String> {
+    let mut file = Map::new();
+    if let Some(authentication) = &cluster.spec.security.authentication {
+        file.insert("bearer_tokens_dir".into(), format!("{MOUNTS}/{CREDENTIALS_VOLUME}").into());
+        file.insert("anonymous_roles".into(), json!(authentication.anonymous_roles));
+    }
+    if let Some(tls) = &cluster.spec.security.tls {
+        let path = |key: &str| format!("{MOUNTS}/{TLS_VOLUME}/{key}");
+        file.insert(
+            "tls_server_config".into(),
+            json!({ "cert_file": path("tls.crt"), "key_file": path("tls.key") }),
+        );
+        file.insert("allow_plain_http".into(), tls.allow_plain_http.into());
+    }
+    (!file.is_empty()).then(|| serde_saphyr::to_string(&file).expect("BUG: settings that are no YAML"))
+}
+
+/// The names by which clients reach the database.
+pub fn dns_names(cluster: &SarsenCluster) -> Vec<String> {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let (service, pods) =
+        (names::host(&name, &namespace), format!("*.{}.{namespace}.svc", names::headless(&name)));
+    vec![format!("{service}.cluster.local"), service, format!("{name}.{namespace}"), name, pods]
+}
+
+pub(super) fn certificate(cluster: &SarsenCluster) -> Option<Value> {
+    let issuer = cluster.spec.security.tls.as_ref()?.issuer_ref.as_ref()?;
+    Some(json!({
+        "apiVersion": "cert-manager.io/v1",
+        "kind": "Certificate",
+        "metadata": owned(cluster, cluster.name_any(), "database"),
+        "spec": { "secretName": tls(cluster)?.0, "issuerRef": issuer, "dnsNames": dns_names(cluster) },
+    }))
+}
+
+pub(super) fn network_policy(cluster: &SarsenCluster) -> Option<Value> {
+    let clients = &cluster.spec.security.network_policy.as_ref()?.clients;
+    let pods = json!({ "matchLabels": selector(cluster) });
+    let mut http = json!({ "ports": [{ "port": HTTP_PORT }] });
+    if !clients.is_empty() {
+        let operator =
+            Clients { namespace: None, pod_labels: super::map([("app.kubernetes.io/name", MANAGER)]) };
+        let peer = |clients: &Clients| {
+            let namespace = clients.namespace.clone().or(cluster.namespace());
+            json!({
+                "namespaceSelector": { "matchLabels": { "kubernetes.io/metadata.name": namespace } },
+                "podSelector": { "matchLabels": clients.pod_labels },
+            })
+        };
+        http["from"] = clients.iter().chain([&operator]).map(peer).collect();
+    }
+    let own = json!({ "from": [{ "podSelector": pods }], "ports": [{ "port": CLUSTER_PORT }, { "port": HTTP_PORT }] });
+    Some(json!({
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "NetworkPolicy",
+        "metadata": owned(cluster, cluster.name_any(), "database"),
+        "spec": { "podSelector": pods, "policyTypes": ["Ingress"], "ingress": [own, http] },
+    }))
+}
+
+/// Gives the endpoint of a ServiceMonitor what it needs to be let in.
+pub(super) fn admit_scraper(cluster: &SarsenCluster, endpoint: &mut Value) {
+    if let Some(name) = credentials(cluster) {
+        endpoint["authorization"] = json!({ "credentials": { "name": name, "key": MONITOR_KEY } });
+    }
+    if let Some((name, _)) = tls(cluster) {
+        let host = names::host(&cluster.name_any(), &cluster.namespace().unwrap_or_default());
+        endpoint["scheme"] = "https".into();
+        endpoint["tlsConfig"] =
+            json!({ "serverName": host, "ca": { "secret": { "name": name, "key": "ca.crt" } } });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Budget;
+    use crate::render::{sample, shared};
+
+    #[test]
+    fn a_protected_database() {
+        let mut cluster = sample::cluster();
+        let security = json!({
+            "authentication": { "anonymousRoles": ["read"] },
+            "tls": { "issuerRef": { "name": "company", "kind": "ClusterIssuer" } },
+            "networkPolicy": { "clients": [{ "namespace": "dashboards", "podLabels": { "app": "grafana" } }] },
+        });
+        cluster.spec.security = serde_json::from_value(security).unwrap();
+        let objects = shared(&cluster, Budget::default()).into_iter();
+        let mut bodies: Map<_, _> = objects.map(|object| (object.types.unwrap().kind, object.data)).collect();
+        bodies.retain(|kind, _| kind != "Service" && kind != "PodDisruptionBudget");
+        insta::assert_snapshot!(sample::yaml(&bodies));
+    }
+}
