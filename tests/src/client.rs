@@ -1,5 +1,7 @@
 //! A client of the HTTP API, for Sarsen and for the programs that it is compared with.
 
+use crate::certificates::Issued;
+use crate::until::until;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -7,6 +9,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::http::Response as HttpResponse;
+use ureq::http::header::{AUTHORIZATION, HeaderValue};
+use ureq::middleware::MiddlewareNext;
+use ureq::tls::{ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 
 /// Talks to one server on loopback.
 #[derive(Clone)]
@@ -44,6 +49,10 @@ pub type LabelSet = BTreeMap<String, String>;
 /// What a query answered: every series with its points (seconds and value). A scalar is a series without labels.
 pub type Matrix = BTreeMap<LabelSet, Vec<(f64, f64)>>;
 
+fn config(timeout: Option<Duration>) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
+    Agent::config_builder().http_status_as_error(false).timeout_global(timeout).proxy(None)
+}
+
 impl Client {
     /// A client of the server at this port of 127.0.0.1.
     pub fn new(port: u16) -> Client {
@@ -62,12 +71,44 @@ impl Client {
 
     /// One that gives a request up after this time.
     pub fn within(address: &str, timeout: Duration) -> Client {
-        let config = Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(timeout))
-            .proxy(None)
-            .build();
-        Client { agent: config.new_agent(), base: format!("http://{address}") }
+        Client { agent: config(Some(timeout)).build().new_agent(), base: format!("http://{address}") }
+    }
+
+    /// A client of the same server that speaks TLS and trusts these authorities, in PEM.
+    pub fn secured(&self, trusted: &str, own: Option<&Issued>, authorization: Option<&str>) -> Client {
+        let certificates = |pem: &str| -> Vec<_> {
+            let certificate = |item| if let Ok(PemItem::Certificate(one)) = item { Some(one) } else { None };
+            parse_pem(pem.as_bytes()).filter_map(certificate).collect()
+        };
+        let own = own.map(|own| {
+            ClientCert::new_with_certs(
+                &certificates(&own.certificate),
+                PrivateKey::from_pem(own.key.as_bytes()).expect("a key"),
+            )
+        });
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
+            .root_certs(RootCerts::new_with_certs(&certificates(trusted)))
+            .client_cert(own);
+        let header =
+            authorization.map(|value| (AUTHORIZATION, value.parse::<HeaderValue>().expect("a header")));
+        let authorize = move |mut request: ureq::http::Request<ureq::SendBody>, next: MiddlewareNext| {
+            request.headers_mut().extend(header.clone());
+            next.handle(request)
+        };
+        let config =
+            config(self.agent.config().timeouts().global).tls_config(tls.build()).middleware(authorize);
+        Client { agent: config.build().new_agent(), base: self.base.replace("http:", "https:") }
+    }
+
+    /// Waits until a condition of the node is so, or is not, and gives its sentence.
+    pub fn await_condition(&self, word: &str, is_so: bool) -> String {
+        until(&format!("{word} to be {is_so}"), crate::process::BOUND, || {
+            let all = self.get("/-/ready")?.json()["conditions"].take();
+            let found = all.as_array().into_iter().flatten().find(|one| one["condition"] == word);
+            let text = found.and_then(|one| one["text"].as_str()).unwrap_or_default();
+            if found.is_some() == is_so { Ok(text.to_owned()) } else { Err(all.to_string()) }
+        })
     }
 
     /// The server's URL.

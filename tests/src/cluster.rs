@@ -36,6 +36,8 @@ pub struct Member {
 struct Launch {
     /// What stands in front of the binary: `ip netns exec a`.
     prefix: Vec<String>,
+    /// Another program than this build.
+    program: Option<PathBuf>,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
 }
@@ -90,11 +92,23 @@ impl Member {
         self
     }
 
+    /// An environment variable for the next starts.
+    pub fn set(&mut self, name: &str, value: &str) -> &mut Member {
+        self.launch.environment.push((name.into(), value.into()));
+        self
+    }
+
+    /// The program for the next starts; `None` is this build.
+    pub fn run(&mut self, program: Option<PathBuf>) -> &mut Member {
+        self.launch.program = program;
+        self
+    }
+
     /// Starts it without waiting for anything.
     pub fn spawn(&mut self) {
         fs::create_dir_all(&self.dir).expect("a node's folder can be made");
         let words = self.launch.prefix.iter().map(String::as_str);
-        let binary = binary();
+        let binary = self.launch.program.clone().unwrap_or_else(binary);
         let mut words = words.chain([binary.to_str().expect("a path of text")]);
         let mut command = Command::new(words.next().expect("at least the binary"));
         command.args(words).arg("server").arg("--data-dir").arg(self.dir.join("data"));

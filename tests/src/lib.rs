@@ -2,6 +2,7 @@
 //!
 //! The encoder and the client share no code with the database. A mistake would otherwise be made twice and cancel out.
 
+pub mod certificates;
 pub mod client;
 pub mod clock;
 pub mod cluster;

@@ -87,7 +87,7 @@ pub fn prometheus_of_histograms(dir: &Path) -> Peer {
 }
 
 /// A vmagent that scrapes the jobs and writes to `remote_write`, every metric's name with `vm:` in front.
-pub fn vmagent(dir: &Path, jobs: &[Job], remote_write: &str) -> Peer {
+pub fn vmagent(dir: &Path, jobs: &[Job], remote_write: &str, arguments: &[&str]) -> Peer {
     let port = free_port();
     let path = dir.join("vmagent.yml");
     fs::write(&path, scrape_config(jobs)).expect("the configuration can be written");
@@ -101,7 +101,8 @@ pub fn vmagent(dir: &Path, jobs: &[Job], remote_write: &str) -> Peer {
         .arg(format!("-remoteWrite.url={remote_write}"))
         .arg(format!("-remoteWrite.relabelConfig={}", relabel.display()))
         .arg(format!("-remoteWrite.tmpDataPath={}", dir.join("vmagent").display()))
-        .args(["-remoteWrite.flushInterval=1s", "-loggerLevel=WARN"]);
+        .args(["-remoteWrite.flushInterval=1s", "-loggerLevel=WARN"])
+        .args(arguments);
     Peer::start("vmagent", &mut command, port, dir, "/health")
 }
 

@@ -16,6 +16,7 @@ mod prometheus;
 mod promqltest;
 mod released;
 mod remote_write;
+mod security;
 mod sim;
 mod start;
 mod surroundings;

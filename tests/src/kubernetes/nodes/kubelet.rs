@@ -303,6 +303,21 @@ impl Agent {
     }
 }
 
+impl super::Kubernetes {
+    /// Writes the keys of a changed Secret to the pods that mount it, as kubelets do within a minute.
+    pub fn refresh(&self, secret: Secret) {
+        let (name, content) = (secret.metadata.name.clone(), files(&secret_data(secret), None));
+        for record in self.shared.machines.lock().hosts.iter().flat_map(|host| host.records.values()) {
+            let volumes = record.pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+            let mounted =
+                volumes.filter(|volume| volume.secret.as_ref().is_some_and(|of| of.secret_name == name));
+            for folder in mounted.filter_map(|volume| record.facts.as_ref()?.folders.get(&volume.name)) {
+                put(folder, &content).expect("a volume can be written");
+            }
+        }
+    }
+}
+
 /// Makes a volume the group's, as a pod with `fsGroup` expects it.
 fn give(folder: &Path, group: Option<i64>) -> Result<(), String> {
     let Some(group) = group.and_then(|group| u32::try_from(group).ok()) else { return Ok(()) };

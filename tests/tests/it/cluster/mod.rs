@@ -2,6 +2,7 @@
 
 mod create;
 mod directories;
+mod encryption;
 mod equal;
 mod healing;
 mod hostile;
@@ -42,7 +43,7 @@ fn repaired_every(interval: &str) -> Settings {
 }
 
 /// Writes and reads all loads through `clients` while `disturb` runs, and panics with what went wrong.
-fn under_load(loads: &[Load], clients: &[Client], seed: u64, disturb: impl FnOnce()) {
+pub fn under_load(loads: &[Load], clients: &[Client], seed: u64, disturb: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let mut workers = Vec::new();

@@ -13,7 +13,7 @@ use tests::random::Random;
 use tests::until::until;
 use tests::wire::v1;
 
-fn network(count: usize) {
+pub fn network(count: usize) {
     prepare();
     run("ip link add br0 type bridge");
     run("ip link set br0 up");
@@ -40,7 +40,7 @@ fn heal(node: usize) {
     run(&format!("ip link set c{node} up"));
 }
 
-fn member(dir: &Path, number: usize, token: &str) -> Member {
+pub fn member(dir: &Path, number: usize, token: &str) -> Member {
     let namespace = format!("n{number}");
     let prefix = ["ip", "netns", "exec", namespace.as_str()];
     let (http, address) = (format!("10.78.{number}.2:7420"), format!("10.77.0.1{number}:7421"));

@@ -57,7 +57,7 @@ fn start(dir: &Path, nodes: usize) -> System {
     let port = free_port();
     let jobs = [("node", node_exporter.port), ("prometheus", port)];
     let prometheus = peers::prometheus(dir, port, &jobs, &write(1));
-    let vmagent = peers::vmagent(dir, &jobs, &write(2));
+    let vmagent = peers::vmagent(dir, &jobs, &write(2), &[]);
     let proxy = proxy.map(|(_, seen)| seen);
     System { sarsen, proxy, prometheus, _node_exporter: node_exporter, _vmagent: vmagent }
 }

@@ -24,8 +24,8 @@ const CLUSTERS: usize = 50;
 const BOUND: Duration = Duration::from_secs(1_800);
 /// How long their rest is watched.
 const WATCHED: Duration = Duration::from_secs(60);
-/// The most memory that the operator may use, in bytes.
-const MEMORY_MAX: u64 = 100_000_000;
+/// The most memory that the operator may use, in bytes: so much, and so much more for each database.
+const MEMORY_MAX: (u64, u64) = (60_000_000, 800_000);
 /// The most that it may use of a core, built without optimisations.
 const CPU_MAX: f64 = 0.1;
 /// Where the nodes of all databases are, of which all are here.
@@ -325,7 +325,10 @@ fn many_databases_at_rest_cost_next_to_nothing() {
         let is_lease = |request: &&Request| request.resource == "leases.coordination.k8s.io";
         let writes: Vec<&Request> =
             requests.iter().filter(|request| request.is_write() && !is_lease(request)).collect();
-        match writes.is_empty() && share < CPU_MAX && operator.memory() < MEMORY_MAX {
+        match writes.is_empty()
+            && share < CPU_MAX
+            && operator.memory() < MEMORY_MAX.0 + MEMORY_MAX.1 * wanted as u64
+        {
             true => Ok(()),
             false => Err(format!("{share} of a core, {} bytes, {writes:?}", operator.memory())),
         }

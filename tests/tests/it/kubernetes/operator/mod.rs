@@ -15,6 +15,7 @@ mod plugin;
 mod refusals;
 mod rollouts;
 mod scale;
+mod security;
 mod specs;
 mod watching;
 

@@ -21,15 +21,20 @@ impl Case {
         list
     }
 
-    /// Waits until all pods are others than these, and all is well.
-    fn await_changed(&self, what: &str, pods: &BTreeMap<String, String>) -> Duration {
-        let began = Instant::now();
+    /// Waits until all pods are others than these, and the operator says that they are ready.
+    pub fn await_new_pods(&self, what: &str, pods: &BTreeMap<String, String>) {
         self.await_status(what, |status| {
             let now = self.uids();
             condition(status, "Ready") == "True"
                 && now.len() == pods.len()
                 && now.iter().all(|(name, uid)| pods[name] != *uid)
         });
+    }
+
+    /// The same, and all is well.
+    fn await_changed(&self, what: &str, pods: &BTreeMap<String, String>) -> Duration {
+        let began = Instant::now();
+        self.await_new_pods(what, pods);
         self.await_ready();
         began.elapsed()
     }
