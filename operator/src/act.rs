@@ -208,9 +208,10 @@ impl Hands<'_> {
 
     /// Makes a Secret of `spec.security`.
     async fn generate(&self, name: &str) -> Result<(), Error> {
-        let data = match security::secrets(self.cluster).iter().find(|(secret, _)| secret == name) {
-            Some((_, Origin::Tokens)) => secrets::tokens(),
-            Some((_, Origin::SelfSigned)) => {
+        let needed = security::secrets(self.cluster).into_iter().find(|needed| needed.name == name);
+        let data = match needed.map(|needed| needed.origin) {
+            Some(Origin::Tokens) => secrets::tokens(),
+            Some(Origin::SelfSigned) => {
                 secrets::certificate(security::dns_names(self.cluster), self.observed.now)?
             }
             _ => return Err(Error::Gone(format!("Secret {name}"))),

@@ -138,6 +138,9 @@ impl Transport {
         seed: u64,
         handler: Arc<dyn Handler>,
     ) -> (Arc<Transport>, mpsc::UnboundedReceiver<Event>) {
+        if let Some(tls) = &identity.tls {
+            tls.note_member();
+        }
         let (events, noticed) = mpsc::unbounded_channel();
         let address = listener.address();
         let (identity, counters) = (Arc::new(identity), Arc::new(Counters::default()));

@@ -4,7 +4,7 @@ use super::caches::Key;
 use super::look::{Eyes, Memory};
 use crate::api::{Group, SarsenCluster, names};
 use crate::plan::{Budget, Shared, Wanted};
-use crate::render::security::{self, Origin};
+use crate::render::security::{self, Needed, Origin};
 use crate::render::{self, APPLIED_HASH};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::{DynamicObject, PartialObjectMeta};
@@ -96,15 +96,9 @@ impl Eyes {
                 stale.push(shared.clone());
             }
         }
-        let mut problems: Vec<_> = rendered.problems.iter().chain(memory.taken.values()).cloned().collect();
-        for (name, origin) in self.missing_secrets(cluster, key, memory).await {
-            match origin {
-                Origin::Tokens | Origin::SelfSigned => stale.push(Shared { kind: "Secret".into(), name }),
-                Origin::Given => problems.push(format!("the Secret {name} of spec.security does not exist: create it")),
-                Origin::Issued => problems.push(format!(
-                    "cert-manager has not made the Secret {name} yet: `kubectl describe certificate {}` says why", key.name)),
-            }
-        }
+        let (to_make, mut problems) = self.check_secrets(cluster, key, memory).await;
+        stale.extend(to_make);
+        problems.extend(rendered.problems.iter().chain(memory.taken.values()).cloned());
         let mut surplus = self.surplus(cluster, key, &rendered, memory).await;
         let mut needed = rendered.names("ConfigMap");
         needed.extend(pods.iter().flat_map(|pod| configs_of(pod)));
@@ -133,25 +127,37 @@ impl Eyes {
         }
     }
 
-    /// The Secrets of `spec.security` without which a new pod would not start.
-    async fn missing_secrets(
+    /// The Secrets of `spec.security` that the operator must make, and what is wrong with others.
+    async fn check_secrets(
         &self,
         cluster: &SarsenCluster,
         key: &Key,
         memory: &mut Memory,
-    ) -> Vec<(String, Origin)> {
-        let mut missing = Vec::new();
-        for (name, origin) in security::secrets(cluster) {
-            if !memory.secrets.contains(&name) {
-                match self.meta(key, "Secret", &name).await {
-                    Ok(Some(_)) => drop(memory.secrets.insert(name)),
-                    Ok(None) => missing.push((name, origin)),
-                    // It is asked for again.
-                    Err(_) => {}
+    ) -> (Vec<Shared>, Vec<String>) {
+        let (mut to_make, mut problems) = (Vec::new(), Vec::new());
+        for Needed { name, origin, keys } in security::secrets(cluster) {
+            if memory.secrets.contains(&name) {
+                continue;
+            }
+            let api = Api::<core::Secret>::namespaced(self.client.clone(), &key.namespace);
+            match (api.get_opt(&name).await, origin) {
+                (Ok(Some(secret)), _) => {
+                    let data = secret.data.unwrap_or_default();
+                    match keys.iter().find(|key| data.get(**key).is_none_or(|value| value.0.is_empty())) {
+                        Some(key) => problems.push(format!("the Secret {name} lacks the key {key}: add it")),
+                        None => drop(memory.secrets.insert(name)),
+                    }
                 }
+                (Ok(None), Origin::Tokens | Origin::SelfSigned) => to_make.push(Shared { kind: "Secret".into(), name }),
+                (Ok(None), Origin::Given) => problems.push(format!("the Secret {name} does not exist: create it")),
+                (Ok(None), Origin::Issued) => problems.push(format!(
+                    "cert-manager has not made the Secret {name} yet: `kubectl describe certificate {}` says why",
+                    key.name
+                )),
+                (Err(error), _) => problems.push(format!("the Secret {name} cannot be read: {error}")),
             }
         }
-        missing
+        (to_make, problems)
     }
 
     /// Objects that are not watched, were made from an earlier specification, and are not wanted by this one.

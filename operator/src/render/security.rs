@@ -44,12 +44,27 @@ fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
     })
 }
 
-/// The Secrets that pods need because of `spec.security`.
-pub fn secrets(cluster: &SarsenCluster) -> Vec<(String, Origin)> {
+/// A Secret that pods need because of `spec.security`.
+pub struct Needed {
+    /// Its name.
+    pub name: String,
+    /// Where it comes from.
+    pub origin: Origin,
+    /// The keys without which a pod would not start, or the operator would not get into it.
+    pub keys: &'static [&'static str],
+}
+
+/// All such Secrets of a cluster.
+pub fn secrets(cluster: &SarsenCluster) -> Vec<Needed> {
     let tokens = cluster.spec.security.join_token.iter();
     let tokens = tokens.flat_map(|token| token.previous_secret_name.iter().chain([&token.secret_name]));
-    let tokens = tokens.map(|name| (name.clone(), Origin::Given));
-    tokens.chain(credentials(cluster).map(|name| (name, Origin::Tokens))).chain(tls(cluster)).collect()
+    let tokens =
+        tokens.map(|name| Needed { name: name.clone(), origin: Origin::Given, keys: &[names::SECRET_KEY] });
+    let credentials =
+        credentials(cluster).map(|name| Needed { name, origin: Origin::Tokens, keys: &[OPERATOR_KEY] });
+    let tls =
+        tls(cluster).map(|(name, origin)| Needed { name, origin, keys: &["tls.crt", "tls.key", "ca.crt"] });
+    tokens.chain(credentials).chain(tls).collect()
 }
 
 /// Volumes, each with its Secret. The kubelet keeps them current, so a rotation restarts nothing.

@@ -4,7 +4,7 @@
 //! reaches. It adds a password that it has stored. The page's origin is the only thing that tells such a request from a wanted one. So
 //! unless `http_cors_origins` names an origin, its pages can read nothing (no CORS headers) and write nothing (403).
 
-use super::error::ApiError;
+use super::error::{ApiError, Kind};
 use super::target::{LINE_BYTES_MAX, LongQuery, clean};
 use crate::app::App;
 use crate::config::Origins;
@@ -32,6 +32,12 @@ fn writes(path: &str) -> bool {
     .any(|prefix| path.starts_with(prefix))
 }
 
+/// A page cannot remove these headers. PowerShell has the first too, and Node.js the second.
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+        && headers.contains_key(header::ACCEPT_LANGUAGE)
+}
+
 /// Answers, or hands on, and says which origins may read the answer.
 pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: Next) -> Response {
     if let Some(LongQuery(None)) = request.extensions().get() {
@@ -51,6 +57,10 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         Method::OPTIONS if path.starts_with("/api/v1/") => StatusCode::NO_CONTENT.into_response(),
         // Prometheus has it for these two only; elsewhere it would be a whole evaluation thrown away.
         Method::HEAD if !path.starts_with("/-/") => StatusCode::METHOD_NOT_ALLOWED.into_response(),
+        Method::GET if path == "/drain" && is_browser(request.headers()) => {
+            let text = "a browser must POST /drain: it names no origin for a GET, which any page can cause with an image";
+            ApiError::new(Kind::Forbidden, text).into_response()
+        }
         _ => match &cors {
             Cors::Foreign(origin) if writes(path) => {
                 let text = format!(
@@ -98,12 +108,7 @@ enum Cors {
 
 impl Cors {
     fn of(headers: &HeaderMap, allowed: &Origins) -> Cors {
-        let Some(origin) = headers.get(header::ORIGIN) else {
-            // A browser names no origin for a link or an image, and `GET /drain` changes something.
-            let site =
-                headers.get("sec-fetch-site").filter(|site| *site == "cross-site" || *site == "same-site");
-            return site.cloned().map_or(Cors::Own, Cors::Foreign);
-        };
+        let Some(origin) = headers.get(header::ORIGIN) else { return Cors::Own };
         let text = origin.to_str().unwrap_or_default();
         match allowed {
             Origins::All => return Cors::Allowed(HeaderValue::from_static("*")),

@@ -87,7 +87,7 @@ impl Security {
         if is_settled && next.digest != self.loaded.read().digest {
             ensure!(
                 !next.web.turns_off(&self.web()),
-                "`web_config_file` has lost its TLS or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
+                "`web_config_file` has lost its TLS, its `user_roles` or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
             );
             self.apply(next);
             tracing::info!("certificates or credentials have changed, and are in force");

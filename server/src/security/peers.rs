@@ -29,6 +29,10 @@ pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
         roots.is_none() || config.cluster_tls != ClusterTls::Off,
         "`cluster_tls_ca_file` is set and `cluster_tls` is off; remove one"
     );
+    ensure!(
+        config.join_token_previous.is_none() || config.cluster_tls != ClusterTls::Off,
+        "`join_token_previous` works only with TLS; turn `cluster_tls` on at all nodes first"
+    );
     let trust = roots.map(|roots| Trust { roots, name: config.cluster_tls_name.clone() });
     Ok(Provided { own, trust, is_exclusive: !config.trusts_token() })
 }

@@ -58,6 +58,8 @@ pub struct Web {
     /// Added to every answer.
     pub headers: HeaderMap,
     allows_plain: bool,
+    /// Whether there are users without `user_roles`.
+    has_only_admins: bool,
     rate: Option<Rate>,
     /// `None`: every client may do everything.
     authentication: Option<Authentication>,
@@ -107,9 +109,12 @@ impl Web {
             && self.authentication.as_ref().is_none_or(|rules| rules.anonymous.allow(Role::Admin))
     }
 
-    /// Whether TLS or authentication ends when these rules replace those `before`.
+    /// Whether TLS, authentication or the roles of users end when these rules replace those `before`.
     pub(super) fn turns_off(&self, before: &Web) -> bool {
-        self.https.is_none() && before.https.is_some() || self.is_open() && !before.is_open()
+        self.https.is_none() && before.https.is_some()
+            || self.is_open() && !before.is_open()
+            || before.authentication.is_some()
+                && (self.authentication.is_none() || self.has_only_admins && !before.has_only_admins)
     }
 
     /// Whether a request that needs `role` is served.
@@ -171,6 +176,7 @@ impl File {
         Ok(Web {
             https,
             headers,
+            has_only_admins: self.user_roles.is_none() && !self.basic_auth_users.is_empty(),
             allows_plain: self.allow_plain_http,
             rate: self.rate_limit.map(rate::Section::build).transpose()?,
             authentication: authenticates.then(|| Authentication {
@@ -251,6 +257,15 @@ mod tests {
         }
         for text in ["basic_auth_users: {a: HASH}", "anonymous_roles: [read]", "anonymous_roles: []"] {
             assert!(!read(text).unwrap().is_open(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_cut_short_counts_as_turning_protection_off() {
+        let users = "basic_auth_users: {a: HASH}\n";
+        let whole = read(&format!("{users}user_roles: {{a: [read]}}")).unwrap();
+        for cut in ["", users].map(|text| read(text).unwrap()) {
+            assert!(cut.turns_off(&whole) && !whole.turns_off(&cut) && !cut.turns_off(&cut));
         }
     }
 

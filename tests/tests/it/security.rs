@@ -97,7 +97,12 @@ fn every_route_needs_the_role_that_the_manual_names() {
         }
     }
     assert_eq!(status(&case.client(None, None), "//api//v1/query?query=1"), 401);
-    let image = case.bearer("for-admin").send("GET", "/drain", &[("Sec-Fetch-Site", "cross-site")], &[]);
+    let image = case.bearer("for-admin").send(
+        "GET",
+        "/drain",
+        &[("User-Agent", "Mozilla/5.0"), ("Accept-Language", "en")],
+        &[],
+    );
     assert_eq!(image.unwrap().status, 403, "a foreign page cannot use the browser's password");
 }
 

@@ -90,3 +90,13 @@ async fn only_a_token_that_may_be_older_than_tls_joins_in_clear() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_member_does_not_offer_its_token_to_an_address_that_it_once_joined() {
+    let tls = with(Fallback::Proven);
+    let (_member, other) = (node(1, tls.clone()).await, node(2, None).await);
+    let asking = Stranger { token: Token::new("chosen"), tls, ..stranger(1, SECRET) };
+    let asked =
+        join(&other.0.address().to_string(), &asking, "please".into(), &Bounds::default(), LONG).await;
+    assert!(asked.unwrap_err().to_string().contains("does not speak TLS"));
+}

@@ -20,6 +20,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::{fmt, io};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -50,6 +51,7 @@ pub struct Tls {
     fallback: Fallback,
     /// Peers that call in clear. Each of their streams holds the value.
     clear: Mutex<BTreeMap<NodeId, Weak<()>>>,
+    is_member: AtomicBool,
 }
 
 /// Why there is no encrypted connection to a peer.
@@ -75,7 +77,7 @@ pub(super) enum Proof {
 impl Tls {
     /// With these credentials.
     pub fn new(credentials: Credentials, fallback: Fallback) -> Tls {
-        Tls { credentials, fallback, clear: Mutex::default() }
+        Tls { credentials, fallback, clear: Mutex::default(), is_member: AtomicBool::new(false) }
     }
 
     /// The peers that call this node without encryption now.
@@ -93,6 +95,11 @@ impl Tls {
         streams
     }
 
+    /// Notes that the node has its cluster. It still asks the addresses of `--join` after a restart, and anything may listen there by now.
+    pub(super) fn note_member(&self) {
+        self.is_member.store(true, Ordering::Relaxed);
+    }
+
     fn fallback(&self) -> Fallback {
         if self.credentials.trusts_token() { self.fallback } else { Fallback::Never }
     }
@@ -103,6 +110,9 @@ impl Tls {
             (Fallback::Never, _) => false,
             (Fallback::Always, _) => true,
             (Fallback::Proven, Some(peer)) => self.peers_in_clear().contains(&peer),
+            (Fallback::Proven, None) if self.is_member.load(Ordering::Relaxed) => {
+                !self.peers_in_clear().is_empty()
+            }
             (Fallback::Proven, None) => !token.is_some_and(Token::is_drawn),
         }
     }

@@ -49,12 +49,16 @@ fn a_database_is_protected_and_its_secrets_are_changed_under_load() {
     let case = Case::with(small);
     case.await_ready();
 
-    // No pod is touched while a Secret is missing.
+    // No pod is touched while a Secret is missing or incomplete.
     let pods = case.uids();
     case.change(json!({"security": {"tls": {"issuerRef": {"name": "company"}}}}));
     case.await_status("cert-manager to be missed", |status| {
         status.to_string().contains("cert-manager is not installed")
             && message(status, "SpecValid").contains("db-tls-issued")
+    });
+    case.set_secret("db-tls-issued", json!({"tls.crt": "a", "tls.key": "b"}));
+    case.await_status("the authority to be missed", |status| {
+        message(status, "SpecValid").contains("lacks the key ca.crt")
     });
     assert_eq!(case.uids(), pods);
 
