@@ -52,7 +52,7 @@ pub enum Mistake {
     CutOverUnpassed,
     /// A copy that has what comes as files is called complete, without any pass.
     TrustFiles,
-    /// A replica answers whoever makes a copy although it still takes writes under the placement before the move.
+    /// A replica answers a copying node while the replica still takes writes under the placement before the move.
     PassBeforeAccepted,
     /// A move ends although the old replicas may still answer reads as before it.
     FinishUnaccepted,
@@ -60,7 +60,7 @@ pub enum Mistake {
     ForgetEpoch,
     /// A replica answers reads that were asked under another placement.
     ReadAnyEpoch,
-    /// A replica that gave a shard up still takes rows of it from whoever does not know that yet.
+    /// A replica that gave a shard up still takes rows of it from a node that does not know that yet.
     AcceptAfterLeaving,
     /// A copy answers reads before it is complete.
     ReadBeforeCutOver,
@@ -76,7 +76,7 @@ pub enum Mistake {
     IgnoreDomains,
     /// An operation is begun although it was decided on under another placement.
     SkipOperationEpoch,
-    /// Who asks again for what is at work or done begins it once more.
+    /// A repeated request for a running or finished job starts the job again.
     BeginTwice,
     /// A job goes on although another was begun in its place.
     KeepOutdone,
@@ -84,8 +84,7 @@ pub enum Mistake {
     TakeFromRemoved,
     /// A node that has not answered for a moment counts as a copy that is there.
     CountSuspect,
-    /// A failed fsync is tried again, and its second answer is taken for the first. Made by the disk of whoever plants it: nothing below this crate
-    /// knows of mistakes.
+    /// A failed fsync is tried again, and its second answer is taken for the first. The test's disk makes this mistake: nothing below this crate knows of mistakes.
     RetrySync,
     /// Names are not synced after files. Made by the disk, too.
     SkipFolderSync,

@@ -1,4 +1,4 @@
-//! Many nodes as one: who holds which shard, and how that is agreed on.
+//! Many nodes as one: which node holds which shard, and how that is agreed on.
 //!
 //! What decides here knows no runtime, no sockets and no clock: time, messages and results of I/O come in, effects go out.
 

@@ -144,7 +144,7 @@ mod tests {
         assert!(!met(&three, Consistency::Majority, &[2]));
         assert!(met(&three, Consistency::One, &[2]));
         assert!(!met(&three, Consistency::All, &[1, 2]));
-        // Somebody else's word does not count.
+        // Answers of nodes that are not replicas do not count.
         assert!(!met(&three, Consistency::Majority, &[1, 4, 5]));
         assert!(met(&three[..1], Consistency::Majority, &[1]));
         assert!(

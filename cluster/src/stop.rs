@@ -1,4 +1,4 @@
-//! Why a node must not start, or not go on: for people in words, for whoever supervises it as a kind to decide on.
+//! Why a node must not start, or not go on: for people in words, for its supervisor as a kind to decide on.
 
 use std::{fmt, io};
 

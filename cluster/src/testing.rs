@@ -107,7 +107,7 @@ impl Memory {
         self.state.lock().idle
     }
 
-    /// Loses what is not durable. Whoever waits for it gets an error.
+    /// Loses what is not durable. A caller that waits for it gets an error.
     pub fn crash(&self) {
         let mut state = self.state.lock();
         state.live = state.durable.clone();

@@ -16,7 +16,7 @@ pub struct View {
     pub key: SeriesKey,
     /// This node.
     pub me: NodeId,
-    /// Who holds what, with its epoch.
+    /// Which node holds what, with its epoch.
     pub placement: Placement,
     /// Copies of each shard that are wanted.
     pub replication_factor: u8,
@@ -35,14 +35,14 @@ pub struct View {
     /// The leader of the control plane, if one is known. Reads and writes do not need it.
     pub leader: Option<NodeId>,
     /// Whether anything may have been acknowledged. As long as it is false the placement is not moved but replaced when nodes join, so a
-    /// write begins only under a view in which this is true: who wants the first one proposes [`crate::state::Command::NoteData`] and
+    /// write begins only under a view in which this is true. The coordinator of the first write proposes [`crate::state::Command::NoteData`] and
     /// waits for such a view.
     pub has_data: bool,
-    /// Bytes a second of blocks that each node may fetch for the copies that it makes, if somebody has said so.
+    /// Bytes a second of blocks that each node may fetch for the copies that it makes, if a limit was set.
     pub move_bytes_per_second: Option<u64>,
     /// The autopilot takes no node for lost.
     pub autopilot_paused: bool,
-    /// Who outside heals this cluster instead of the autopilot, if anybody, and the longest time between two renewals of its lease, in milliseconds.
+    /// The external operator that heals this cluster instead of the autopilot, if any, and the longest time between two renewals of its lease, in milliseconds.
     pub lease: Option<(String, u64)>,
 }
 
@@ -59,7 +59,7 @@ pub struct Peer {
     pub capacity: u32,
     /// What is agreed on.
     pub state: NodeState,
-    /// What is believed: whether it answered lately. A guess that decides only who is asked first, and what people are told.
+    /// What is believed: whether it answered lately. A guess that decides only which replica is asked first, and what people are told.
     pub health: Health,
     /// It takes no writes: its disk is nearly full, or has failed.
     pub is_read_only: bool,
@@ -76,7 +76,7 @@ pub struct Departed {
     pub address: String,
     /// Since when, in milliseconds since 1970; 0 if that is not known.
     pub at_ms: u64,
-    /// Who took its place, if it was replaced.
+    /// The node that took its place, if it was replaced.
     pub heir: Option<NodeId>,
 }
 
@@ -88,7 +88,7 @@ pub enum Health {
     Up,
     /// It has not answered for a moment, or is about to stop.
     Suspect,
-    /// It has not answered for so long that nobody waits for it.
+    /// It has not answered for so long that no request waits for it.
     Down,
 }
 

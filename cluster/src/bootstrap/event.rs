@@ -92,7 +92,7 @@ pub enum Effect {
     Ask {
         /// Names it.
         token: u64,
-        /// To whom.
+        /// The peer to send to.
         peer: NodeId,
         /// For [`super::serve`] over there.
         request: Vec<u8>,
@@ -108,8 +108,8 @@ pub enum Effect {
     },
     /// A shard has as much as blocks could bring: the passes of its copy may begin, for [`crate::repair::Event::Filled`].
     Filled(Filled),
-    /// Do [`model::Replica::forget`] with those of these shards that are [`super::is_given_up`] at that moment, and accept no view in between; what
-    /// comes of it is nobody's concern. Each with [`crate::placement::Placement::changed`].
+    /// Do [`model::Replica::forget`] with those of these shards that are [`super::is_given_up`] at that moment, and accept no view in between. The
+    /// result is not reported. Each with [`crate::placement::Placement::changed`].
     Forget(Vec<(Shard, u64)>),
     /// Tell people.
     Log {
@@ -131,7 +131,7 @@ pub struct Filled {
     pub blocks: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// Windows of time that could not be brought from anybody. None: all that was offered is here.
+    /// Windows of time that could not be brought from any peer. None: all that was offered is here.
     pub missed: u64,
     /// Why it ended early: this node could not, or no other copy answered.
     pub failure: Option<String>,

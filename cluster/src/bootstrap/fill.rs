@@ -48,7 +48,7 @@ pub(super) enum Stage {
 #[derive(Debug)]
 pub(super) struct Copy {
     pub block: SealedBlock,
-    /// Who has this file.
+    /// The peers that have this file.
     pub sources: Vec<NodeId>,
     pub stage: Stage,
     /// Pieces that are to be asked for.
@@ -80,7 +80,7 @@ pub(super) struct Fill {
     /// How often peers were asked for lists again.
     pub round: u32,
     pub lists: BTreeMap<NodeId, List>,
-    /// Everybody who is asked.
+    /// All peers that are asked.
     pub peers: BTreeSet<NodeId>,
     windows: Vec<Window>,
     /// Digests of the windows here, before anything came.
@@ -92,10 +92,10 @@ pub(super) struct Fill {
     pub begun: BTreeSet<Key>,
     pub waiting: BTreeSet<Key>,
     next: u64,
-    /// Blocks that nobody can give any more: what came of them is to be removed.
+    /// Blocks that no peer can give any more: what came of them is to be removed.
     pub dropped: Vec<u128>,
     pub tally: Tally,
-    /// Nobody waits for it any more.
+    /// No caller waits for it any more.
     pub is_stopped: bool,
     /// Why it ends early.
     pub failure: Option<String>,
@@ -210,7 +210,7 @@ impl Fill {
         self.copies.remove(&key)
     }
 
-    /// A peer cannot give what it has offered of a window. Where nobody else has the same files, another offer is chosen.
+    /// A peer cannot give what it has offered of a window. If no other peer has the same files, another offer is chosen.
     pub fn forsake(&mut self, at: usize, peer: NodeId) {
         let Some(window) = self.windows.get_mut(at) else { return };
         window.offers.remove(&peer);

@@ -35,7 +35,7 @@ impl GivenUp {
         self.0 = given_up.collect();
     }
 
-    /// What is due now. Where a replica seems to be away, this copy may be wanted yet by whoever repairs by hand: it waits.
+    /// What is due now. While a replica seems to be away, this copy is kept: a manual repair may still need it.
     pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
         let up = |shard: Shard| {
             let mut nodes =

@@ -1,4 +1,4 @@
-//! Which bytes are asked for, from whom, and when.
+//! Which bytes are asked for, from which peer, and when.
 
 use super::budget::Budget;
 use super::event::{CopyProgress, Effect, Event, Filled, Options, Progress};
@@ -55,7 +55,7 @@ struct Question {
     until_ms: u64,
 }
 
-/// What is being done here, and who has sent what for it.
+/// What is being done here, and which peer has sent what for it.
 enum Task {
     Survey,
     Begin(Key, NodeId),
@@ -257,7 +257,7 @@ impl Bootstrap {
             }
             let peers = live(&view, fill.shard);
             fill.live = peers.len();
-            // Whoever is gone for ever may be listed for as long as the move lasts, and is asked no more.
+            // A removed node may stay listed until the move ends. It is not asked again.
             let is_member = |node: &NodeId| view.nodes.contains_key(node);
             let known: BTreeSet<NodeId> = holders(&view, fill.shard).filter(is_member).collect();
             for gone in fill.peers.difference(&known).copied().collect::<Vec<_>>() {
@@ -490,7 +490,7 @@ impl Bootstrap {
                 self.lied(Question { of, peer, what: What::Piece(key, range), until_ms: 0 }, &why, effects);
             }
             (Task::Finish(key), Done::Refused(why)) => {
-                // All pages are what they are to be, so everybody who has this file has it so.
+                // All pages match their checksums, so every peer with this file has the same contents.
                 let sources = fill.copies.get(&key).map(|copy| copy.sources.clone());
                 for peer in sources.unwrap_or_default() {
                     self.lied(Question { of, peer, what: What::Tail(key), until_ms: 0 }, &why, effects);
@@ -610,7 +610,7 @@ impl Bootstrap {
         self.works.values().any(|work| work.of == Some((fill.shard, fill.number)))
     }
 
-    /// Removes what is left over, when nobody writes it any more.
+    /// Removes what is left over, when no task writes it any more.
     fn wind_up(&mut self, fill: &mut Fill, effects: &mut Vec<Effect>) {
         let of = Some((fill.shard, fill.number));
         if self.is_busy(fill) {

@@ -7,7 +7,7 @@
 //!     what is here already, by digest or by file, is not fetched
 //!  the tail of a block ──────────────────────────────────────────────► checksums of all its pages
 //!     begun: what an earlier run left is verified and goes on
-//!  its missing pieces, several at a time, from whoever has the file ──► bytes
+//!  its missing pieces, several at a time, from any peer with the file ──► bytes
 //!     every page verified before it is written; complete: synced, renamed, visible
 //! ```
 //!
@@ -17,13 +17,13 @@
 //! the results of [`perform`] come in, [`Effect`]s go out. `docs/format/bootstrap.md` draws the messages.
 //!
 //! The other way round: what this node has of a shard that it has given up is forgotten, when its placement is settled, some minutes have passed,
-//! and all who hold it seem to be there. A node may get the shard back at any moment, and rely on what it has. So between the last look at the view and
-//! the forgetting no other view is accepted ([`Effect::Forget`]): what is forgotten came under older placements than the one that says so, and whatever
-//! this node does as a replica again comes after it. Late rows of old placements that come after it are nobody's, and found at the next look.
+//! and all nodes that hold it seem to be there. A node may get the shard back at any moment, and rely on what it has. So between the last look at the
+//! view and the forgetting no other view is accepted ([`Effect::Forget`]): what is forgotten came under older placements than the one that says so, and
+//! whatever this node does as a replica again comes after it. Rows of old placements that arrive later belong to no copy. The next look finds them.
 //!
 //! What must stay true:
 //!
-//! * A block becomes visible only when each of its pages has passed, whoever sent them ([`model::SealedBlocks`]).
+//! * A block becomes visible only when each of its pages has passed, whichever peer sent them ([`model::SealedBlocks`]).
 //! * A peer that fails, has lost a block, or sends other bytes than the block's is left for another; it costs its window the time, never
 //!   the content.
 //! * Shards with the fewest live copies come first.

@@ -59,7 +59,7 @@ impl Window {
         self.offers.iter().min_by_key(rank).map(|(peer, blocks)| (*peer, &blocks[..]))
     }
 
-    /// Everybody who has this file.
+    /// All peers that have this file.
     pub fn sources(&self, block: &SealedBlock) -> Vec<NodeId> {
         let same =
             |other: &SealedBlock| (other.id, other.bytes, other.seal) == (block.id, block.bytes, block.seal);

@@ -110,8 +110,8 @@ fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
     replica.sealed().ok_or_else(|| Error::ReadOnly { reason: "this replica has no files".to_owned() })
 }
 
-/// Answers a peer's question. The transport has proved who asks; which shards a replica holds, and under which placement, is checked here. A
-/// question that makes no sense is an error, for the connection to end.
+/// Answers a peer's question. The transport has authenticated the peer. This function checks which shards the replica holds, and under which
+/// placement. A question that makes no sense is an error, for the connection to end.
 pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u8>, Malformed> {
     let Request { epoch, shard, ask } = Request::decode(request)?;
     let known = view.epoch();

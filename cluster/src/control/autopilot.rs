@@ -13,7 +13,7 @@ use crate::view::Health;
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two changes of the placement. Whoever meets another epoch has to ask again, so that many moves are taken a step further at once.
+/// Between two changes of the placement. A request that meets another epoch must be repeated, so one change advances many moves at once.
 const MOVES_EVERY_MS: u64 = 1_000;
 /// Copies under way to one node, and from one. A write of a shard that moves has one replica more; when a node dies, what was copied to it
 /// was for nothing; and the shards that need it most come first.
@@ -22,7 +22,7 @@ const MOVES_PER_NODE: usize = 16;
 /// What it remembers.
 #[derive(Default)]
 pub(super) struct Autopilot {
-    /// Why nobody is declared lost although somebody is overdue.
+    /// Why no node is declared lost although one is overdue.
     pub held: Option<Brake>,
     /// The lease as it was renewed last, and when that was seen.
     lease: Option<(u64, u64)>,
@@ -76,7 +76,7 @@ impl Controller {
             known.is_some_and(|known| known.profile.starts < *starts)
         };
         self.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
-        // Whoever lives registers itself, and says more.
+        // A live node registers itself, with more details.
         let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + self.options.heartbeat_ms;
         if let Some((node, (_, starts, boot))) = self.unregistered.iter().find(|(_, start)| dead(start)) {
             return Some(Command::NoteStart { node: *node, starts: *starts, boot: *boot });
@@ -113,7 +113,7 @@ impl Controller {
         adoption
     }
 
-    /// Who is lost, or found again.
+    /// The next node to declare lost, or found again.
     fn next_loss(&mut self) -> Option<Command> {
         let is_lost = |state: &State| state.nodes().values().any(|node| node.state == NodeState::Lost);
         let ahead = if is_lost(self.state.as_ref()?) { self.ahead() } else { None };
@@ -207,7 +207,7 @@ impl Controller {
         node != self.file.node && self.watch.health(self.now_ms, node, true, &self.options) == Health::Down
     }
 
-    /// Whether a move keeps a shard from being written or read that could be without it, since somebody whom it needs is down. It can begin again.
+    /// Whether a move needs a node that is down, and so blocks writes or reads that the shard could serve without the move. It can begin again.
     fn is_in_the_way(&self, placement: &Placement, shard: Shard) -> bool {
         let replicas = placement.replicas(shard);
         let works = |replicas: &[Replica]| is_available(replicas, |node| !self.is_down(node));
@@ -230,7 +230,7 @@ impl Controller {
             true => self.copies.complete.contains(&(shard, since)),
             false => self.watch.has_copied(*node, shard, since),
         };
-        // The last word of somebody who is not there any more counts for nothing.
+        // The last report of a node that is down does not count.
         let complete = placement.completing(shard).iter().all(|node| copied(node) && !self.is_down(*node));
         match placement.phase(shard) {
             Phase::Settled => None,
@@ -241,8 +241,8 @@ impl Controller {
                 (complete && there).then_some(Change::CutOver { shard, since })
             }
             Phase::CutOver => {
-                // Whoever has accepted it answers no more reads as before. Whoever is gone for ever is not asked: if all that are left have accepted it, only
-                // nodes that somebody called gone, and that run all the same, could still agree with each other on what was before.
+                // A node that has accepted it answers no more reads as before. Removed nodes are not asked. Once all remaining nodes have accepted it, only
+                // removed nodes that still run could agree on the earlier placement.
                 let accepted = |node: &NodeId| match *node == self.file.node {
                     true => self.accepted() >= since,
                     false => self.watch.last_beat(*node).is_some_and(|beat| beat.epoch >= since),

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// Requests of others, and own ones, that wait for agreement at a time.
 const WAITING_MAX: usize = 1024;
-/// Between two tries to find out who somebody unknown is.
+/// Between two tries to identify an unknown sender.
 const MEET_MS: u64 = 5_000;
 
 /// What a process knows of itself.
@@ -39,7 +39,7 @@ pub struct Me {
     pub zone: Domain,
     /// Its share of the data relative to others.
     pub capacity: u32,
-    /// Joins without taking copies, until somebody says that it shall.
+    /// Joins, but takes no copies until it is told to.
     pub standby: bool,
     /// 128 random bits, drawn by this process.
     pub boot: u128,
@@ -206,8 +206,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Somebody has decided that this is the first node of a cluster. Only a node that waits can be: whoever has named itself to a cluster may be a
-    /// member of that one.
+    /// The user or the operator has decided that this is the first node of a cluster. Only a waiting node can be: a node that has named itself to a
+    /// cluster may be a member there.
     fn create_when_asked(&mut self, token: u64, cluster: u128) {
         let own = self.file.cluster;
         let result = if self.state.is_some() {
@@ -285,12 +285,12 @@ impl Controller {
         (term, leader.and_then(|leader| self.state.as_ref()?.node_of_member(leader)))
     }
 
-    /// Who votes and who follows, by their numbers as members.
+    /// The voters and learners, by their member numbers.
     pub fn membership(&self) -> Membership {
         self.member.as_ref().map(Member::membership).unwrap_or_default()
     }
 
-    /// Who this node is.
+    /// This node's id.
     pub fn me(&self) -> NodeId {
         self.file.node
     }
@@ -383,7 +383,7 @@ impl Controller {
         }
     }
 
-    /// Somebody else leads, if anybody can.
+    /// Hands leadership to another node, if one can take it.
     fn hand_over(&mut self) {
         let (Some(member), Some(state)) = (&self.member, &self.state) else { return };
         if !member.leads() {
@@ -430,7 +430,7 @@ impl Controller {
     fn receive(&mut self, from: NodeId, bytes: &[u8]) {
         self.watch.seen(self.now_ms, from);
         let (Some(member), Some(state)) = (&mut self.member, &self.state) else { return };
-        // Whoever is not known yet sends again; what it says is not lost.
+        // An unknown sender repeats its message, so nothing is lost.
         let Some(node) = state.nodes().get(&from) else { return self.meet() };
         match member.receive(node.member, bytes) {
             Ok(effects) => self.perform(effects),
@@ -438,8 +438,8 @@ impl Controller {
         }
     }
 
-    /// Somebody unknown speaks: it joined while this node was away. It may lead, and then nothing can be learned from the log before it is
-    /// known who it is: whoever answers that this node has started tells the state, too.
+    /// Handles a message from an unknown node, which joined while this node was away. The sender may be the leader, and then this node cannot follow
+    /// the log until it knows the sender. The answer to this node's registration also carries the state.
     fn meet(&mut self) {
         let asks = self.proposals.values().any(|proposal| proposal.owner == Owner::Register);
         if !asks && self.now_ms >= self.next_meeting_ms {
@@ -602,7 +602,7 @@ impl Controller {
                     if leader == self.member.as_ref().map(|member| member.identity().member) {
                         self.watch.lead(self.now_ms);
                     }
-                    // Who waited for a leader need not wait for its turn.
+                    // A proposal that waited for a leader need not wait for its turn.
                     let idle =
                         self.proposals.values_mut().filter(|proposal| leader.is_some() && proposal.idle());
                     idle.for_each(|proposal| proposal.next_ms = self.now_ms);
@@ -755,8 +755,8 @@ impl Controller {
         let Some(state) = self.state.as_ref().filter(is_news) else { return };
         let epoch = state.placement().epoch();
         if epoch < self.file.epoch {
-            // What was agreed on later is lost with the power, or was heard from a leader and never written. Whoever has worked under it does not work
-            // under less.
+            // What was agreed on later is lost with the power, or was heard from a leader and never written. A node that has worked under an epoch
+            // never works under an older one.
             let text = format!(
                 "waiting for placement {}: this node knew it, and finds {epoch} in its log",
                 self.file.epoch

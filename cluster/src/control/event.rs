@@ -62,16 +62,16 @@ pub enum Event {
     Tick,
     /// A Raft message, see [`Effect::Send`].
     Message {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
         /// As it was sent.
         bytes: Vec<u8>,
     },
     /// The batch with this sequence, and all before, are on disk.
     Persisted(u64),
-    /// Somebody calls. Answered by [`Effect::Respond`] with the same number, now or later, or never.
+    /// Another node calls. Answered by [`Effect::Respond`] with the same number, now or later, or never.
     Request {
-        /// Who; `None` if it only has the token, as a node that joins.
+        /// The caller. `None` if it has only the token, as a joining node does.
         from: Option<NodeId>,
         /// Chosen by the shell.
         id: u64,
@@ -94,21 +94,21 @@ pub enum Event {
     },
     /// A peer refused this node for good: it knows of a later start of it, or that it was removed.
     Unwelcome(Stop),
-    /// Somebody on this node wants a change. Answered by [`Effect::Done`].
+    /// A caller on this node wants a change. Answered by [`Effect::Done`].
     Local {
         /// Chosen by the shell.
         token: u64,
         /// What.
         command: Command,
     },
-    /// Somebody wants this node, which waits for a cluster to join, to make one instead. Answered by [`Effect::Done`].
+    /// A caller wants this node, which waits for a cluster to join, to make one instead. Answered by [`Effect::Done`].
     Create {
         /// Chosen by the shell, not in use otherwise.
         token: u64,
         /// 128 random bits: the cluster, if it is made.
         cluster: u128,
     },
-    /// Somebody on this node wants to read what was agreed on before now. Answered by [`Effect::Done`]; the view is up to date then.
+    /// A caller on this node wants to read what was agreed on before now. Answered by [`Effect::Done`]; the view is up to date then.
     Read {
         /// Chosen by the shell, not in use for a [`Event::Local`].
         token: u64,
@@ -121,7 +121,7 @@ pub enum Event {
     Copied(Vec<(Shard, u64)>),
     /// How far each copy is that this node makes: [`crate::bootstrap::Bootstrap::copies`]. Told to the leader, for people.
     Copying(Vec<CopyProgress>),
-    /// This node is about to stop: somebody else shall lead, and others shall be asked first.
+    /// This node is about to stop. Another node shall lead, and other nodes shall be asked first.
     Leave,
     /// A peer answered, or sent something, just now.
     Seen(NodeId),
@@ -129,7 +129,7 @@ pub enum Event {
     Lost(NodeId),
     /// A peer said that it was started more often than is agreed on.
     Started {
-        /// Who.
+        /// The peer.
         node: NodeId,
         /// How often.
         starts: u64,
@@ -138,12 +138,12 @@ pub enum Event {
     },
 }
 
-/// Whom to call.
+/// The node to call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// A node of the view.
     Node(NodeId),
-    /// Whoever listens at `host:port`, without saying who calls.
+    /// Any node that listens at `host:port`. The call does not identify the caller as a member.
     Address(String),
 }
 
@@ -159,9 +159,9 @@ pub enum Effect {
         /// For its [`Event::Message`].
         bytes: Vec<u8>,
     },
-    /// Ask somebody. Ends with [`Event::Reply`] or [`Event::Failed`].
+    /// Ask another node. Ends with [`Event::Reply`] or [`Event::Failed`].
     Call {
-        /// Whom.
+        /// The node to ask.
         to: Target,
         /// The call's number, for the answer.
         id: u64,
@@ -200,7 +200,7 @@ pub enum Effect {
     Progress(String),
     /// A peer sent what was not taken; nothing has changed. For the log, and to be counted.
     Refused {
-        /// Who, if it said so.
+        /// The peer, if it named itself.
         from: Option<NodeId>,
         /// Why.
         why: String,
@@ -263,7 +263,7 @@ impl From<ControlError> for Stop {
 /// A copy on its way, as the leader knows of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyStatus {
-    /// Who makes it.
+    /// The node that makes the copy.
     pub node: NodeId,
     /// Bytes of blocks that have come.
     pub bytes_done: u64,

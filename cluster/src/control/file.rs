@@ -13,9 +13,9 @@
 //!     crc32 = 89abcdef
 //! ```
 //!
-//! It is written before a cluster is made or joined, so that whoever is interrupted goes on as the same node; and it says `member`
-//! only after the Raft log holds a state, so that a log that is missing then was lost. The epoch is raised before the node does anything under
-//! a placement: after a crash it works under none that is older.
+//! It is written before a cluster is made or joined, so that an interrupted node keeps its identity. It says `member` only after the Raft log holds a
+//! state, so that a log that is missing then was lost. The epoch is raised before the node does anything under a placement: after a crash it works
+//! under none that is older.
 
 use crate::placement::NodeId;
 use crate::raft;

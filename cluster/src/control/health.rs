@@ -1,4 +1,4 @@
-//! Who seems to be alive: what the leader hears, what a node sees itself, and what follows from both.
+//! Which nodes seem to be alive: what the leader hears, what a node sees itself, and what follows from both.
 
 use super::event::{NodeReport, Options};
 use crate::bootstrap::CopyProgress;
@@ -43,7 +43,7 @@ pub struct Sighting {
     pub age_ms: u64,
     /// What it said then.
     pub beat: Beat,
-    /// Who else hears it.
+    /// Whether other nodes hear it.
     pub heard: Heard,
 }
 
@@ -77,19 +77,19 @@ pub(super) struct Watch {
     tidings: BTreeMap<NodeId, Tidings>,
     /// Since when it leads.
     since_ms: u64,
-    /// Who is heard by how many, as it was counted last.
+    /// How many nodes hear each node, at the last count.
     heard: BTreeMap<NodeId, Heard>,
     /// What the leader last told.
     told: BTreeMap<NodeId, Sighting>,
-    /// When this node last saw whom, and whether it has lost it since.
+    /// When this node last saw each peer, and whether it has lost it since.
     seen: BTreeMap<NodeId, (u64, bool)>,
-    /// At which tick that was. Ticks are this process's own: while it does not run, nobody is silent.
+    /// At which tick that was. Ticks are this process's own: while it does not run, no peer counts as silent.
     heard_at: BTreeMap<NodeId, u64>,
     ticks: u64,
 }
 
 impl Watch {
-    /// This node leads from now on: everybody has the full time to be heard of.
+    /// This node leads from now on: every peer has the full time to be heard of.
     pub fn lead(&mut self, now_ms: u64) {
         self.since_ms = now_ms;
         self.beats.clear();
@@ -117,7 +117,7 @@ impl Watch {
         self.tidings.get(&node)?.copies.progress.iter().find(|copy| copy.shard == shard).copied()
     }
 
-    /// Whom this node has heard of lately.
+    /// The peers that this node has heard of lately.
     pub fn sees(&self, now_ms: u64, options: &Options) -> Vec<NodeId> {
         let lately = |at: u64, lost: bool| !lost && now_ms.saturating_sub(at) < options.down_ms;
         self.seen.iter().filter(|(_, (at, lost))| lately(*at, *lost)).map(|(node, _)| *node).collect()
@@ -182,7 +182,7 @@ impl Watch {
         self.heard.get(&node).copied().unwrap_or_default()
     }
 
-    /// Counts anew who is heard by how many: once for all who ask, since it takes a look at every pair.
+    /// Recounts how many nodes hear each node. This looks at every pair, so it runs once for all callers.
     pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId], options: &Options) {
         let own = self.sees(now_ms, options);
         let is_up = |node: &NodeId| *node == me || self.sighting(now_ms, *node, options).health == Health::Up;
@@ -261,7 +261,7 @@ mod tests {
         let mut watch = Watch::default();
         watch.lead(0);
         let sees = |sees: &[NodeId]| Tidings { sees: sees.to_vec(), ..Tidings::default() };
-        // Node 4 was heard of by everybody, a while ago.
+        // Node 4 was heard of by every node, a while ago.
         watch.beat(1_000, four, Beat::default(), sees(&[one, two, three]));
         watch.beat(20_000, two, Beat::default(), sees(&[one, three, four]));
         watch.beat(20_000, three, Beat::default(), sees(&[one, two, three]));

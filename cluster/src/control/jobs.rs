@@ -59,7 +59,7 @@ impl Controller {
         jobs.filter(|job| job.stage == Stage::Paused).any(|job| job.kind.owns(step))
     }
 
-    /// A job that is done, or can never be; or one that nobody has to ask for: what a lost node held is healed.
+    /// A job that is done, or can never be; or one that starts without a request: what a lost node held is healed.
     pub(super) fn next_job_change(&mut self) -> Option<Command> {
         let running = |job: &&Job| job.stage == Stage::Running;
         let state = self.state.as_ref()?;

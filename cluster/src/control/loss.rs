@@ -1,11 +1,11 @@
 //! When a node that does not answer is taken for lost, so that its copies are made elsewhere; and when not.
 //!
-//! A node is *lost* when nobody has heard of it for the grace period: neither the leader, which gets heartbeats, nor any node that the leader hears. It
-//! comes back by answering. Making the copies of many nodes elsewhere because a switch failed would be worse than waiting, so there are brakes:
+//! A node is *lost* when no node has heard of it for the grace period: neither the leader, which gets heartbeats, nor any node that the leader hears.
+//! It comes back by answering. Making the copies of many nodes elsewhere because a switch failed would be worse than waiting, so there are brakes:
 //!
 //! * at most a given share of the nodes may seem dead at once;
 //! * one failure domain at a time: those of another wait until the copies of the first have been made;
-//! * nothing is declared while the autopilot is paused, or somebody outside holds the lease.
+//! * nothing is declared while the autopilot is paused, or an external operator holds the lease.
 //!
 //! Nothing of this touches what is agreed on by itself: it is what the leader proposes.
 
@@ -24,7 +24,7 @@ pub struct Policy {
 /// A member as the leader sees it.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Who.
+    /// The node.
     pub id: NodeId,
     /// Where it stands.
     pub domain: Domain,
@@ -49,16 +49,16 @@ pub enum Verdict {
     Lost(NodeId),
     /// It is there again.
     Back(NodeId),
-    /// Somebody would be lost, but.
+    /// A node would be declared lost, but a brake prevents it.
     Held(Brake),
 }
 
-/// Why nobody is declared lost although somebody is overdue.
+/// Why no node is declared lost although one is overdue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Brake {
     /// A person has paused the autopilot.
     Paused,
-    /// Somebody outside heals this cluster.
+    /// An external operator heals this cluster.
     Lease(String),
     /// Too many seem dead at once: it is more likely that something between the nodes is.
     TooMany {
@@ -73,9 +73,9 @@ pub enum Brake {
     Domain(Domain),
     /// Others still hear it.
     Seen {
-        /// Whom the leader does not hear.
+        /// The node that the leader does not hear.
         node: NodeId,
-        /// Who does.
+        /// A node that does hear it.
         by: NodeId,
     },
 }
@@ -98,7 +98,7 @@ impl fmt::Display for Brake {
     }
 }
 
-/// Whom to declare lost, or found again, if anybody.
+/// The node to declare lost, or found again, if any.
 pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdict {
     if let Some(back) = members.iter().find(|member| member.state == NodeState::Lost && member.follows) {
         return Verdict::Back(back.id);
@@ -107,7 +107,7 @@ pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdi
     let overdue = |member: &&Member| {
         member.state == NodeState::Up && member.silent_ms.is_some_and(|silent| silent >= policy.grace_ms)
     };
-    // Who is silent for longest is first; its domain with it.
+    // The node that has been silent longest comes first, together with its domain.
     let mut late: Vec<&Member> = members.iter().filter(overdue).collect();
     late.sort_by_key(|member| (std::cmp::Reverse(member.silent_ms), member.id));
     if late.is_empty() {

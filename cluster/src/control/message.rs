@@ -20,9 +20,9 @@ pub enum Call {
     Propose(Request),
     /// For the leader: how the node is, and what it knows.
     Heartbeat(Beat, Tidings),
-    /// To which cluster does the one who is asked belong?
+    /// To which cluster does the receiver belong?
     Whose,
-    /// Which features does the one who is asked know?
+    /// Which features does the receiver know?
     Features,
 }
 
@@ -42,15 +42,15 @@ pub enum Answer {
     NotLeader(Option<(NodeId, String)>),
     /// Ask again.
     Busy,
-    /// A heartbeat was heard. How everybody is, and how far everything.
+    /// A heartbeat was heard. Carries the health of every node and the progress of all work.
     Health(Vec<(NodeId, Sighting)>, Outlook),
     /// A heartbeat of a process that must stop.
     Stop(Refusal),
-    /// Who was asked belongs to this other cluster.
+    /// The answering node belongs to this other cluster.
     Foreign(u128),
-    /// Who was asked belongs to this cluster.
+    /// The answering node belongs to this cluster.
     Cluster(u128),
-    /// Who was asked knows the features up to this version.
+    /// The answering node knows the features up to this version.
     Features(u32),
 }
 

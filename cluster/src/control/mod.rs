@@ -9,15 +9,15 @@
 //!   start:  flags + identity + cluster/node + Raft log ── decide ──► Create | Join | Open | refused
 //! ```
 //!
-//! No I/O, no clock, no randomness of its own. Every node has one; a cluster of one is the same with nobody to wait for.
+//! No I/O, no clock, no randomness of its own. Every node has one. A cluster of one works the same way, with no peer to wait for.
 //!
 //! * **The leader** takes proposals, chooses the voters, lets nodes that joined take part, gives shares to empty nodes as long as there
-//!   is no data, hears the heartbeats, declares lost who does not answer for too long ([`loss`]), and has copies moved to where they should be.
+//!   is no data, hears the heartbeats, declares a node lost that is silent for too long ([`loss`]), and has copies moved to where they should be.
 //! * **Every other node** follows, sends what is proposed to it to the leader, and tells the leader each second how it is.
 //!
 //! What must stay true:
 //!
-//! * Without a leader the last [`View`](crate::view::View) stays, and after a start the view comes from the log without asking anybody.
+//! * Without a leader the last [`View`](crate::view::View) stays, and after a start the view comes from the log without asking any peer.
 //! * Epochs of the views of one run never go back.
 //! * A proposal is sent again with its token until it is known what came of it. It is answered here only after this node has applied it.
 //! * A process whose start is not the registered one stops: its directory is used by another one, or is an old copy.

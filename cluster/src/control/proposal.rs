@@ -13,7 +13,7 @@ use crate::view::Health;
 const PROPOSALS_MAX: usize = 256;
 /// A node that was taken in and hears nothing from a leader asks again after this.
 const JOIN_AGAIN_MS: u64 = 5_000;
-/// Between being told who leads and asking there.
+/// Between a hint that names the leader and the request to it.
 const HINT_MS: u64 = 50;
 
 /// What a change is wanted for.
@@ -38,7 +38,7 @@ pub(super) struct Proposal {
     /// Not tried before.
     pub next_ms: u64,
     way: Way,
-    /// Who leads, as somebody said.
+    /// The leader, according to a peer.
     hint: Option<Target>,
     tries: usize,
     /// What came of it, and what must be applied here before that is told.
@@ -209,7 +209,7 @@ impl Controller {
         }
     }
 
-    /// Whom to ask: who is said to lead, who is known to, or one after the other.
+    /// The node to ask: the hinted leader, the known leader, or each node in turn.
     fn target(&mut self, key: u64) -> Option<Target> {
         let own = self.file.node;
         let leader = self.leader().1.filter(|leader| *leader != own);
@@ -226,7 +226,7 @@ impl Controller {
             all.extend(self.join.iter().cloned().map(Target::Address));
         }
         let hint = proposal.hint.take();
-        // Known leaders first, but not for ever: who is known may be long gone.
+        // Known leaders first, but not for ever: the known leader may be long gone.
         let next = match (hint, leader) {
             (Some(hint), _) => return Some(hint),
             (None, Some(leader)) if proposal.tries.is_multiple_of(2) => return Some(Target::Node(leader)),
@@ -312,7 +312,7 @@ impl Controller {
 
     fn refused_as_foreign(&mut self, key: u64, cluster: u128) {
         match self.proposals.get(&key).map(|proposal| proposal.owner) {
-            // It asks nobody but those of --join.
+            // A joining node asks only the addresses of --join.
             Some(Owner::Join) => self.foreign("a node there", cluster),
             _ => self.again(key, self.options.retry_ms, format!("it belongs to cluster {cluster:032x}")),
         }
@@ -345,7 +345,7 @@ impl Controller {
         match (proposal.owner, result, state) {
             (Owner::Join, Ok(Outcome::Member(number)), Some(state)) => {
                 self.taken_in(number, &state);
-                // Again, unless a leader comes by itself: who leads may have changed meanwhile.
+                // Again, unless a leader comes by itself: the leader may have changed meanwhile.
                 let why = "the leader has not sent the cluster's state yet".to_owned();
                 match self.is_taken_in() {
                     true => drop(self.proposals.remove(&key)),

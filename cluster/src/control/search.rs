@@ -1,7 +1,7 @@
 //! A node that is to join looks for a cluster at the addresses of `--join`, one after the other, for as long as it takes.
 //!
-//! It asks whose the node there is before it names itself, and remembers that cluster first. So whoever has found none is known to none, and may
-//! make a cluster when it is told to ([`super::Event::Create`]), whatever was lost on the way or with the power.
+//! It asks whose the node there is before it names itself, and remembers that cluster first. So a node that has found no cluster is known to none,
+//! even after lost messages or a power loss. It may make a cluster when it is told to ([`super::Event::Create`]).
 
 use super::controller::Controller;
 use super::event::{Effect, Target};

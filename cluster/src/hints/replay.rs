@@ -187,7 +187,7 @@ impl Replay {
                 self.pause(situation);
             }
             (State::Sent { round }, Event::Reply(reply)) => match Reply::decode(reply) {
-                // Who cannot read a frame knows of no round.
+                // A peer that cannot read a frame does not know its round.
                 Ok((of, _)) if of != round && of != 0 => return None,
                 Ok((_, reply)) => self.replied(situation, round, reply),
                 Err(malformed) => self.refused(situation, &malformed.to_string()),

@@ -176,7 +176,7 @@ fn a_replay_waits_for_the_node_sends_everything_and_brings_labels_where_they_are
     own.put(&labels("a", &[]), &[(1, 1.5)]);
     own.put(&labels("b", &[]), &[(1, 1.5)]);
     target.replica.put(&labels("b", &[]), &[]);
-    // "a" is known here only, "b" there too, "c" came with its labels, "d" nobody knows.
+    // "a" is known here only, "b" there too, "c" came with its labels, "d" is known nowhere.
     for hint in [missed(&["a", "b"], false), missed(&["c"], true), missed(&["d"], false)] {
         add(&store, NODE, Timestamp(5), &hint);
     }

@@ -10,10 +10,10 @@ use std::fmt;
 
 const VERSION: u8 = 1;
 
-/// Work that outlives whoever asked for it.
+/// Work that outlives the client that asked for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Grows with every change; who changes the job says which one was seen.
+    /// Grows with every change. A command that changes the job names the revision that it is based on.
     pub revision: u64,
     /// What.
     pub kind: Kind,
@@ -23,7 +23,7 @@ pub struct Job {
     pub created_ms: u64,
     /// When it was over; 0 until then.
     pub finished_ms: u64,
-    /// Who asked, for people.
+    /// The requester, for display.
     pub by: String,
     /// Copies to be made, as it was computed when the job began.
     pub copies: u64,
@@ -114,7 +114,7 @@ impl Kind {
         }
     }
 
-    /// The node that somebody wants to be empty, whether it answers or not.
+    /// The node that the job is to empty, whether it answers or not.
     pub fn empties(&self) -> Option<NodeId> {
         self.leaving().filter(|_| !matches!(self, Kind::Heal(_)))
     }

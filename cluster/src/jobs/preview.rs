@@ -75,7 +75,7 @@ pub fn sizes(placement: &Placement, data_bytes: impl Fn(NodeId) -> u64) -> Vec<u
     }
     let part: BTreeMap<NodeId, u64> =
         held.into_iter().map(|(node, shards)| (node, data_bytes(node) / shards)).collect();
-    // Who has not said how much it has, says nothing.
+    // A node that has not reported its size is ignored.
     let known = |node: &NodeId| part.get(node).copied().filter(|bytes| *bytes > 0);
     let of = |replicas: &Vec<crate::placement::Replica>| {
         let holders = replicas.iter().filter(|replica| whole(replica.state));

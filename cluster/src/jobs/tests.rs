@@ -104,7 +104,7 @@ fn a_copy_is_as_large_as_the_smallest_part_that_a_holder_has() {
     // Node 2 still has what was moved away from it.
     let bytes = |node: NodeId| if node.0 == 1 { 8_000 } else { 80_000 };
     assert_eq!(sizes(&placement, bytes), [1_000; 8]);
-    // Who says nothing does not count, and a copy under way is none.
+    // A node that reports no size does not count. Neither does a copy under way.
     assert_eq!(sizes(&placement, |node| if node.0 == 2 { 80_000 } else { 0 }), [10_000; 8]);
     let begin = Change::Begin { shard: Shard(0), from: None, to: Some(NodeId(3)) };
     let moving = placement.change(&[begin]).unwrap();
@@ -156,7 +156,7 @@ fn a_preview_says_what_would_be_done_and_changes_nothing() {
     assert!(replaced.moves.iter().all(|step| step.reason == Reason::Draining(NodeId(2))));
     let lost = preview(Kind::Replace { old: NodeId(2), new: NodeId(4) }, true).unwrap();
     assert_eq!((lost.copies, lost.fewest_live), (8, 2));
-    // Nobody is left for the third copy.
+    // No node is left for the third copy.
     let drained = preview(Kind::Drain(NodeId(2)), false).unwrap();
     assert_eq!(drained.copies, 0);
     assert!(drained.shortfall.unwrap().contains("add 1"));

@@ -34,22 +34,22 @@ const TICK: Duration = Duration::from_millis(100);
 const REPORT: Duration = Duration::from_secs(2);
 /// Between two looks at how safe the data is, and at callers that have given up.
 const LOOK: Duration = Duration::from_secs(1);
-/// Answers that are not given in this time are not waited for by anybody.
+/// No caller waits longer than this for an answer.
 const ANSWER: Duration = Duration::from_secs(60);
 
 /// What the controller's task is told.
 pub(super) enum Input {
     /// For the controller.
     Event(Event),
-    /// A peer, or somebody who wants to become one, calls.
+    /// A peer or a joining node calls.
     Request { from: Option<NodeId>, body: Vec<u8>, reply: Reply },
-    /// Somebody on this node wants a change.
+    /// A caller on this node wants a change.
     Propose { command: Command, done: oneshot::Sender<Result<Outcome, Error>> },
     /// This node shall make a cluster, this one, if it waits for one.
     Create { cluster: u128, done: oneshot::Sender<Result<Outcome, Error>> },
-    /// Somebody on this node wants to see everything that was agreed on before now.
+    /// A caller on this node wants to see everything that was agreed on before now.
     Read { done: oneshot::Sender<Result<Outcome, Error>> },
-    /// Somebody on this node wants to know everything that is agreed on; nothing comes while it joins.
+    /// A caller on this node wants to know everything that is agreed on; nothing comes while it joins.
     Look { done: oneshot::Sender<State> },
     /// The data directory has its identity: the node may remember that it is a member.
     Identified,
@@ -68,7 +68,7 @@ pub(super) struct Control {
     pub began: Instant,
     /// For the transport, as soon as the cluster is known.
     pub joining: Option<Joining>,
-    /// This node to those who do not know it.
+    /// This node's identity towards nodes that do not know it.
     pub stranger: Stranger,
 }
 
@@ -170,7 +170,7 @@ impl Control {
         }
         let Task { log, .. } = task;
         drop(log);
-        // Nobody takes from it any more, and the thread must not wait for that.
+        // The channel is no longer read, and the thread must not block on it.
         drop(inputs);
         // It ends when it has written what it was given.
         let _ = tokio::task::spawn_blocking(move || logging.join()).await;
@@ -229,7 +229,7 @@ impl Task {
             }
             Input::Look { done } => {
                 if let Some(state) = self.controller.state() {
-                    // Whoever asked may have gone.
+                    // The caller may have gone.
                     let _ = done.send(state.clone());
                 }
             }
@@ -400,7 +400,7 @@ impl Task {
                     None => Event::Failed { id, why: error.to_string() },
                 },
             };
-            // Nobody listens any more when the node stops.
+            // The receiver is gone when the node stops.
             let _ = inputs.send(Input::Event(event)).await;
         });
     }
@@ -438,7 +438,7 @@ impl Task {
     }
 }
 
-/// Why who was asked to let this node join will never do so, as it was started.
+/// Why the called node will never let this node join with its present settings.
 fn for_good(error: &transport::Error) -> Option<Reason> {
     match error {
         transport::Error::Join { reason: Some(Refusal::Token), .. } => Some(Reason::Token),

@@ -112,14 +112,14 @@ impl Drop for Task {
     }
 }
 
-/// A node that knows who it is and whose control plane runs; the engine can be opened with its [`Directory`].
+/// A node that knows its identity and whose control plane runs; the engine can be opened with its [`Directory`].
 pub struct Boot {
     shared: Arc<Shared>,
     control: Task,
     directory: Directory,
     address: SocketAddr,
     starts: u64,
-    /// Nobody else uses the control plane's files.
+    /// Keeps other processes from using the control plane's files.
     lock: Option<Box<dyn Send + Sync>>,
 }
 
@@ -147,8 +147,8 @@ pub async fn boot(
     start(options, vfs, existing).await?.joined().await
 }
 
-/// Finds out who this node is: the first of a new cluster, one that joins another, or one that comes back. `existing` is what the data
-/// directory's identity file says.
+/// Finds out whether this node is the first of a new cluster, one that joins another, or one that comes back. `existing` is what the data directory's
+/// identity file says.
 ///
 /// # Errors
 /// When the directory and the settings do not fit together; the message names the way out.
@@ -187,7 +187,7 @@ pub async fn start(
         zone: options.zone.clone(),
         capacity: options.capacity,
         standby: options.standby,
-        // As everybody says it, from the first frame on.
+        // The same value everywhere, from the first frame on.
         boot: (options.random)().max(1),
     };
     let make = Make {
@@ -226,7 +226,7 @@ pub struct Starting {
 }
 
 impl Starting {
-    /// For who asks meanwhile.
+    /// A handle for callers while the node starts.
     pub fn handle(&self) -> Handle {
         Handle(self.shared.clone())
     }
@@ -253,7 +253,7 @@ impl Starting {
 pub struct Handle(Arc<Shared>);
 
 impl Handle {
-    /// Who it is.
+    /// The node's identity.
     pub fn facts(&self) -> Facts {
         self.0.facts()
     }
@@ -305,7 +305,7 @@ fn find(
 }
 
 impl Boot {
-    /// Who the data directory belongs to, or is to belong to.
+    /// The present or future owner of the data directory.
     pub fn directory(&self) -> Directory {
         self.directory
     }
@@ -392,7 +392,7 @@ impl Node {
         self.shared.data().expect("BUG: a node serves without data")
     }
 
-    /// Who this is.
+    /// This node's id.
     pub fn me(&self) -> NodeId {
         self.view().me
     }
@@ -547,8 +547,7 @@ impl Node {
         self.shared.failed().await
     }
 
-    /// This node stops soon: somebody else leads the control plane, if there is anybody, and other nodes ask it last. Returns when that is so, or
-    /// after a while.
+    /// Prepares for a stop. Another node, if there is one, leads the control plane. Other nodes ask this one last. Returns when that is so, or after a while.
     pub async fn leave(&self) {
         let leave = self.shared.inputs.send(Input::Event(crate::control::Event::Leave));
         if !matches!(tokio::time::timeout(LEAVE_WITHIN, leave).await, Ok(Ok(()))) {

@@ -31,7 +31,7 @@ pub struct Options {
     pub zone: Domain,
     /// Its share of the data relative to others.
     pub capacity: u32,
-    /// Joins without taking copies, until somebody says that it shall.
+    /// Joins, but takes no copies until it is told to.
     pub standby: bool,
     /// Copies of each shard, when a cluster is made.
     pub replication_factor: u8,

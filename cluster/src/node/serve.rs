@@ -49,7 +49,7 @@ impl Shared {
         let Some(durable) = durable else {
             return reply.send(answer.encode(round));
         };
-        // Whoever makes a copy of a shard relies on it: what this node takes under an older placement it has taken before it accepts the newer one.
+        // This node must take rows of an older placement before it accepts the newer one: a new replica copies on that assumption.
         if let Some(epoch) = self.newer_than(&current.view) {
             return reply.send(write::Reply::StaleEpoch { epoch }.encode(round));
         }
@@ -75,7 +75,7 @@ impl Shared {
         }
     }
 
-    /// Answers reads, repair and whoever copies blocks, on a thread that may block.
+    /// Answers reads, repair and block copies, on a thread that may block.
     pub(super) fn serve_stream(
         self: Arc<Shared>,
         from: NodeId,
@@ -92,7 +92,7 @@ impl Shared {
         });
         let Some(places) = places else { return emit.busy() };
         tokio::spawn(async move {
-            // Who has asked does not wait for longer.
+            // The caller waits no longer than this.
             match timeout(within, places.take(from)).await {
                 Ok(place) => {
                     let work = move || self.answer(from, kind, &body, emit, place);
@@ -118,7 +118,7 @@ impl Shared {
         match kind {
             Kind::Read => {
                 let chunks = &mut |chunk: Vec<u8>| send(chunk).map_err(|_| read::Stop);
-                // Who stopped knows.
+                // An error means that the caller has stopped the read, so it needs no report.
                 let _ = read::serve(view, replica, body, threads(), &|| self.now_ms(), chunks);
             }
             Kind::Repair => {
@@ -136,7 +136,7 @@ impl Shared {
                 }
             }
             Kind::Bootstrap => match bootstrap::serve(view, replica, body) {
-                // Who has gone knows.
+                // Sending fails only if the caller has gone.
                 Ok(reply) => drop(send(reply)),
                 Err(malformed) => {
                     tracing::warn!(peer = %self.address_of(from), why = %malformed, "refused what a peer asked");

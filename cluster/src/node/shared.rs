@@ -33,7 +33,7 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub(super) struct Current {
     pub view: Arc<View>,
-    /// Whether this node alone holds everything: then nobody else has to be asked.
+    /// Whether this node alone holds everything: then no other node has to be asked.
     pub alone: bool,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Shared {
     control_refused: AtomicU64,
     /// Of requests that are answered and wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
-    /// Held by who tells the control plane that there is data.
+    /// Held by the task that tells the control plane that there is data.
     noting: tokio::sync::Mutex<()>,
     /// Something is deleted now, or could not be.
     is_to_delete: AtomicBool,
@@ -108,7 +108,7 @@ pub(super) struct Joining {
 /// What a node knows of itself before it knows its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// Who it is.
+    /// The node's id.
     pub node: NodeId,
     /// Its cluster, or that which it joins.
     pub cluster: Option<u128>,
@@ -123,7 +123,7 @@ impl From<&NodeFile> for Facts {
     }
 }
 
-/// Tells when the one who holds it panics.
+/// Reports a panic of its holder.
 pub(super) struct Watched {
     shared: Arc<Shared>,
     what: &'static str,
@@ -295,7 +295,7 @@ impl Shared {
         self.current.send_replace(Some(Current { view, alone }));
     }
 
-    /// There is somebody who may not have heard of every metric family: new, or back after being away.
+    /// A peer is new or back after an absence, and may not know every metric family.
     pub fn tell_metadata_again(&self) {
         if let Some(data) = self.data() {
             data.described.lock().forget();
@@ -452,7 +452,7 @@ impl Shared {
         Ok(())
     }
 
-    /// For whoever wonders later when that was.
+    /// Logs the moment, so that the user can look it up later.
     fn tell_settled(&self) {
         let Some(Current { view, .. }) = self.current() else { return };
         let copies = view.placement.shards().iter().map(Vec::len).min().unwrap_or(0);

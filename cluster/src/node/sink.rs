@@ -80,7 +80,7 @@ impl Sink for ClusterSink {
         let durable: Durable = match carrying.answer.take() {
             Some(Err(error)) => return Err(error),
             Some(Ok(())) if carrying.request.is_over() => Box::pin(async { Ok(()) }),
-            // It ends with its client, who alone waits for it.
+            // Only its client waits for it, so it ends with the client.
             None if carrying.request.is_own() => Box::pin(carrying.run()),
             answer => {
                 let (tell, told) = oneshot::channel();
@@ -104,7 +104,7 @@ impl Sink for ClusterSink {
             for some in in_frames(&changed, self.shared.bounds.frame_bytes_max) {
                 let body = Bytes::from(encode_metadata(some));
                 for node in current.view.nodes.keys().filter(|node| **node != current.view.me) {
-                    // Who is away hears it after coming back, and who has no room when it is written again.
+                    // An absent peer gets the metadata when it returns. A busy peer gets it when it is next written.
                     if let Err(transport::Error::Busy(_)) =
                         transport.send(*node, Kind::Describe, body.clone())
                     {

@@ -26,7 +26,7 @@ pub struct Status {
     pub short_ms: u64,
     /// At the leader: how far the copies are of shards that move. Elsewhere nothing.
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
-    /// Who votes in the control plane.
+    /// The voters of the control plane.
     pub voters: Arc<BTreeSet<NodeId>>,
     /// What this node sent and received.
     pub transport: Snapshot,

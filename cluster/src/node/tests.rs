@@ -211,7 +211,7 @@ async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
     let key = node.view().key;
     // Only metadata, or nothing at all.
     node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
-    // A series that nobody knows, whose labels turn out to be wrong: it does not come again.
+    // A series that no node knows, whose labels turn out to be wrong: it does not come again.
     let mut unchecked = (*batch_with_key(key, &series(1, NOW))).clone();
     unchecked.series[0].checked = false;
     let appended = node.sink(None).append(&Arc::new(unchecked), None).unwrap();
@@ -355,7 +355,7 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
     assert!(rows >= 90 && !warnings.is_empty(), "{rows} {warnings:?}");
     write(&one.node, Some(Consistency::One), 30, NOW + 5).await.unwrap();
 
-    // They come back, at the same addresses, without anybody's help.
+    // They come back, at the same addresses, without help.
     running.push(machines[1].start(|_| ()).await);
     running.push(machines[2].start(|options| options.listen = third_address).await);
     let mut often = interval(Duration::from_millis(50));
@@ -412,7 +412,7 @@ async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_ea
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_with_more_new_labels_than_a_frame_holds_reaches_every_replica() {
-    // 6,000 series with 4 KiB of labels each are 24 MiB; then the same as a sender writes who does not know that they exist.
+    // 6,000 series with 4 KiB of labels each are 24 MiB; then the same from a sender that does not know that they exist.
     const SERIES: usize = 6000;
     let (_machines, running) = three().await;
     let long = "x".repeat(4096);
@@ -661,7 +661,7 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     second.node.limit_filling(0).await;
     until(|| [&first, &second].iter().all(|running| is_whole(&running.node, 2))).await;
     assert_eq!(second.memory.content(), first.memory.content());
-    // Only what was given up is forgotten, whoever decided so before.
+    // Only what was given up is forgotten, whatever was decided before.
     let (shard, since) = (model::Shard(0), second.node.view().placement.changed(model::Shard(0)));
     (0..=since).for_each(|since| second.node.shared.forget(shard, since));
     assert_eq!(second.memory.content(), first.memory.content());

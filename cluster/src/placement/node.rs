@@ -1,4 +1,4 @@
-//! Those who hold copies, and the rules for it.
+//! The nodes that hold copies, and the rules for it.
 
 use super::error::Error;
 use std::fmt;
@@ -113,7 +113,7 @@ impl NodeState {
 /// A member of the cluster, as placement sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Who it is.
+    /// The node's id.
     pub id: NodeId,
     /// Where it stands.
     pub domain: Domain,

@@ -1,4 +1,4 @@
-//! The placement itself: who holds which shard now.
+//! The placement itself: which node holds which shard now.
 
 use super::error::Error;
 use super::node::NodeId;
@@ -45,7 +45,7 @@ pub enum Phase {
     CutOver,
 }
 
-/// A change of one shard. `since` is [`Placement::changed`] of the shard as whoever wants the change saw it: an older wish is refused.
+/// A change of one shard. `since` is [`Placement::changed`] of the shard as the proposer saw it. An outdated change is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Begins a move: [`Phase::Copying`], or [`Phase::CutOver`] at once if no copy comes.
@@ -81,7 +81,7 @@ pub enum Change {
     },
 }
 
-/// Who holds which shard.
+/// Which node holds which shard.
 ///
 /// Invariants: replicas of a shard are ordered by node, each node at most once; at most one initializes or has arrived; at most one leaves, and the
 /// one that initializes names it as its source. The epoch rises with every change.

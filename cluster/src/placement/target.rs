@@ -20,7 +20,7 @@ pub struct Target {
     pub policy: Policy,
     /// The nodes that it was computed for, ordered by id.
     pub nodes: Vec<Node>,
-    /// Who should hold each shard, ordered by id.
+    /// The nodes that should hold each shard, ordered by id.
     pub shards: Vec<Vec<NodeId>>,
     /// What every failure domain and then every node that takes part should hold, and does. The first is the whole cluster.
     pub loads: Vec<Load>,

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 pub(super) struct History {
     pub durable: Durable,
-    /// Somebody needs a snapshot that is newer than what there is.
+    /// A member needs a newer snapshot than the present one.
     pub snapshot_wanted: Cell<bool>,
 }
 

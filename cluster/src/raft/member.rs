@@ -51,7 +51,7 @@ impl Default for Options {
 /// A change of the membership, one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Somebody new, who gets everything and has no vote; or a voter who is to keep everything but the vote.
+    /// Adds a member that gets the whole log and has no vote, or takes only the vote from a voter.
     AddLearner {
         /// The number, never used before for another.
         member: u64,
@@ -63,7 +63,7 @@ pub enum Change {
         /// The number.
         member: u64,
     },
-    /// Somebody goes for ever.
+    /// Removes a member for good.
     Remove {
         /// The number.
         member: u64,
@@ -101,12 +101,12 @@ pub enum Dropped {
     TimedOut,
 }
 
-/// Who belongs to the group.
+/// The members of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Those who vote, in order.
+    /// The voters, in order.
     pub voters: Vec<u64>,
-    /// Those who only listen, in order.
+    /// The members without a vote, in order.
     pub learners: Vec<u64>,
 }
 
@@ -154,7 +154,7 @@ pub enum Effect {
     Changed {
         /// Given if it was asked for here, in this term.
         token: Option<u64>,
-        /// Who belongs to the group from now on.
+        /// The members of the group from now on.
         membership: Membership,
     },
     /// There is another leader, or none, or another term.
@@ -164,7 +164,7 @@ pub enum Effect {
         /// The leader's number, perhaps one's own.
         leader: Option<u64>,
     },
-    /// The log is long, or somebody is far behind: [`Member::snapshot`] would help.
+    /// The log is long, or a member is far behind: [`Member::snapshot`] would help.
     SnapshotWanted {
         /// What has been delivered so far.
         index: u64,
@@ -188,7 +188,7 @@ struct Read {
     index: Option<u64>,
 }
 
-/// One of those who agree.
+/// One member of the Raft group.
 pub struct Member {
     identity: Identity,
     options: Options,
@@ -213,7 +213,7 @@ pub struct Member {
 impl Member {
     /// The first member of a new cluster, alone in it, whose state machine begins as `state`.
     pub fn create(identity: Identity, state: Vec<u8>, options: Options) -> (Member, Vec<Effect>) {
-        // As a snapshot, not as an empty log: who joins later cannot begin with the entries and must get this first.
+        // As a snapshot, not as an empty log: a member that joins later cannot begin with the entries and must get this first.
         let members = ConfState { voters: vec![identity.member], ..ConfState::default() };
         let incarnations = BTreeMap::from([(identity.member, identity.incarnation)]);
         let snapshot = Snapshot { index: 1, term: 1, members, incarnations, state };
@@ -291,7 +291,7 @@ impl Member {
         member
     }
 
-    /// Who this is.
+    /// This member's identity.
     pub fn identity(&self) -> Identity {
         self.identity
     }
@@ -311,7 +311,7 @@ impl Member {
         self.delivered
     }
 
-    /// Who belongs to the group, as far as delivery has come.
+    /// The members of the group, as far as delivery has come.
     pub fn membership(&self) -> Membership {
         let members = self.node.raft.prs().conf().to_conf_state();
         let sorted = |mut ids: Vec<u64>| {
@@ -334,7 +334,7 @@ impl Member {
             let timeout = self.options.election_ticks + self.draw() as usize % self.options.election_ticks;
             self.node.raft.set_randomized_election_timeout(timeout);
         }
-        // Who waits for the disk is no candidate: the library relies on a candidate's log being on disk.
+        // A member that waits for the disk is no candidate: the library relies on a candidate's log being on disk.
         if self.waiting.is_none() || self.leads() {
             self.node.tick();
         }
@@ -364,7 +364,7 @@ impl Member {
         // For the same reason as in `tick`.
         let campaign_now = message.get_msg_type() == MessageType::MsgTimeoutNow;
         if self.waiting.is_none() || !campaign_now {
-            // What the library refuses is late or from somebody who has been removed.
+            // What the library refuses is late or from a removed member.
             let _ = self.node.step(message);
         }
         Ok(self.finish())
@@ -441,7 +441,7 @@ impl Member {
         }
     }
 
-    /// Leads at once if nobody else has a vote: there is nobody to wait for. Does nothing otherwise, or while something has to reach the disk.
+    /// Leads at once if this member is the only voter, since there is no vote to wait for. Does nothing otherwise, or while something has to reach the disk.
     pub fn lead_alone(&mut self) -> Vec<Effect> {
         let raft = &self.node.raft;
         let alone = raft.prs().conf().to_conf_state().voters == [self.identity.member];
@@ -603,7 +603,7 @@ impl Member {
         if let Some(state) = ready.hs() {
             let known = &history.durable.hard_state;
             voted = state.term != known.term || state.vote != known.vote;
-            // Nobody waits for it, but a member that restarts alone shall know what it knew.
+            // Nothing waits for it, but a member that restarts alone shall know what it knew.
             committed_more = state.commit > known.commit;
             history.durable.hard_state = state.clone();
             // Behind the entries that it may call committed.
@@ -622,7 +622,7 @@ impl Member {
         let mut messages = ready.take_messages();
         let mut held = ready.take_persisted_messages();
         if voted {
-            // The only voter leads without asking anybody: the term in its messages is not on disk yet.
+            // The only voter leads without asking another member: the term in its messages is not on disk yet.
             held.append(&mut messages);
             sync = true;
         }

@@ -38,7 +38,7 @@ pub enum Refused {
         /// The incarnation.
         incarnation: u64,
     },
-    /// From somebody who uses the number of a member and has not its log.
+    /// The sender uses the number of a member but does not have its log.
     #[error(
         "a message from member {member} with incarnation {got:016x}, which is known as {known:016x}; its Raft log was lost or copied, and it must join again as a new member"
     )]

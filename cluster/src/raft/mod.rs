@@ -16,10 +16,10 @@
 //! * A message that promises something (a vote, that entries are held) leaves only after [`Member::persisted`] for the records
 //!   that keep the promise. At most one `Persist` that must be synced is under way.
 //! * Commands are delivered in order, each once in the life of a `Member`. A restarted one begins at its newest snapshot,
-//!   [`Effect::Restore`], and gets everything behind that again: whoever applies them keeps nothing of its own on disk, so
-//!   there is no second record of how far it is that could disagree.
-//! * A member is a number and a random incarnation, which is in the first record of its log and nowhere else. Whoever lost the log has
-//!   lost the incarnation, is refused by all who knew it, and can only come back as a new member with a new number.
+//!   [`Effect::Restore`], and gets everything behind that again. The state machine keeps nothing of its own on disk, so there is no second record of
+//!   how far it is that could disagree.
+//! * A member is a number and a random incarnation, which is in the first record of its log and nowhere else. A node that loses the log loses the
+//!   incarnation. All members that knew it refuse it. It can come back only as a new member with a new number.
 //! * Timeouts are drawn from the seed in [`Options`], so that equal inputs have equal effects.
 
 mod history;

@@ -19,7 +19,7 @@ const ENTRY: u8 = b'E';
 const HARD_STATE: u8 = b'H';
 const SNAPSHOT: u8 = b'S';
 
-/// Who a member is.
+/// The identity of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.

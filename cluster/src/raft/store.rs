@@ -28,7 +28,7 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The log is somebody else's, or gone.
+    /// The log belongs to another member, or is gone.
     #[error(
         "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",
         dir.display()
@@ -36,7 +36,7 @@ pub enum Error {
     Foreign {
         /// The log's folder.
         dir: PathBuf,
-        /// Who the node says it is.
+        /// The identity that the node claims.
         expected: Identity,
         /// Whose log this is; `None` if it is empty.
         found: Option<Identity>,
@@ -60,8 +60,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the log in `dir` and reads it. `expected` is who the node remembers to be, if it does; a log that is empty or of another is
-    /// then refused. The caller makes sure that nobody else has the folder open.
+    /// Opens the log in `dir` and reads it. `expected` is the identity that the node remembers, if any. An empty log, or that of another member, is
+    /// then refused. The caller makes sure that no other process has the folder open.
     pub fn open(
         vfs: Arc<dyn Vfs>,
         dir: &Path,

@@ -1,4 +1,4 @@
-//! Who votes: up to five nodes, far from each other, with as few changes as possible.
+//! The choice of voters: up to five nodes, far from each other, with as few changes as possible.
 
 use super::{Change, Membership};
 use std::cmp::Reverse;
@@ -19,7 +19,7 @@ pub struct Candidate {
     pub gone: bool,
     /// Away for so long that another shall vote instead of it, if there is one; it goes on as a learner when it is back.
     pub lost: bool,
-    /// Is emptied, and goes when that is done: by then it must not vote any more, or nobody could agree to take its vote away.
+    /// The node is being drained, and then goes. It must lose its vote first, or no quorum might be left to take the vote away.
     pub leaves: bool,
     /// Answers, and as a learner has caught up: it may be given a vote. A voter keeps its vote until it is gone.
     pub well: bool,

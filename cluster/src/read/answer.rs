@@ -6,7 +6,7 @@ use super::wire::Chunk;
 use crate::rows;
 use model::{Digest, Labels, Matcher, Samples, SeriesId, Shard, ShardSet, TimeRange};
 
-/// What a chunk means for the one who reads it.
+/// What a chunk means for its reader.
 pub(super) enum Taken<'a> {
     /// The header came: the replica is at work.
     Begun,

@@ -1,4 +1,4 @@
-//! Who is asked for which shard, until enough copies have answered.
+//! Which replica is asked for which shard, until enough copies have answered.
 //!
 //! ```text
 //!                  ┌ silence ─► slow: counts as missing, so the next one is asked; it may still answer
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A shard is settled when enough replicas have answered and one of them gave everything (*whole*): the others are asked for digests only,
-//! and are compared with it. It is lost when nobody is left who could be asked.
+//! and are compared with it. It is lost when no replica is left to ask.
 //!
 //! Invariants: a node is asked for a shard once in each mode; only readers of the placement are asked, and only their answers count; what
 //! was damaged counts only where there is no other copy.
@@ -32,7 +32,7 @@ pub struct Plan {
     pub digests: bool,
     /// A replica that has been silent for so long is not waited for alone.
     pub hedge_after_ms: u64,
-    /// When whoever has not answered has failed, on the caller's clock.
+    /// When a replica that has not answered counts as failed, on the caller's clock.
     pub deadline_ms: u64,
     /// What is under way at other nodes, in any unit; of equally near ones the least loaded is asked.
     pub load: BTreeMap<NodeId, u64>,
@@ -52,7 +52,7 @@ pub enum Mode {
 pub struct Ask {
     /// Its number in this read.
     pub number: u32,
-    /// Whom; the node itself too.
+    /// The node to ask, which may be this one.
     pub node: NodeId,
     /// For which shards.
     pub shards: ShardSet,
@@ -130,12 +130,12 @@ pub enum Event {
     Tick,
 }
 
-/// Who answered for a shard.
+/// A replica's answer for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// To which ask.
     pub number: u32,
-    /// Who.
+    /// The node that answered.
     pub node: NodeId,
     /// What.
     pub mode: Mode,
@@ -181,13 +181,13 @@ struct Reading {
     tried: Vec<Tried>,
 }
 
-/// Of the time that is left, the part that this node has for reading its own replica before somebody else is asked: one in so many.
+/// Of the time that is left, the part that this node has for reading its own replica before another replica is asked: one in so many.
 const OWN_PATIENCE: u64 = 3;
 
 struct Pending {
     node: NodeId,
     heard_ms: u64,
-    /// After so long a silence somebody else is asked as well.
+    /// After so long a silence another replica is asked as well.
     patience_ms: u64,
     slow: bool,
     open: bool,
@@ -231,7 +231,7 @@ impl Coordinator {
         Coordinator { me: view.me, plan, names, well, shards, asks: Vec::new() }
     }
 
-    /// Whoever has not answered until then has failed.
+    /// A replica that has not answered by then counts as failed.
     pub(super) fn wait_until(&mut self, deadline_ms: u64) {
         self.plan.deadline_ms = deadline_ms;
     }
@@ -280,14 +280,14 @@ impl Coordinator {
         self.names.get(&node).cloned().unwrap_or_else(|| name(node, ""))
     }
 
-    /// Whether the failures so far pass when the placement's change has reached everybody.
+    /// Whether the failures so far pass when the placement's change has reached every node.
     pub fn is_behind(&self) -> bool {
         let passing = |why: &Why| matches!(why, Why::Stale(_) | Why::Behind(_) | Why::NotHeld);
         let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
         tried.any(|tried| matches!(&tried.state, State::Failed(why) if passing(why)))
     }
 
-    /// Whether for every shard that this node has answered for there is somebody well who was not asked yet.
+    /// Whether for every shard that this node has answered for there is a healthy replica that was not asked yet.
     pub(super) fn can_do_without(&self, node: NodeId) -> bool {
         let answered = |reading: &&Reading| reading.tried.iter().any(|t| t.node == node && t.is_answered());
         let spare = |reading: &Reading| reading.candidates.iter().any(|node| self.well.contains(node));
@@ -364,7 +364,7 @@ impl Coordinator {
                 let reading = self.shards.get_mut(shard).expect("BUG: a shard that is not read");
                 reading.begin(node, mode, damaged, number);
             }
-            // What this node does itself takes its time because there is much of it; somebody else's rows would cost more than they save.
+            // A local read is slow only when it is large. Fetching another replica's rows would cost more than it saves.
             let patience_ms = match node == self.me {
                 true => (self.plan.deadline_ms - now_ms) / OWN_PATIENCE,
                 false => self.plan.hedge_after_ms,
@@ -444,8 +444,7 @@ impl Reading {
         self.tried.iter().filter(|t| self.counts(t)).count()
     }
 
-    /// Have and need of a read that is lost. Digests compare rows and are none: where nobody brought the rows, one answer is missing,
-    /// however many digests there are.
+    /// Have and need of a read that is lost. Digests only compare rows. If no replica sent the rows, one answer is missing, however many digests there are.
     fn lack(&self) -> (usize, usize) {
         (self.have().min(self.need - 1), self.need)
     }
@@ -467,7 +466,7 @@ impl Reading {
         self.have() >= self.need && self.has_whole()
     }
 
-    /// [`Reading::wanted`] has found nobody else to ask.
+    /// [`Reading::wanted`] has found no other replica to ask.
     fn is_lost(&self) -> bool {
         !self.is_met() && !self.is_pending()
     }
@@ -479,7 +478,7 @@ impl Reading {
         self.tried.push(Tried { node, state: State::Pending { mode, number }, damaged, again });
     }
 
-    /// Who is to be asked now, and for what.
+    /// Which replica is to be asked now, and for what.
     fn wanted(&self, slow: &[bool], plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
         let awaited = |tried: &&Tried| match tried.state {
             State::Pending { number, .. } => !slow.get(number as usize).copied().unwrap_or(false),
@@ -502,8 +501,8 @@ impl Reading {
         if !wanted.is_empty() || self.is_pending() || (have >= self.need && has_whole) {
             return wanted;
         }
-        // Nobody else is left. A copy with gaps is better than none where there is no other or what there is was asked for; and who gave
-        // digests can give the rest, if that is still worth something.
+        // No other replica is left. A copy with gaps is used if it is the only one, or if a partial answer was requested. A replica that sent digests
+        // can send the rows, if that still helps.
         let gaps = |t: &&Tried| matches!(t.state, State::Failed(Why::Damaged(_))) && !t.damaged;
         if self.replicas == 1 || plan.partial {
             let mode = Mode::Whole;

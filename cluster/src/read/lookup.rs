@@ -82,7 +82,7 @@ impl Lookup {
         self.end.is_some()
     }
 
-    /// Whether it failed for a reason that passes when a change of the placement has reached everybody.
+    /// Whether it failed for a reason that passes when a change of the placement has reached every node.
     pub fn is_behind(&self) -> bool {
         matches!(self.end, Some(Err(Error::Unavailable { .. }))) && self.coordinator.is_behind()
     }

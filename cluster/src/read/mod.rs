@@ -1,7 +1,7 @@
 //! Reading from many copies as if there were one.
 //!
 //! ```text
-//!   Source ── ClusterSource ──► Select / Lookup ──► Coordinator        who is asked, and when it is enough
+//!   Source ── ClusterSource ──► Select / Lookup ──► Coordinator        which replica is asked, and when it is enough
 //!   (blocking shell)             │        │
 //!                    own replica ┘        └ requests ──► serve (the other side) ──► its replica
 //!                    lazily, with a                      digests, or rows

@@ -1,4 +1,4 @@
-//! One select as a state machine: who is asked, what is compared, what is fetched.
+//! One select as a state machine: which replica is asked, what is compared, what is fetched.
 //!
 //! ```text
 //! own summary ─► ask ─► own series, digests, whole answers ─► own digests of what differs ─► compare ─► fetch what differs ─► set
@@ -34,7 +34,7 @@ pub enum Effect {
     Send {
         /// The ask's number in this read.
         number: u32,
-        /// Whom.
+        /// The node to ask.
         to: NodeId,
         /// What.
         request: Vec<u8>,
@@ -83,7 +83,7 @@ const FETCH_SERIES_MAX: usize = 1 << 16;
 /// Numbers of fetches begin here; those below are the coordinator's.
 const FETCHES: u32 = 1 << 31;
 
-/// How much more silence than a first answer a fetch is allowed, where somebody else may do as well.
+/// How much more silence than a first answer a fetch is allowed, where another replica may do as well.
 const FETCH_PATIENCE: u64 = 4;
 
 /// And how much at least: a replica that has much to do computes a chunk for longer than it takes to say that it is there.
@@ -228,7 +228,7 @@ impl Select {
         fetches.chain(self.coordinator.wake_at_ms()).min().unwrap_or(u64::MAX).min(self.plan.deadline_ms)
     }
 
-    /// How long a silent fetch is waited for: to the end where there is nobody else, since a slow answer is better than none.
+    /// How long a silent fetch is waited for: to the end where there is no other replica, since a slow answer is better than none.
     fn fetch_until_ms(&self, fetch: &Fetch) -> u64 {
         if !self.coordinator.can_do_without(fetch.node) {
             return self.plan.deadline_ms;
@@ -242,7 +242,7 @@ impl Select {
         self.end.is_some()
     }
 
-    /// Whether it failed for a reason that passes when a change of the placement has reached everybody.
+    /// Whether it failed for a reason that passes when a change of the placement has reached every node.
     pub fn is_behind(&self) -> bool {
         matches!(self.end, Some(Err(Error::Unavailable { .. })))
             && (self.is_void || self.coordinator.is_behind())
@@ -658,7 +658,7 @@ impl Select {
         }
     }
 
-    /// Joins what was answered, and finds what has to be fetched from whom.
+    /// Joins what was answered, and finds what has to be fetched from which replica.
     fn compare(&self, answers: &BTreeMap<Shard, Vec<Answer>>, used: &Used, warnings: Vec<String>) -> Union {
         let shards = self.view.shards();
         let mut union = Union::default();

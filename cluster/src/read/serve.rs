@@ -198,7 +198,7 @@ impl Answer<'_> {
         Ok((self.emit)(chunk.encode())?)
     }
 
-    /// Time is up: whoever asked has gone on without this answer.
+    /// Time is up: the caller has gone on without this answer.
     fn check(&self) -> Result<(), End> {
         if (self.expired)() { Err(End::Stop) } else { Ok(()) }
     }

@@ -50,7 +50,7 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Takes a part of the answer. After [`Stop`] nobody wants more.
+    /// Takes a part of the answer. After [`Stop`] the reader wants no more.
     pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
         let bytes = chunk.len() as u64;
         if self.queued.fetch_add(bytes, Ordering::Relaxed) > self.bytes_max {
@@ -227,7 +227,7 @@ impl<A: Asker> ClusterSource<A> {
             let Some(after_ms) = attempts.again_after_ms(is_behind, self.asker.now_ms()) else {
                 return readers;
             };
-            // Nothing comes any more: this waits, and is woken by nobody.
+            // Nothing more arrives, so this waits for the whole timeout.
             let (_keep, none) = channel::<()>();
             let _ = none.recv_timeout(Duration::from_millis(after_ms));
         }
@@ -341,7 +341,7 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
             let wake = open.map(|reader| reader.wake_at_ms()).min().unwrap_or(now);
             let wait = Duration::from_millis(wake.saturating_sub(now));
             let mut effects = Vec::new();
-            // What has arrived is taken before anybody is found silent.
+            // What has arrived is taken before any replica is found silent.
             match from.recv_timeout(wait) {
                 Ok(first) => {
                     for arrived in std::iter::once(first).chain(from.try_iter()) {
@@ -415,7 +415,7 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
                     Work::Read(reader, ask) => {
                         let threads = source.options.threads;
                         let answer = ask.perform(view, &*source.replica, threads, &expired);
-                        // If nobody waits any more, it is not needed.
+                        // If the reader has gone, the answer is not needed.
                         let _ = to.send(Arrived { reader, number: ask.number, what: Part::Own(answer) });
                     }
                     Work::Serve(mut inbox, request) => {
@@ -425,7 +425,7 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
                 }
             }
         };
-        // With nobody to listen to meanwhile, there is no need for a thread; and there may be none left.
+        // With no peer to listen to meanwhile, no thread is needed. The system may also have no thread left.
         if is_alone || std::thread::Builder::new().spawn_scoped(self.scope, work.clone()).is_err() {
             work();
         }
@@ -444,7 +444,7 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
             if let Some(load) = load.get_mut(&asked.node) {
                 *load = load.saturating_sub(1);
             }
-            // Somebody who never said anything was at least so slow.
+            // A peer that never answered was at least this slow.
             let silence = if asked.heard_ms == asked.since_ms { now - asked.since_ms } else { 0 };
             patience.note(asked.silence_ms.max(silence));
         }

@@ -16,7 +16,7 @@ pub(super) struct Union {
     /// How many series the node's own replica has; they come first.
     pub owned: usize,
     pub index: HashMap<SeriesId, u32, ById>,
-    /// Of the first copy of each series, over the whole range; 0 if nobody asked.
+    /// Of the first copy of each series, over the whole range; 0 if no digest was requested.
     pub digests: Vec<u64>,
     pub others: Vec<(SeriesId, Labels)>,
     pub parts: Vec<Part>,
@@ -35,7 +35,7 @@ struct Lacking {
     from: Timestamp,
     until: Timestamp,
     shard: Shard,
-    /// Whether nobody else has said their labels.
+    /// Whether no other replica has sent their labels.
     labels: bool,
 }
 

@@ -218,7 +218,7 @@ impl Request {
         out.0
     }
 
-    /// From bytes that anybody may have made.
+    /// Decodes untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
         let mut r = Reader::new(bytes, "read request");
         let bad = r.malformed();

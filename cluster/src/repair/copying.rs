@@ -1,9 +1,9 @@
 //! A copy that this node makes of a shard that moves to it: which of the old replicas it has all of.
 //!
-//! It is complete when it holds everything that was acknowledged before writes needed this node as well. Whoever acknowledged that had it before it
-//! accepted the placement with the move, so one whole *pass* over such a replica, begun after it accepted, brings what it had: every window of all time
-//! compared, and what differs fetched and made durable. Every row that was acknowledged is on a majority of the old replicas, so it is enough to have passed
-//! so many that no majority is without one of them ([`blocking`]). What was acknowledged later a majority of the new replicas has.
+//! It is complete when it holds everything that was acknowledged before writes needed this node as well. A replica that acknowledged such a row had it
+//! before it accepted the placement with the move. So one whole *pass* over such a replica, begun after it accepted, brings what it had: every window of all
+//! time compared, and what differs fetched and made durable. Every row that was acknowledged is on a majority of the old replicas, so it is enough to have
+//! passed so many that no majority is without one of them ([`blocking`]). What was acknowledged later a majority of the new replicas has.
 //!
 //! Where a replica only goes, those that stay do the same, each counting itself: of {A, B, C}, what A and B acknowledged must be on B and C, and not on B alone,
 //! before these two are all that there is.

@@ -1,4 +1,4 @@
-//! Who is pulled from, what, and when.
+//! Which peer to pull from, what to pull, and when.
 
 use super::copying::Copying;
 use super::message::{Ask, Reply, Request};
@@ -42,7 +42,7 @@ pub struct Options {
     pub recent_ms: i64,
     /// How often everything older is compared.
     pub old_interval_ms: u64,
-    /// Rows younger than this may be under way to everybody, and are not compared.
+    /// Rows younger than this may still be on their way to the replicas, and are not compared.
     pub settle_ms: i64,
     /// How long a peer may take for an answer.
     pub timeout_ms: u32,
@@ -114,7 +114,7 @@ pub enum Event {
         /// When the move began.
         since: u64,
     },
-    /// Somebody saw replicas differ.
+    /// Replicas were seen to differ.
     Suspect {
         /// Where.
         shard: Shard,
@@ -132,7 +132,7 @@ pub enum Effect {
     Ask {
         /// Names it.
         token: u64,
-        /// To whom.
+        /// The peer to send to.
         peer: NodeId,
         /// For [`super::serve`] over there.
         request: Vec<u8>,
@@ -404,7 +404,7 @@ impl Repair {
 
     /// Whether the passes of a copy may begin.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
-        // Whoever had a copy before gets no files.
+        // A node that had a copy before gets no files.
         let stays = |view: &View| !matches!(view.placement.phase(shard), Phase::Copying(_));
         self.filled.get(&shard) == Some(&copying.since) || self.view.as_deref().is_some_and(stays)
     }
@@ -806,7 +806,7 @@ impl Repair {
 
     /// Whether something more urgent than this pull, which is not among those that run, could be done now.
     fn is_outranked(&self, now: Now, pull: &Pull) -> bool {
-        // What nobody would take up again by itself does not rest.
+        // A pull that would not be resumed automatically is never set aside.
         let rank = pull.cause.rank();
         rank >= Rank::Recent && self.most_urgent(now).is_some_and(|wish| wish.rank() < rank)
     }
@@ -960,7 +960,7 @@ fn healing(view: &View, wound: &Wound) -> Option<Healing> {
     let pulled: Vec<bool> = others.iter().filter_map(|peer| wound.pulled.get(peer).copied()).collect();
     let complete = pulled.iter().filter(|complete| **complete).count();
     match () {
-        // The only copy: nobody has anything to bring.
+        // The only copy: no peer has anything to bring.
         () if others.is_empty() => None,
         () if planted(Mistake::MendAtOnce) => Some(Healing::Whole),
         () if complete >= Consistency::Majority.need(others.len()) => Some(Healing::Whole),

@@ -10,9 +10,9 @@
 //!     what is missing here is appended; all of it is made durable
 //! ```
 //!
-//! Every node pulls, so all come to hold the union. Who is asked for a window's series learns by that that the two differ, and looks as well.
-//! Damage goes first, then differences that somebody saw, then what is recent, then all the rest, everywhere from the newest on. A
-//! long pull stands aside, between two windows, for what is more urgent. A [`Repair`] decides and does nothing: time, the view, answers and the
+//! Every node pulls, so all come to hold the union. A replica that is asked for a window's series learns that the two copies differ, and compares
+//! too. Damage goes first, then observed differences, then what is recent, then all the rest, everywhere from the newest on. A long pull stands
+//! aside, between two windows, for what is more urgent. A [`Repair`] decides and does nothing: time, the view, answers and the
 //! results of [`perform`] come in, [`Effect`]s go out. `docs/format/repair.md` draws the messages.
 //!
 //! What must stay true:

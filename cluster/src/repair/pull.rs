@@ -32,7 +32,7 @@ const PULLED_MAX: usize = 1 << 17;
 pub(super) enum Cause {
     /// Something is damaged here.
     Damage(Vec<Damage>),
-    /// Somebody saw a difference; how often it was tried.
+    /// A difference was observed. The number counts the tries.
     Suspect(TimeRange, u32),
     /// It is time to look at what is recent...
     Recent,
@@ -149,7 +149,7 @@ pub(super) struct Pull {
     pub deleted: i64,
     /// Ranges that differed since the last window that was what it was said to be.
     barren: u32,
-    /// Rows behind this may be under way to anybody.
+    /// Rows behind this may still be on their way to a replica.
     settled: i64,
     ranges: VecDeque<TimeRange>,
     leaves: VecDeque<Leaf>,

@@ -129,7 +129,7 @@ impl Net {
                     assert_eq!(timeout_ms, options().timeout_ms);
                     let to = (peer.0 - 1) as usize;
                     *self.questions.entry((node, to)).or_default() += 1;
-                    // Sometimes the transport says so, sometimes nobody does.
+                    // The transport reports only some losses.
                     if self.dice.percent(self.loss) {
                         if self.dice.percent(50) {
                             self.send(Message::Fails { to: node, token });
@@ -223,7 +223,7 @@ impl Net {
         self.nodes[0].view.placement.replicas(shard).iter().map(|r| (r.node.0 - 1) as usize).collect()
     }
 
-    /// Whether every replica of every shard holds what `all` does, and nobody anything else.
+    /// Whether every replica of every shard holds what `all` does, and no node holds anything else.
     fn converged(&self, all: &Memory) -> bool {
         let content = |replica: &Memory| replica.content().into_iter().collect::<BTreeSet<_>>();
         let whole = content(all);
@@ -665,7 +665,7 @@ fn who_is_asked_for_a_window_looks_at_it_as_well() {
     assert!(net.converged(&all), "one side was told, and both are equal");
 }
 
-/// What a machine asks one after the other, when the answers to questions for digests are these and nobody has a series.
+/// What a machine asks one after the other, when the answers to questions for digests are these and no peer has a series.
 struct Alone {
     repair: Repair,
     effects: Vec<Effect>,

@@ -226,8 +226,7 @@ fn push(batch: &mut Batch, series: &BatchSeries, rows: &Samples) {
 /// What one chunk may hold. A window of one series may be longer than a chunk, and comes in one piece.
 const LIMITS: Limits = Limits { series_max: EXPORT_SERIES_MAX as u32, rows_max: 1 << 22 };
 
-/// The rows of a chunk. The ids are computed here, so nobody can lie about them; series without labels have nothing to lie with, and are
-/// refused as well.
+/// The rows of a chunk. The ids are computed here, so a peer cannot forge them. Series without labels give nothing to compute from, and are refused as well.
 fn decode(replica: &dyn Replica, shard: Shard, rows: &[u8]) -> Result<Batch, rows::Error> {
     let decoder = Decoder { key: replica.key(), shards: replica.shards(), limits: LIMITS };
     let (mut batch, mut unresolved) = (Batch::default(), Vec::new());
@@ -286,10 +285,10 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
     }
 }
 
-/// Answers a peer's question. `emit` gets the reply, in one piece. The transport has proved who asks; which shards a replica
-/// holds, and under which placement, is checked here. A question that makes no sense is an error, for the connection to end.
+/// Answers a peer's question. `emit` gets the reply, in one piece. The transport has authenticated the peer. This function checks which shards the
+/// replica holds, and under which placement. A question that makes no sense is an error, for the connection to end.
 ///
-/// Who asks for the series of a window has seen that the two copies differ there. Its one may be the one that has more, so that is
+/// A peer that asks for the series of a window has seen that the two copies differ there. Its one may be the one that has more, so that is
 /// [`Event::Suspect`] here, and both sides are equal after one round instead of two.
 pub fn serve(
     view: &View,

@@ -16,8 +16,8 @@
 //! has one row and is named by a number that the receiver has seen before: a byte or two, a byte for its time, and its value.
 //! `docs/format/rows.md` has every byte.
 //!
-//! A series is named by labels where the receiver cannot know it: the receiver computes the id itself, with the cluster's key, so nobody can
-//! enter labels under an id that is not theirs. Decoding bounds everything before it takes memory for it, and never panics.
+//! A series is named by labels where the receiver cannot know it. The receiver computes the id itself, with the cluster's key, so no sender can enter
+//! labels under an id that is not theirs. Decoding bounds everything before it takes memory for it, and never panics.
 
 mod decode;
 mod encode;

@@ -186,7 +186,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Whether a node that is known has its own directory, the newest copy of it, and nobody else has it open.
+    /// Whether a node that is known has its own directory, the newest copy of it, and no other process has it open.
     fn same_directory(&self, id: NodeId, node: &Node, disk: u128, profile: &Profile) -> Result<(), Refusal> {
         let (known, said) = (&node.profile, profile);
         let (reason, text) = if node.state == NodeState::Gone {
@@ -236,7 +236,7 @@ impl State {
         }
     }
 
-    /// What somebody wanted before a job began counts no more.
+    /// A request from before the job began no longer counts.
     fn is_not_leaving(&self, id: NodeId, state: NodeState) -> Result<(), Refusal> {
         let empties = |job: &Job| job.is_active() && job.kind.empties() == Some(id);
         let mut jobs = self.jobs.all.iter().filter(|(_, job)| empties(job));

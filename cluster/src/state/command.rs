@@ -6,7 +6,7 @@ use crate::placement::{Change, NodeId, NodeState, Placement};
 use crate::stop::Reason;
 use crate::view::Namespace;
 
-/// A command with the token of whoever wants it. The same token means the same wish.
+/// A command with the token of its proposer. The same token means the same wish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// Random.
@@ -95,9 +95,9 @@ pub enum Command {
         /// Not any more, or again.
         paused: bool,
     },
-    /// Somebody outside heals this cluster, such as a Kubernetes operator, and will say so again in time: the autopilot stands by meanwhile.
+    /// An external operator, such as the one for Kubernetes, heals this cluster and will renew the lease in time. The autopilot stands by meanwhile.
     HoldLease {
-        /// Who.
+        /// The holder's name.
         holder: String,
         /// For how long this holds; 0 gives it up.
         ttl_ms: u64,
@@ -128,7 +128,7 @@ pub enum Command {
         epoch: Option<u64>,
         /// Now, in milliseconds since 1970.
         at_ms: u64,
-        /// Who asks, for people.
+        /// The requester, for display.
         by: String,
         /// Copies to be made, as the proposer computed them.
         copies: u64,

@@ -64,8 +64,7 @@ impl State {
         Ok(Outcome::Record { id, revision })
     }
 
-    /// What somebody is told who asks for what is at work already, or was done and is still so: who does not know whether it was heard asks
-    /// again.
+    /// The answer to a request for a job that is running, or is done and still in effect. A client repeats its request when it does not know whether it arrived.
     pub(crate) fn asked_before(&self, kind: &Kind, lost: bool) -> Option<Result<Outcome, Refusal>> {
         let is = |node: NodeId, state: NodeState| self.node_state(node) == Ok(state);
         let same = |job: &Job| match (job.kind, *kind) {
@@ -94,7 +93,7 @@ impl State {
         if let Some((id, job)) = found {
             return Some(Ok(Outcome::Record { id: *id, revision: job.revision }));
         }
-        // Jobs are forgotten; who is gone, and who took its place, is not.
+        // Jobs are forgotten. Removed nodes and their replacements are not.
         let (Kind::Remove(node) | Kind::Replace { old: node, .. }) = *kind else { return None };
         let heir = self.nodes.get(&node).filter(|node| node.state == NodeState::Gone)?.gone.heir;
         match (kind, heir) {
@@ -122,7 +121,7 @@ impl State {
         for id in outdone.iter().filter(|_| !planted(Mistake::KeepOutdone)) {
             let Some(job) = self.jobs.all.get_mut(id) else { continue };
             (job.stage, job.revision, job.finished_ms) = (Stage::Cancelled, job.revision + 1, at_ms);
-            // Who was to come in its place is not wanted any more. The node that goes, goes.
+            // Its planned replacement is no longer wanted. The node that goes, goes.
             if let Some(node) = job.kind.coming().filter(|node| kind.coming() != Some(*node)) {
                 self.give_up(node)?;
             }
@@ -224,7 +223,7 @@ impl State {
         self.set_node_state(id, NodeState::Draining).map(drop)
     }
 
-    /// Somebody knows that the node does not come back soon: nobody waits for it.
+    /// The requester knows that the node will not return soon, so the cluster does not wait for it.
     fn lose(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Lost => Ok(()),
@@ -256,7 +255,7 @@ impl State {
             return Ok(());
         }
         self.set_node_state(id, NodeState::Gone)?;
-        // Who was to come may have gone before.
+        // The replacement may already have been removed.
         let heir = kind.coming().filter(|heir| self.node_state(*heir) != Ok(NodeState::Gone));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.gone = Gone { at_ms, heir };
@@ -317,7 +316,7 @@ impl State {
         Ok(Outcome::Record { id, revision })
     }
 
-    /// A node that was to go stays, one that was to come goes. Who was removed stays so.
+    /// A node that was to go stays, one that was to come goes. A removed node stays removed.
     fn undo(&mut self, id: u64, kind: &Kind) -> Result<(), Refusal> {
         if let Kind::Remove(node) | Kind::Replace { old: node, .. } = kind
             && self.node_state(*node)? == NodeState::Gone

@@ -81,7 +81,7 @@ pub struct Profile {
     pub zone: Domain,
     /// Its share of the data relative to others, at least 1.
     pub capacity: u32,
-    /// Joins without taking copies, until somebody says that it shall.
+    /// Joins, but takes no copies until it is told to.
     pub standby: bool,
     /// Which start of its data directory this is, from 1.
     pub starts: u64,
@@ -109,16 +109,16 @@ pub struct Node {
 /// What is remembered of a node that is gone for ever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gone {
-    /// Since when, in milliseconds since 1970 by the clock of who said so; 0 if nobody did.
+    /// Since when, in milliseconds since 1970 by the proposer's clock; 0 if it was never set.
     pub at_ms: u64,
-    /// Who took its place, if it was replaced.
+    /// The node that took its place, if it was replaced.
     pub heir: Option<NodeId>,
 }
 
 /// Something that a later step relies on, in its own bytes: a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Grows with every change; who changes it says which one it saw.
+    /// Grows with every change. A command that changes it names the revision that it is based on.
     pub revision: u64,
     /// Its owner's.
     pub bytes: Vec<u8>,
@@ -129,13 +129,13 @@ pub struct Record {
 pub struct Settings {
     /// The autopilot declares no node lost.
     pub autopilot_paused: bool,
-    /// Somebody outside heals this cluster; the autopilot stands by.
+    /// An external operator heals this cluster; the autopilot stands by.
     pub lease: Option<Lease>,
     /// Bytes a second of blocks that each node may fetch for copies; 0 for what it is configured with.
     pub move_bytes_per_second: u64,
 }
 
-/// Who heals this cluster instead of the autopilot.
+/// The external operator that heals this cluster instead of the autopilot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// Its name.
@@ -253,7 +253,7 @@ impl State {
         &self.namespaces
     }
 
-    /// Who holds which shard.
+    /// Which node holds which shard.
     pub fn placement(&self) -> &Placement {
         &self.placement
     }

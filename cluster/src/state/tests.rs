@@ -250,7 +250,7 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     apply(&mut state, cancel.clone()).unwrap();
     assert_eq!(node_state(&state, 4), NodeState::Draining);
     refused(&mut state, cancel, Fault::Conflict, "is cancelled already");
-    // Whoever was to be emptied takes copies again.
+    // The node that was to be emptied takes copies again.
     started(&mut state, Kind::Add(N(4)));
     assert_eq!(node_state(&state, 4), NodeState::Up);
 
@@ -312,7 +312,7 @@ fn of_two_jobs_that_contradict_each_other_the_second_is_refused_with_the_number_
     started(&mut state, Kind::ReplicationFactor { from: 3, to: 2 });
     let again = Kind::ReplicationFactor { from: 2, to: 1 };
     refused(&mut state, start(again, false), Fault::Conflict, "does the same");
-    // Another node is nobody's business.
+    // A job for another node conflicts with none of these.
     started(&mut state, Kind::Drain(N(3)));
 }
 
@@ -361,7 +361,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
     assert_eq!(node_state(&state, 2), NodeState::Gone);
     assert_eq!(answered(&mut state, first), id, "it is done");
     assert_eq!(answered(&mut state, start(replace, true)), id);
-    // Somebody else's place is taken, whoever has forgotten the job.
+    // Another node has taken the place. That holds even if the job is forgotten.
     apply(&mut state, add(5)).unwrap();
     let other = Kind::Replace { old: N(2), new: N(5) };
     refused(&mut state, start(other, true), Fault::Conflict, "node 4 has taken its place");
@@ -380,7 +380,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
         };
         assert_eq!(answered(&mut state, start(again, false)), id, "{kind}");
     }
-    // What was given up is not what somebody wants who asks anew.
+    // A cancelled job does not satisfy a new request.
     let drain = *state.jobs().iter().find(|(_, job)| job.kind == Kind::Drain(N(3))).unwrap().0;
     stepped(&mut state, drain, Step::Cancel);
     assert_ne!(answered(&mut state, start(Kind::Drain(N(3)), false)), drain);
@@ -397,7 +397,7 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
     assert_eq!(state.nodes()[&N(2)].gone, Gone { at_ms: 5, heir: Some(N(4)) });
     assert_eq!(answered(&mut state, start(replace, true)), id, "again");
     assert_eq!(state.jobs()[&id].revision, 2);
-    // Removed, while it was being replaced: who comes in its place stays wanted.
+    // Removed, while it was being replaced: the replacement stays wanted.
     let mut state = settled();
     let id = started(&mut state, replace);
     assert_eq!(answered(&mut state, start(Kind::Remove(N(2)), true)), id);
@@ -433,7 +433,7 @@ fn who_comes_and_dies_is_replaced_by_another_whether_the_old_node_is_there_or_th
         [2, 4, 5].map(|n| node_state(&state, n)),
         [NodeState::Draining, NodeState::Draining, NodeState::Up]
     );
-    // A chain: who came last is replaced itself, and has not everything yet.
+    // A chain: the latest replacement is replaced itself, and has not everything yet.
     apply(&mut state, add(6)).unwrap();
     let third = started(&mut state, Kind::Replace { old: N(5), new: N(6) });
     assert_eq!([5, 6].map(|n| node_state(&state, n)), [NodeState::Draining, NodeState::Up]);
@@ -507,7 +507,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     apply(&mut state, start(Kind::Replace { old: N(4), new: N(5) }, true)).unwrap();
     assert_eq!((node_state(&state, 4), node_state(&state, 5)), (NodeState::Gone, NodeState::Up));
 
-    // Who joins holds nothing, and is gone when its removal is done.
+    // A joining node holds nothing, and is gone when its removal is done.
     apply(&mut state, add(6)).unwrap();
     let newcomer = started(&mut state, Kind::Remove(N(6)));
     stepped(&mut state, newcomer, Step::Finish);

@@ -23,7 +23,7 @@ pub struct Request {
     pub id: u64,
     /// How long the caller waits, in milliseconds; 0 for a frame that goes one way.
     pub timeout_ms: u32,
-    /// For whom it may concern.
+    /// The payload, for the handler of its kind.
     pub body: Bytes,
 }
 

@@ -1,18 +1,18 @@
-//! Who calls whom: checked before the first frame of every stream.
+//! The identities of caller and called node, checked before the first frame of every stream.
 //!
 //! ```text
 //!   sarsen-protocol: 1            this version, the one before or the one after
 //!   sarsen-cluster:  32 hex digits
 //!   sarsen-from:     hex          the caller
-//!   sarsen-to:       hex          whom it wants to reach
+//!   sarsen-to:       hex          the node it wants to reach
 //!   sarsen-starts:   decimal      how often the caller was started
 //!   sarsen-boot:     hex          drawn by the caller's process
 //!   sarsen-address:  host:port    where others reach the caller; older nodes do not say it
 //!   authorization:   Bearer TOKEN only without TLS
 //! ```
 //!
-//! Who joins has no cluster yet, and asks whoever is at an address: it leaves out `sarsen-cluster` and `sarsen-to`. Who is called says `sarsen-protocol`, `sarsen-starts` and `sarsen-boot` of
-//! itself in its answer. So whoever has got anything from a run of a node has heard of that run before, and can tell an old copy of its directory
+//! A joining node has no cluster yet, and asks any node at an address. It leaves out `sarsen-cluster` and `sarsen-to`. The called node says `sarsen-protocol`, `sarsen-starts`
+//! and `sarsen-boot` of itself in its answer. So a peer that has received anything from a run of a node has heard of that run before. It can tell an old copy of its directory
 //! although the cluster may not have agreed on the start yet.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
@@ -98,7 +98,7 @@ pub struct Run {
     pub boot: u128,
 }
 
-/// Who this node is to others.
+/// This node's identity towards other nodes.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Its cluster.
@@ -139,7 +139,7 @@ pub enum Refusal {
     Malformed,
     /// More connections than are allowed.
     Connections,
-    /// Who is called belongs to no cluster yet.
+    /// The called node belongs to no cluster yet.
     Waiting,
     /// A certificate of a foreign authority, or for another name.
     Certificate,
@@ -269,7 +269,7 @@ pub(super) fn claimed(own: &Identity, metadata: &MetadataMap) -> Option<(u128, N
     (cluster != own.cluster && node != own.node).then_some((cluster, node))
 }
 
-/// What a member answers to who calls it.
+/// What a member answers to its caller.
 pub(super) fn answer(own: Run, metadata: &mut MetadataMap) {
     put(metadata, PROTOCOL, &VERSION.to_string());
     say(own, metadata);
@@ -284,7 +284,7 @@ pub(super) fn answered(metadata: &MetadataMap) -> Result<Run, String> {
     strange(version).map_or(Ok(run), |why| Err(format!("it {why}")))
 }
 
-/// Why nobody here speaks this version, if so.
+/// Why this node does not speak this version, if so.
 fn strange(version: u32) -> Option<String> {
     (version.abs_diff(VERSION) > 1).then(|| {
         format!(
@@ -309,7 +309,7 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Option<&'a str> {
     metadata.get(key)?.to_str().ok()
 }
 
-/// Whether somebody who may be of no cluster may ask to join.
+/// Whether a caller, which need not belong to a cluster, may ask to join.
 pub(super) fn check_stranger(token: Option<&Token>, metadata: &MetadataMap) -> Result<(), Refused> {
     let refused = |reason, why: String| Err(Refused { reason, why });
     let version = text(metadata, PROTOCOL).and_then(|version| version.parse::<u32>().ok());
@@ -436,8 +436,7 @@ impl Known for Run {
     }
 }
 
-/// What a call with these headers is told by a node that knows of this run of every caller. Without a network, for those who try
-/// what callers may say.
+/// What a call with these headers is told by a node that knows of this run of every caller. Needs no network, so that tests can try arbitrary headers.
 ///
 /// # Errors
 /// Why it is refused.

@@ -114,7 +114,7 @@ async fn ask(
     }
 }
 
-/// Answers whoever calls that this node belongs to no cluster yet, until it is dropped.
+/// Answers every caller that this node belongs to no cluster yet, until it is dropped.
 pub struct Waiting(JoinHandle<()>);
 
 impl Waiting {

@@ -1,4 +1,4 @@
-//! One lane to one peer: what waits to be sent, who waits for an answer, and the connection.
+//! One lane to one peer: what waits to be sent, the calls that wait for an answer, and the connection.
 //!
 //! ```text
 //!   Connecting ──► Up ──► Down ──► Up …        at first, frames wait for the connection;
@@ -99,7 +99,7 @@ impl Link {
         })
     }
 
-    /// The peer has called, so it is there: whoever waits to try it again tries at once.
+    /// The peer has called, so it is up. A pending reconnect starts at once.
     pub fn called(&self) {
         self.called.notify_one();
     }
@@ -305,7 +305,7 @@ impl Link {
 
     fn tell(&self, way: &Way, event: Event) {
         if self.lane == Lane::Control {
-            // Nobody listens any more when the node stops.
+            // The receiver is gone when the node stops.
             let _ = way.events.send(event);
         }
     }
@@ -345,7 +345,7 @@ impl Link {
         Ok((answers, connection))
     }
 
-    /// Hands answers to who waits for them, until the connection ends.
+    /// Hands answers to the calls that wait for them, until the connection ends.
     async fn receive(&self, mut answers: Streaming<Answer>) -> Unconnected {
         loop {
             let answer = match answers.message().await {
@@ -357,7 +357,7 @@ impl Link {
                 }
             };
             let bytes = answer.wire_bytes();
-            // Nobody: the caller has given up.
+            // No entry: the caller has given up.
             let Some(waiting) = self.state.lock().waiting.remove(&answer.id) else { continue };
             self.counters.received(waiting.kind, bytes);
             let _ = waiting.answer.send(outcome(self.node, answer));

@@ -122,7 +122,7 @@ pub struct Bounds {
     pub streams_max: u32,
     /// Connections of all peers.
     pub connections_max: usize,
-    /// To connect and agree on who is who.
+    /// To connect and exchange identities.
     pub connect_timeout: Duration,
     /// Between pings.
     pub ping_interval: Duration,
@@ -154,7 +154,7 @@ impl Default for Bounds {
 pub struct PeerAddress {
     /// `host:port`.
     pub address: String,
-    /// How often it was started, as far as is known: who says less stands on an old copy of its directory.
+    /// How often it was started, as far as is known. A peer that reports fewer starts runs on an old copy of its directory.
     pub starts: u64,
 }
 
@@ -180,7 +180,7 @@ pub enum Event {
     },
     /// It answered, and does not want to have to do with this node.
     Refused {
-        /// Who.
+        /// The peer that refused.
         by: NodeId,
         /// Why, to be decided on.
         reason: Refusal,
@@ -198,7 +198,7 @@ pub trait Handler: Send + Sync + 'static {
     /// A call that is answered in chunks, from any thread.
     fn stream(&self, from: NodeId, kind: Kind, body: Bytes, timeout: Duration, emit: Emitter);
 
-    /// Somebody who belongs to no cluster yet and has the token wants to join.
+    /// A node that belongs to no cluster yet and has the token wants to join.
     fn join(&self, from: IpAddr, body: Bytes, timeout: Duration, reply: Reply);
 }
 
@@ -211,7 +211,7 @@ pub enum Error {
     /// Nothing was sent: there is no connection.
     #[error("node {node} cannot be reached: {why}")]
     Unreachable {
-        /// Who.
+        /// The peer.
         node: NodeId,
         /// Of the last attempt.
         why: String,
@@ -225,7 +225,7 @@ pub enum Error {
     /// The peer could not or would not.
     #[error("node {node} answered: {why}")]
     Failed {
-        /// Who.
+        /// The peer.
         node: NodeId,
         /// Its words.
         why: String,
@@ -244,7 +244,7 @@ pub enum Error {
     /// The node at an address did not let this one join, or could not be asked.
     #[error("{address}: {why}")]
     Join {
-        /// Who was asked.
+        /// The address that was asked.
         address: String,
         /// Why, from the answer if there was one.
         why: String,

@@ -34,7 +34,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Begins to listen; nobody is answered before the [`super::Transport`] has it.
+    /// Begins to listen; no caller is answered before the [`super::Transport`] has it.
     pub async fn bind(address: &str) -> io::Result<Listener> {
         let inner = TcpListener::bind(address).await?;
         let address = inner.local_addr()?;

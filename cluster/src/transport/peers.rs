@@ -1,4 +1,4 @@
-//! All peers: a handle to send by, and the table of who is known.
+//! All peers: a handle to send by, and the table of known nodes.
 
 use super::frame::{Answer, Frame};
 use super::handshake::{self, Identity, Known, Refused, Run};
@@ -30,7 +30,7 @@ pub struct Transport {
     server: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Who is known. Asked for each stream, by both sides.
+/// The known peers. Asked for each stream, by both sides.
 pub(super) struct Table {
     peers: Mutex<Peers>,
     events: mpsc::UnboundedSender<Event>,
@@ -94,7 +94,7 @@ impl Table {
 impl Known for Table {
     fn meet(&self, node: NodeId, run: Run) -> Result<(), Refused> {
         let mut peers = self.peers.lock();
-        // Of others nothing is kept: whoever has the token could name any number of nodes.
+        // Of others nothing is kept: a caller with the token could name any number of nodes.
         let Some(agreed) = peers.peers.get(&node).map(|peer| peer.at.starts) else { return Ok(()) };
         // Which process registered a start is for the control plane to judge, which knows it.
         let agreed = Run { starts: agreed, boot: run.boot };

@@ -1,4 +1,4 @@
-//! The other side: takes connections, checks who calls, hands frames to the [`Handler`].
+//! The other side: takes connections, checks the caller, hands frames to the [`Handler`].
 
 use super::codec::Codec;
 use super::frame::{self, Answer, Frame, Request, Status};
@@ -412,7 +412,7 @@ impl Reply {
         let id = if let To::Stream { id, .. } = &to { *id } else { 0 };
         let answer = Answer { status, id, body };
         self.counters.sent(self.kind, answer.wire_bytes());
-        // Whoever asked may be gone.
+        // The caller may be gone.
         match to {
             To::Stream { answers, place, .. } => drop(answers.send(Ok((answer, Some(place))))),
             To::Once(once) => drop(once.send(answer)),
@@ -462,7 +462,7 @@ impl tokio_stream::Stream for Emitting {
     }
 }
 
-/// Nobody wants the rest of an answer any more: the caller is gone, or its time is up.
+/// The rest of an answer is no longer wanted: the caller is gone, or its time is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the caller is gone")]
 pub struct Stopped;

@@ -226,7 +226,7 @@ impl Coordinator {
         let appended = result.is_ok();
         match result {
             Ok(local) => {
-                // What this node refuses for good is told to the sender at once, and nobody else is asked.
+                // What this node refuses for good is told to the sender at once, and no other replica is asked.
                 let refused = local.rejected.iter().map(|rejection| rejection.series);
                 let gone: BTreeSet<u32> = local.unknown.iter().copied().chain(refused).collect();
                 if !gone.is_empty() {
@@ -240,7 +240,7 @@ impl Coordinator {
             Err(error) => self.on_failed(me, &error.to_string()),
         }
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
-            // Nobody here can tell whether a series exists, unless its labels were seen before.
+            // This node cannot tell whether a series exists, unless its labels were seen before.
             let Some(numbers) = self.context.dictionary.shard(shard.shard, 0) else { continue };
             let (batch, unknown) = (&self.batch, &mut self.unknown);
             shard.series.retain(|&index| {
@@ -261,7 +261,7 @@ impl Coordinator {
         self.frames()
     }
 
-    /// Series that nobody can place: they are to come again with labels that were checked.
+    /// Series that no replica can place: they are to come again with labels that were checked.
     pub fn unknown(&self) -> &[u32] {
         &self.unknown
     }
@@ -446,7 +446,7 @@ impl Coordinator {
         }
     }
 
-    /// Nobody is waited for any more.
+    /// Stops waiting for replicas.
     pub fn on_deadline(&mut self) {
         for node in self.waiting() {
             self.on_failed(node, "timed out");
@@ -534,7 +534,7 @@ impl Coordinator {
         }
     }
 
-    /// What other nodes have missed of a request that is acknowledged: to be kept as hints when nobody is waited for any more.
+    /// What other nodes have missed of a request that is acknowledged: to be kept as hints when no replica is waited for any more.
     pub fn missed(&self) -> Vec<Missed> {
         if !matches!(self.verdict(), Verdict::Acknowledged { .. }) {
             // The sender sends it again, and that reaches them or becomes a hint.
@@ -549,7 +549,7 @@ impl Coordinator {
                 for (node, _) in failed {
                     for &index in &shard.series {
                         let series = &self.batch.series[index as usize];
-                        // Whoever missed the birth of a series needs its labels.
+                        // A replica that missed the creation of a series needs its labels.
                         let name = match series.checked {
                             true => Name::Labels(self.batch.labels(series)),
                             false => Name::Id(series.id),
@@ -600,7 +600,7 @@ impl ShardWrite {
                     rejected.push(rejection.clone());
                 }
             } else if !self.quorum.is_possible(|node| failed(node) || refuses(node)) {
-                // Whoever failed might have taken it.
+                // A replica that failed might have taken it.
                 return Standing::Impossible;
             } else if !self.quorum.is_met(|node| acknowledged(node) && !refuses(node)) {
                 standing = Standing::Waiting;
@@ -634,7 +634,7 @@ fn section(
     encoder.finish(shard, numbers.generation, out);
 }
 
-/// The name of a series that has no number yet: by labels if nobody may know it.
+/// The name of a series that has no number yet: by labels if it may be new to every replica.
 fn introduced<'a>(numbers: &mut Numbers, id: SeriesId, labels: Option<&'a [u8]>) -> Name<'a> {
     match (numbers.give(id), labels) {
         (Some(number), Some(labels)) => Name::DefineLabels(number, labels),

@@ -106,7 +106,7 @@ pub struct Mirror {
 #[derive(Debug, Default)]
 struct Reflected {
     generation: u32,
-    /// By number. [`SeriesId`] 0 stands for none: no series has it, and nobody can define it.
+    /// By number. [`SeriesId`] 0 stands for none: no series has it, and no sender can define it.
     ids: Vec<SeriesId>,
 }
 

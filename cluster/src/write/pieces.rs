@@ -1,8 +1,8 @@
 //! Batches that are too large for one frame, in pieces that are not.
 //!
 //! A request may be larger than a frame, and a frame that its receiver will never take is a write that fails for ever. So a large batch becomes
-//! several, each a request of its own. They are measured by what their rows take at most, however their series are named: whatever a receiver
-//! asks for again, by id or by labels, fits too, and so does the hint of who missed it.
+//! several, each a request of its own. They are measured by what their rows take at most, however their series are named. So whatever a receiver asks
+//! for again, by id or by labels, fits too, and so does the hint for a replica that missed it.
 
 use super::Header;
 use crate::rows::{Encoder, Limits, Name};
@@ -194,7 +194,7 @@ impl Cutter<'_> {
     }
 }
 
-/// Series of a batch, or all, as sections for somebody who knows no numbers: by labels where these were checked, else by id.
+/// Series of a batch, or all, as sections for a receiver that knows no numbers: by labels where these were checked, else by id.
 pub fn encode_sections(batch: &Batch, only: Option<&[u32]>, shards: u32) -> Vec<u8> {
     let mut by_shard: BTreeMap<Shard, Vec<&BatchSeries>> = BTreeMap::new();
     let count = only.map_or(batch.series.len(), <[u32]>::len);

@@ -158,7 +158,7 @@ fn has_left(view: &View, sections: &[u8]) -> bool {
         && rows::sections(sections).all(|section| section.is_ok_and(|section| !holds(view, section.shard)))
 }
 
-/// An empty batch, in the old one's memory if nobody else has it any more.
+/// An empty batch, in the old one's memory if that is no longer shared.
 fn fresh(batch: &mut Arc<Batch>) -> Option<&mut Batch> {
     if Arc::get_mut(batch).is_none() {
         *batch = Arc::default();

@@ -175,7 +175,7 @@ enum Stage {
     Over,
 }
 
-/// Who is to have the rows.
+/// The nodes that are to get the rows.
 enum Copies {
     /// This node alone, all shards: its engine takes the batch as it is.
     Own { view: Arc<View>, durable: Option<Result<(), Error>> },
@@ -393,7 +393,7 @@ impl Request {
 
     /// The own replica has everything.
     fn open(&mut self, now: &Now<'_>, effects: &mut Vec<Effect>) {
-        // What was all refused, or is only metadata, must not settle who holds what: it would be for nothing.
+        // What was all refused, or is only metadata, must not settle the placement: it would be for nothing.
         let is_first = !now.view.has_data && self.parts.iter().any(|part| part.is_data);
         if !is_first || planted(Mistake::SkipNote) {
             self.gate = Gate::Open;

@@ -409,7 +409,7 @@ fn a_reply_that_makes_no_sense_is_a_failure_of_its_sender() {
         cluster.settle(&mut request);
         assert_eq!(request.coordinator.verdict(), Verdict::Waiting, "the others decide");
     }
-    // Somebody who asks for ever is given up.
+    // The coordinator gives up on a replica that asks again for ever.
     let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
     for round in 1..20 {
         let asks = Reply::Appended { missing: vec![0], unknown: vec![], refused: vec![] };

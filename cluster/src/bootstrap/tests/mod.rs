@@ -23,7 +23,7 @@ fn everything_comes_once_from_all_peers_at_the_same_time() {
     assert_eq!(net.me.imports().0, 0, "something is left over");
     let sources: BTreeSet<NodeId> = net.asked.iter().map(|asked| asked.0).collect();
     assert_eq!(sources.len(), 3);
-    // As much as one copy is, whoever gave it.
+    // The size of one copy, whichever peers sent it.
     let progress = net.bootstrap.progress();
     assert_eq!(
         (progress.bytes_done, progress.bytes_total, progress.blocks),
@@ -146,7 +146,7 @@ fn peers_that_go_away_are_left_for_others_and_their_return_is_used() {
     net.away = vec![NodeId(1), NodeId(2)];
     net.run_until_filled(ALL.len());
     assert!(is_whole(&net.filled) && net.is_equal_to(3));
-    // Nobody is there: it ends and says so, and can be asked for again.
+    // No peer is reachable: the fill ends and reports that. It can be requested again.
     let mut net = Net::new(7);
     net.populate(6, 400 << 10);
     net.away = vec![NodeId(1), NodeId(2), NodeId(3)];
@@ -169,7 +169,7 @@ fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
     let mut net = Net::new(8);
     net.populate(5, 300 << 10);
     let first = net.peers[&NodeId(1)].0.clone();
-    // Everybody has the same files; one of the first peer's rots, and the second loses all of its own when they are begun.
+    // All peers have the same files. One file of the first peer rots. The second peer loses all its files once their copy has begun.
     net.peers.values().for_each(|(memory, _)| memory.copy_files(&first));
     let blocks = SealedBlocks::list(&first, Shard(0)).unwrap();
     blocks.iter().for_each(|block| first.rot_file(Shard(0), block.id, 70_000));
@@ -270,7 +270,7 @@ fn under_another_placement_nothing_is_answered_until_they_agree() {
     net.populate(2, 100 << 10);
     let old = net.view.clone();
     let coming = net.bring_copies();
-    // Nobody else has heard of it.
+    // No other node has heard of it.
     let hear = |net: &mut Net, view: &crate::view::View| {
         net.peers.iter_mut().for_each(|(peer, (_, theirs))| {
             *theirs = crate::view::View { me: *peer, ..view.clone() };

@@ -149,13 +149,13 @@ impl Net {
         self.show(View { placement, ..(*self.view).clone() });
     }
 
-    /// Everybody sees this change.
+    /// Every node sees this change.
     pub fn change(&mut self, change: Change) {
         let placement = self.view.placement.change(&[change]).unwrap();
         self.show(View { placement, ..(*self.view).clone() });
     }
 
-    /// Everybody sees this.
+    /// Every node sees this view.
     pub fn show(&mut self, view: View) {
         for (peer, (_, theirs)) in &mut self.peers {
             *theirs = View { me: *peer, ..view.clone() };
@@ -187,7 +187,7 @@ impl Net {
         self.step(Event::View(self.view.clone()));
     }
 
-    /// Everybody is there again; what was asked meanwhile is not answered any more.
+    /// All peers are reachable again. Requests sent meanwhile stay unanswered.
     pub fn come_back(&mut self) {
         self.away.clear();
         self.open.clear();
@@ -220,7 +220,7 @@ impl Net {
                         self.asked.push((peer, shard, len));
                     }
                     self.open.insert(token, peer);
-                    // Sometimes the transport says so, sometimes nobody does.
+                    // The transport reports only some losses.
                     if self.dice.percent(self.loss) || self.away.contains(&peer) {
                         if self.dice.percent(50) {
                             self.send(Message::Fails { token });

@@ -1,4 +1,4 @@
-//! Jobs, driven by whoever leads.
+//! Jobs, driven by the current leader.
 
 use super::*;
 use crate::jobs::{Job, Kind, Stage, Step};

@@ -131,7 +131,7 @@ fn nodes_that_join_when_there_is_data_get_copies_by_moves() {
         };
         network.agree(3) && whole(&network.view(2).unwrap())
     });
-    // The leader has heard how far the copies were, from who made them.
+    // The leader has heard how far the copies were, from the nodes that made them.
     assert!(
         network.at(1).copies().is_empty() && told.len() == network.view(1).unwrap().placement.shards().len()
     );
@@ -236,7 +236,7 @@ fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused(
     assert_eq!(state(&network), NodeState::Up);
     assert!(held(&network, "`sarsen cluster autopilot resume`"));
     assert!((1..=3).all(|n| network.view(n).unwrap().autopilot_paused));
-    // A lease that nobody renews ends by itself.
+    // A lease that is not renewed ends by itself.
     network.propose(leader, Command::PauseAutopilot { paused: false });
     network.propose(leader, Command::HoldLease { holder: "operator".into(), ttl_ms: 5_000 });
     network.run(3_000);
@@ -428,7 +428,7 @@ fn nodes_that_wait_for_each_other_make_no_cluster_until_one_of_them_is_asked() {
     network.start(2);
     network.until("all are members", |network| network.agree(3));
     assert_eq!((network.at(2).me(), &network.machines[&2].flags.own), (before, &own));
-    // Asked again, it says that it is done, and so does everybody else.
+    // Asked again, it says that it is done, and so does every other node.
     let cluster = network.view(2).unwrap().cluster;
     for n in 1..=3 {
         assert_eq!(network.view(n).unwrap().cluster, cluster);

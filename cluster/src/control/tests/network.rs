@@ -55,7 +55,7 @@ pub struct Machine {
     disk: VecDeque<Batch>,
     run: u64,
     calls: BTreeSet<u64>,
-    /// How it was answered whom: own number to caller, run and call.
+    /// Where answers go: maps this node's request number to the caller, its run and its call.
     requests: BTreeMap<u64, (u16, u64, u64)>,
     epoch: u64,
     pub fatal: Option<Stop>,
@@ -72,9 +72,9 @@ pub struct Network {
     /// Directions in which nothing passes.
     pub cut: BTreeSet<(u16, u16)>,
     pub loss: u64,
-    /// Who does not say that its copies are complete.
+    /// Nodes that do not report their copies as complete.
     pub mute: BTreeSet<u16>,
-    /// Whoever starts from now on stands by.
+    /// Every node that starts from now on stands by.
     pub stand_by: bool,
     pub delay: u64,
     /// Chance of a crash in the middle of a small file, in percent.
@@ -499,7 +499,7 @@ impl Network {
         self.propose(n, Command::ApplyNamespace { name, namespace: Default::default() })
     }
 
-    /// Whether everybody who is up knows everybody as up, and agrees in everything that is agreed on.
+    /// Whether all running nodes see every node as up, and have the same agreed state.
     pub fn agree(&self, nodes: usize) -> bool {
         let up = self.up();
         let views: Vec<_> = up.iter().filter_map(|n| self.view(*n)).collect();
@@ -536,7 +536,7 @@ impl Network {
         self.until("there are voters enough", |network| {
             let leader = network.leader().unwrap();
             let members = network.at(leader).membership();
-            // Two stay two, and an even number is left for later if somebody would be lost.
+            // Two stay two, and an even number is left for later if a node would be lost.
             members.voters.len() >= voters && members.voters.len() + members.learners.len() == count
         });
         let view = self.view(all[0]).unwrap();

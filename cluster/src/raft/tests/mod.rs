@@ -328,7 +328,7 @@ fn voters_are_added_spread_and_replaced_step_by_step() {
     assert!(
         current.voters.len() == 5 && !current.voters.contains(&member) && !current.learners.contains(&member)
     );
-    // Who is emptied loses its vote before it goes, also where one voter is left; the leader first lets another lead.
+    // A draining node loses its vote before it goes, also where one voter is left. The leader first lets another lead.
     let mut nodes = vec![node(1, "a"), node(2, "b")];
     let mut current = Membership { voters: vec![1, 2], learners: vec![] };
     nodes[1].leaves = true;

@@ -67,7 +67,7 @@ pub struct Network {
     pub loss: u64,
     pub delay: u64,
     tokens: u64,
-    /// Who led which term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// What was agreed on.
     pub agreed: BTreeMap<u64, Vec<u8>>,
@@ -164,7 +164,7 @@ impl Network {
         leading.max_by_key(|member| member.leader().0).map(|member| member.identity().member)
     }
 
-    /// Lets somebody do something.
+    /// Runs an action on a member.
     pub fn at<T>(&mut self, id: u64, act: impl FnOnce(&mut Member) -> (T, Vec<Effect>)) -> Option<T> {
         let (_, member) = self.nodes.get_mut(&id)?.running.as_mut()?;
         let (result, effects) = act(member);

@@ -1,4 +1,4 @@
-//! What holds whoever fails, and in whatever order answers arrive.
+//! What holds whichever replica fails, and in whatever order answers arrive.
 
 use super::*;
 use proptest::prelude::*;

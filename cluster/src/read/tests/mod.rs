@@ -41,7 +41,7 @@ pub struct World {
     pub tamper: Option<(NodeId, Tamper)>,
     /// Views of nodes that know another placement.
     pub views: BTreeMap<NodeId, View>,
-    /// What was asked of whom.
+    /// What was asked of which node.
     pub log: RefCell<Vec<(NodeId, String)>>,
 }
 
@@ -305,7 +305,7 @@ fn only_series_that_differ_are_fetched() {
     for (number, t, v) in [(7, 11, 7.0f64), (30, 12, 30.0), (8, 13, 8.0)] {
         assert_eq!(content[&(series(number).to_string(), t)], v.to_bits());
     }
-    // Series 8 is here more than there: it is fetched, too, since who has more cannot be seen from digests.
+    // Series 8 is here more than there: it is fetched, too, since digests do not show which replica has more.
     assert_eq!(set.parts.len(), 3);
     assert!(set.differing().contains(world.shard(&series(7))));
 }

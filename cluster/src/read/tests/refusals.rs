@@ -150,7 +150,7 @@ fn who_is_silent_is_hedged_and_not_waited_for() {
     }
 }
 
-/// A select up to the fetch of what this node lacks, which is left open; what the fetch asks for, and of whom.
+/// A select up to the fetch of what this node lacks, which is left open; what the fetch asks for, and of which node.
 fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
     let matchers = vec![Matcher::equal("__name__", "m")];
     let selection = Selection { matchers, range: RANGE, series_max: 1000, shards: None };

@@ -30,7 +30,7 @@ impl Asker for Threads {
                 Fate::Silent => std::mem::forget(inbox),
                 Fate::Gone => inbox.fail("connection refused"),
                 _ => answer.into_iter().flatten().for_each(|chunk| {
-                    // Nobody may want more.
+                    // The reader may have stopped.
                     let _ = inbox.put(chunk);
                 }),
             }
@@ -193,7 +193,7 @@ fn exemplars_of_all_nodes_are_joined_and_who_is_silent_is_named() {
 #[test]
 fn reads_that_begin_and_end_all_the_time_do_not_wait_for_each_other() {
     let mut world = World::new(3, 3, 4);
-    // Nobody needs to be asked for rows, so that little else is done.
+    // No peer needs to be asked for rows, so that little else is done.
     world.fates.insert(NodeId(2), Fate::Gone);
     let (source, _) = source(world);
     let source = Arc::new(source);

@@ -34,7 +34,7 @@ struct Peer {
     held: Mutex<Vec<(Bytes, Reply)>>,
     /// Chunks that streamed calls got rid of.
     emitted: watch::Sender<usize>,
-    /// Streamed calls that noticed that nobody wants them any more.
+    /// Streamed calls that noticed that they are no longer wanted.
     stopped: watch::Sender<usize>,
 }
 
@@ -247,7 +247,7 @@ async fn a_peer_that_calls_is_called_back_at_once() {
     let reserved = Listener::bind("127.0.0.1:0").await.unwrap();
     let address = reserved.address().to_string();
     drop(reserved);
-    // Who was away is tried again after half a minute at the earliest.
+    // A peer that was away is tried again after half a minute at the earliest.
     let minute = Duration::from_secs(60);
     let patient = Bounds { backoff: (minute, minute), ..quick() };
     let mut one = start(identity(1), patient, &Peer::new(Manner::Echo)).await;
@@ -266,7 +266,7 @@ async fn a_full_queue_says_so_at_once() {
     let calls: Vec<_> = (0..10).map(|_| one.call(TWO, Kind::Write, Bytes::new(), LONG)).collect();
     assert_eq!(one.call(TWO, Kind::Write, Bytes::new(), LONG).await, Err(Error::Busy(TWO)));
     assert_eq!(one.send(TWO, Kind::Raft, Bytes::new()), Ok(()), "another lane");
-    // Who gives up makes room.
+    // A caller that gives up makes room.
     drop(calls);
     until(|| one.queues()[&TWO] == Queues::default()).await;
     let call = one.call(TWO, Kind::Write, Bytes::new(), Duration::from_millis(1));
@@ -274,7 +274,7 @@ async fn a_full_queue_says_so_at_once() {
 
     let bounds = Bounds { queue_bytes_max: 1000, ..quick() };
     let one = start(identity(1), bounds, &Peer::new(Manner::Echo)).await.0;
-    // Nobody listens there yet, so nothing leaves the queue.
+    // No node listens there yet, so nothing leaves the queue.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     connect(&one, 2, silent.local_addr().unwrap());
     assert_eq!(one.send(TWO, Kind::Write, Bytes::from(vec![0; 900])), Ok(()));
@@ -361,7 +361,7 @@ async fn a_streamed_call_ends_at_its_deadline() {
 #[tokio::test]
 async fn a_streamed_answer_that_is_not_taken_is_given_up_at_the_deadline() {
     let ((one, _e1), _two, peer) = pair(Manner::Echo, quick()).await;
-    // Its connection is alive, and nobody reads.
+    // Its connection is alive, but the caller does not read.
     let chunks = stream(&one, "1000000 1000000", Duration::from_millis(300)).await;
     until(|| *peer.stopped.borrow() == 1).await;
     drop(chunks);
@@ -476,7 +476,7 @@ fn run_of(node: u128, starts: u64, boot: u128) -> Identity {
 #[tokio::test]
 async fn a_start_is_remembered_by_who_was_called_and_an_old_copy_of_that_moment_refused() {
     let (two, mut events) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
-    // Nobody there: only node 1 calls.
+    // Nothing listens there: only node 1 calls.
     connect(&two, 1, "127.0.0.1:1");
     let attempt = async |starts, boot| {
         let (one, mut events) = start(run_of(1, starts, boot), quick(), &Peer::new(Manner::Echo)).await;
@@ -571,7 +571,7 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
     };
     let (reason, why) = ask(&stranger).await;
     assert!(reason == Some(Refusal::Node) && why.contains("this node itself"), "{why}");
-    // Of a node whose token may be wrong or not: nobody knows yet.
+    // A waiting node cannot tell yet whether the token is wrong.
     let (reason, why) = ask(&other).await;
     assert!(reason == Some(Refusal::Waiting) && why.contains("waits for a cluster"), "{why}");
     // As soon as it is a member it answers at the same address, with its own connections only.
@@ -609,7 +609,7 @@ async fn garbage_and_silence_end_their_connection_and_nothing_else() {
     talk(two.address(), &[0; 5000]).await;
     talk(two.address(), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\xff\xff\xff\xff\xff\xff").await;
     assert_eq!(two.counters().snapshot().refused[Refusal::Garbage as usize], 3);
-    // Who says nothing is sent away.
+    // A caller that sends nothing is disconnected.
     talk(two.address(), b"").await;
     until(|| two.counters().snapshot().connections == before).await;
     assert_eq!(
