@@ -67,7 +67,7 @@ pub enum Fault {
     Emfile,
     /// A read returns only a part, which is no error. A write is done by half, then the disk is full.
     Short,
-    /// One bit is wrong in what is read or written, and nobody is told.
+    /// One bit is wrong in what is read or written, and no error is returned.
     Flip,
 }
 

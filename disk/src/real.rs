@@ -85,7 +85,7 @@ impl Vfs for RealVfs {
         let missing: Vec<&Path> =
             path.ancestors().take_while(|p| !p.as_os_str().is_empty() && !p.is_dir()).collect();
         if missing.is_empty() {
-            // A run that was killed may have made it without syncing the parent. Whoever may not read the parent did not make it.
+            // A run that was killed may have made it without syncing the parent. A process that may not read the parent did not make it.
             return match self.sync_parent(path) {
                 Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => Ok(()),
                 result => result,

@@ -75,7 +75,7 @@ pub(super) enum Node {
 /// A change of one name in one folder: what it leads to now, if anything.
 pub(super) type Link = (NodeId, Arc<str>, Option<NodeId>);
 
-/// Files and folders by number. Nodes without a name are kept for as long as somebody may have them open.
+/// Files and folders by number. Nodes without a name are kept for as long as they may be open.
 #[derive(Clone, Debug)]
 pub(super) struct Image {
     nodes: BTreeMap<NodeId, Node>,
@@ -149,7 +149,7 @@ impl Image {
         reached
     }
 
-    /// Forgets what no name leads to: after a crash nobody has it open.
+    /// Forgets what no name leads to: after a crash no process has it open.
     pub fn sweep(&mut self) {
         let reached = self.reachable(std::iter::empty());
         self.nodes.retain(|id, _| reached.contains(id));

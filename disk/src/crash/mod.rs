@@ -62,7 +62,7 @@ struct World {
     next_node: NodeId,
     /// By [`Vfs::unique`].
     drawn: u64,
-    /// By how many guards; whoever has a path alone counts as [`ALONE`].
+    /// By how many guards; an exclusive lock counts as [`ALONE`].
     locked: BTreeMap<PathBuf, u32>,
 }
 

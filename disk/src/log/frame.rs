@@ -68,7 +68,7 @@ impl Place {
             canonical.then(|| u64::from_str_radix(s, 16).ok())?
         };
         let place = Place { log: number(log)?, segment: SegmentNumber(number(segment)?) };
-        // Room to count on for ever, whatever names somebody invents.
+        // Leaves room to keep counting, whatever file names are found.
         (place.segment.0 < 1 << 62).then_some(place)
     }
 }

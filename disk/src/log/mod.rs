@@ -5,10 +5,10 @@
 //!             frames ready to write              only the last one is written to
 //! ```
 //!
-//! [`Log::append`] copies a record into the pending batch. [`Log::commit`] writes the batch and syncs the file; whoever comes
-//! first does it for all who wait (group commit), and records that arrive meanwhile form the next batch. Batches are
-//! written strictly one after the other: a batch goes to disk only when the one before is durable. So a frame can
-//! testify, by telling where its batch begins, that everything before its batch had been durable; recovery tells a torn
+//! [`Log::append`] copies a record into the pending batch. [`Log::commit`] writes the batch and syncs the file. The first caller does so for all
+//! waiting callers (group commit). Records that arrive meanwhile form the next batch. Batches are written strictly one after the other: a batch goes
+//! to disk only when the one before is durable. So a frame can testify, by telling where its batch begins, that everything before its batch had been
+//! durable; recovery tells a torn
 //! tail from corruption by that (see `scan.rs`). `docs/format/log.md` draws the bytes.
 //!
 //! Invariants
@@ -195,7 +195,7 @@ impl Log {
     /// Opens the log in `dir`, which is made if it is missing, and streams every record in order to `visit`.
     /// Memory stays constant. A torn tail is cut; damage is reported and never a reason to refuse.
     ///
-    /// The caller makes sure that nobody else has the folder open ([`Vfs::lock`]).
+    /// The caller makes sure that no other process has the folder open ([`Vfs::lock`]).
     pub fn recover(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -210,7 +210,7 @@ impl Log {
     /// Streams every record of the log in `dir` like [`Log::recover`] and changes nothing: no segment is made, cut or
     /// removed, a torn tail is only reported. The log that is returned is closed from the beginning.
     ///
-    /// The caller makes sure that nobody writes meanwhile ([`Vfs::lock_shared`]).
+    /// The caller makes sure that no process writes meanwhile ([`Vfs::lock_shared`]).
     pub fn read(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -415,8 +415,8 @@ impl Log {
         self.shared.state.lock().segments.clone()
     }
 
-    /// Commits what is pending, notes that the end is orderly, and takes no more records. A failure on the way shows as
-    /// the failure of whoever waits. Dropping a log without closing it is like a crash, and as safe.
+    /// Commits what is pending, notes that the end is orderly, and takes no more records. A failure on the way is reported to the waiting callers.
+    /// Dropping a log without closing it is like a crash, and as safe.
     pub fn close(&self) {
         let shared = &*self.shared;
         let mut state = shared.state.lock();
@@ -451,7 +451,7 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        // Whoever waits for work, waits in vain.
+        // Wakes threads that wait for work, since none will come.
         self.shared.state.lock().closed = true;
         self.shared.work.notify_all();
     }
@@ -497,7 +497,7 @@ impl Shared {
         self.lead(state, |state| state.durable >= upto)
     }
 
-    /// Returns when `reached` holds, committing batches while nobody else does.
+    /// Returns when `reached` holds, committing batches while no other thread does.
     fn lead<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -545,7 +545,7 @@ impl Shared {
         }
     }
 
-    /// Wakes whoever the new state concerns.
+    /// Wakes the waiters that the new state concerns.
     fn announce(&self, state: &mut MutexGuard<'_, State>) {
         let first_later = (Position(state.durable.0 + 1), 0);
         let later = match state.failed {

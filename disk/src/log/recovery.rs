@@ -38,7 +38,7 @@ struct Found {
 #[derive(Clone, Copy)]
 enum Head {
     Good(Header),
-    /// Intact, but of another segment: somebody renamed or copied the file.
+    /// Intact, but of another segment: the file was renamed or copied.
     Foreign,
     Damaged,
 }
@@ -140,7 +140,7 @@ enum Tail {
     Recreate { place: Place, base: u64 },
     /// A segment that goes on at `end`, below which all from `durable` on was written by the last commit. `cut`: its file ends elsewhere.
     Reopen { place: Place, base: u64, durable: u64, end: u64, cut: bool },
-    /// Nobody knows whether what stands there was acknowledged. It must not be cut.
+    /// Recovery cannot tell whether its contents were acknowledged. It must not be cut.
     Unreadable(Error),
 }
 

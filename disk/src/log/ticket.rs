@@ -24,7 +24,7 @@ impl Ticket {
         self.upto
     }
 
-    /// Blocks, committing if nobody else does.
+    /// Blocks, committing if no other thread does.
     pub fn wait(self) -> Result<(), Error> {
         self.shared.commit(self.upto)
     }

@@ -1,4 +1,4 @@
-//! The end of the log, where bytes go to disk. Whoever commits holds it alone.
+//! The end of the log, where bytes go to disk. Only the committing thread holds it.
 
 use super::frame::{HEADER_BYTES, Header, Place, VERSION};
 use super::reach::{Reach, ReachFile};

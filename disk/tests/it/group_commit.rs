@@ -102,7 +102,7 @@ fn records_appended_in_parts_wait_for_the_call_and_share_an_fsync() {
             block_on(log.ticket(last)).unwrap();
             assert_eq!(counting.calls(Operation::Sync, "") - before, request);
         }
-        // Nobody calls for the last one; closing makes it durable.
+        // The last record is never committed explicitly. Closing makes it durable.
         log.append_part(b"last").unwrap();
         log.close();
         committer.join().unwrap();

@@ -60,7 +60,7 @@ fn a_failed_fsync_is_never_acknowledged_and_never_tried_again() {
         let second = log.append(b"second").unwrap();
         assert!(matches!(log.commit(second), Err(Error::Io { .. })));
         let (syncs, writes) = (vfs.calls(Operation::Sync, DIR), vfs.calls(Operation::Write, DIR));
-        // The disk is well again, but nobody can know what it holds.
+        // The disk is well again, but the log cannot know what it holds.
         assert!(is_failed(log.commit(second)));
         assert!(is_failed(log.ticket(second).wait()));
         assert!(is_failed(log.append(b"third")));
