@@ -1,4 +1,4 @@
-//! The headers with which a call begins: who is let in has said all that it has to.
+//! The headers with which a call begins. An admitted caller must have sent all required ones.
 
 use cluster::placement::NodeId;
 use cluster::transport::handshake::admit;

@@ -16,7 +16,7 @@ pub struct Pair {
     /// By member.
     pub records: [Vec<Vec<u8>>; 2],
     queue: VecDeque<(usize, usize, Vec<u8>)>,
-    /// Everything that was sent: to whom, and the library's bytes.
+    /// Everything that was sent: the receiver, and the library's bytes.
     sent: Vec<(usize, Vec<u8>)>,
 }
 
@@ -98,7 +98,7 @@ impl Pair {
     }
 }
 
-/// Each part is a byte that says to whom, and the library's bytes of a message from the other one.
+/// Each part is a byte that names the receiver, and the library's bytes of a message from the other one.
 pub fn check(bytes: &[u8]) -> bool {
     let mut pair = Pair::new();
     let mut taken = false;
@@ -118,7 +118,7 @@ pub fn check(bytes: &[u8]) -> bool {
         }
         let effects = pair.members[to].tick();
         pair.perform(to, effects);
-        // What it says to that is heard by nobody.
+        // Its replies are dropped.
         pair.queue.clear();
     }
     taken

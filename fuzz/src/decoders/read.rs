@@ -70,7 +70,7 @@ impl Run {
         }
     }
 
-    /// Nobody says anything any more. How much was found.
+    /// No replica sends anything more. How much was found.
     fn finish(mut self) -> usize {
         [500, 1000, 2000].into_iter().for_each(|now_ms| self.step(now_ms, Event::Tick));
         match self.machine {
