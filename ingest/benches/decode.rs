@@ -1,7 +1,7 @@
 //! What one series costs on its way in: `cargo bench -p ingest`.
 //!
 //! A fleet of 2,000 series with 10 to 12 labels and one sample each, about 230 label bytes a series. The best of many
-//! rounds is reported, since anything slower is somebody else's work on the machine.
+//! rounds is reported, since anything slower is due to other work on the machine.
 
 use ingest::exposition::{self, Format, Options};
 use ingest::remote_write::encode::{self, Series};

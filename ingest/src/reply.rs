@@ -66,7 +66,7 @@ impl Reply {
         }
     }
 
-    /// The sink failed. What passes, or is cured by somebody, is 503: the sender keeps the samples and tries again.
+    /// The sink failed. A failure that passes, or that an administrator can fix, is 503: the sender keeps the samples and tries again.
     pub fn failed(protocol: impl Into<Option<Protocol>>, error: &Error) -> Reply {
         let (status, retry_after_s) = match error {
             Error::Busy { retry_after_s, .. } => (503, Some(*retry_after_s)),
