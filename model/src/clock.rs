@@ -4,10 +4,10 @@
 //! virtual machine that stood still, a mistyped date. So it is compared with everything else that tells the time:
 //!
 //! ```text
-//! the monotonic clock         ─▶ somebody has set the clock
+//! the monotonic clock         ─▶ the clock was set
 //! the time kept on disk       ─▶ the clock is behind, or the node was away for very long
 //! other nodes' clocks         ─▶ most of them differ
-//! the newest sample of writes ─▶ nobody's clock is like this one
+//! the newest sample of writes ─▶ no sender's clock is like this one
 //! ```
 //!
 //! While any of these contradicts, the clock is *doubted*: no sample is refused, hidden or removed because of its age. Samples of the present are
@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// A wall clock.
 pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
-/// Milliseconds since some moment before the start, by a clock that nobody can set.
+/// Milliseconds since some moment before the start, by a clock that cannot be set.
 pub type Running = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A node that was away for longer is asked whether its clock is right.
@@ -144,7 +144,7 @@ struct Evidence {
 struct Base {
     wall: i64,
     running: u64,
-    /// As the data directory says: nobody knows for how long the node was away since.
+    /// As the data directory says: the node cannot know how long it has been away since.
     kept: bool,
 }
 
@@ -160,7 +160,7 @@ struct Strange {
 }
 
 impl<F: Fn() -> Timestamp + Send + Sync + ?Sized + 'static> From<Arc<F>> for Clock {
-    /// A clock that is always believed, and that nobody sets while it runs.
+    /// A clock that is always believed, and that is not set while it runs.
     fn from(wall: Arc<F>) -> Clock {
         let same = wall.clone();
         Clock(Arc::new(Inner {
@@ -183,7 +183,7 @@ impl Clock {
         (self.0.wall)()
     }
 
-    /// Milliseconds since some moment, by the clock that nobody can set.
+    /// Milliseconds since some moment, by the clock that cannot be set.
     pub fn running_ms(&self) -> u64 {
         (self.0.running)()
     }
@@ -518,7 +518,7 @@ mod tests {
         assert_eq!(started(3 * DAY, 0).clock.standing(), Standing::Unconfirmed);
         assert_eq!(started(DAY, YEAR).clock.doubt(), Some(Doubt::Kept(YEAR + DAY)));
         assert_eq!(started(DAY, -YEAR).clock.doubt(), Some(Doubt::Kept(DAY - YEAR)));
-        // Nobody can tell a node that was off for a year from a clock that is a year ahead, but its senders.
+        // Only the senders' timestamps tell a node that was off for a year from a clock that is a year ahead.
         let back = started(YEAR, 0);
         assert_eq!((back.clock.doubt(), back.hides()), (Some(Doubt::Kept(YEAR)), false));
         assert_eq!(back.write(YEAR), Some(true));

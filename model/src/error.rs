@@ -25,7 +25,7 @@ pub enum Error {
         /// Seconds after which a retry makes sense.
         retry_after_s: u32,
     },
-    /// Writes are refused until somebody acts (disk full, disk failed); reads go on.
+    /// Writes are refused until an administrator acts (disk full, disk failed); reads go on.
     #[error("read-only: {reason}")]
     ReadOnly {
         /// Why, and what fixes it.

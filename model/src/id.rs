@@ -1,12 +1,11 @@
-//! Who a series is and where it lives.
+//! The identity of a series, and where it lives.
 
 use highway::{HighwayHash, HighwayHasher, Key};
 use std::fmt;
 
 /// The 128-bit keyed hash of a series' canonical label bytes.
 ///
-/// The key is the cluster's, so nobody outside can construct collisions; labels are still compared when a series is
-/// created.
+/// The key is the cluster's, so a client cannot construct collisions. Labels are still compared when a series is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesId(pub u128);
 

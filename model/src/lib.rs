@@ -1,7 +1,7 @@
 //! The nouns of a time-series database, and the seams that the rest of the house is joined by.
 //!
 //! A [`Batch`] of samples goes into a [`Sink`]; a [`Source`] gives back [`SeriesSet`]s. `storage` implements both for
-//! one node, `cluster` for many; `ingest` feeds the one and `query` reads the other, and neither knows who is behind it.
+//! one node, `cluster` for many. `ingest` feeds the one and `query` reads the other. Neither knows which implementation is behind it.
 //! A [`Replica`] is what `cluster` sees of the engine of one node.
 //!
 //! Everything here is pure: no files, no sockets, no clock, no threads.

@@ -68,8 +68,8 @@ pub trait Replica: Sink + Source {
     fn mended(&self, number: u64) -> Result<(), Error>;
 
     /// Takes everything that is there of a shard out of sight: of it, nothing is read any more. It does not wait for the disk, which gets rid of it
-    /// later; so a restart may bring back some of it. [`Error::Busy`]: not now. Whoever calls this makes sure that nothing of the shard is still
-    /// wanted, or comes meanwhile that is.
+    /// later; so a restart may bring back some of it. [`Error::Busy`]: not now. The caller makes sure that no data of the shard is still wanted, and
+    /// that no wanted data arrives meanwhile.
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error>;
 
     /// Its sealed blocks as files. `None`: it has no files.

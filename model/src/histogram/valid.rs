@@ -5,7 +5,7 @@ use super::{CUSTOM_BUCKETS_SCHEMA, Counts, EXPONENTIAL_SCHEMAS, Histogram, RESER
 /// Why a histogram contradicts itself. The texts are those that Prometheus's receiver answers with.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Invalid {
-    /// A schema that nobody has defined.
+    /// An undefined schema.
     #[error(
         "histogram has an unknown schema, which must be between -9 and 52 for exponential buckets, or -53 for custom buckets, got schema {0}"
     )]
