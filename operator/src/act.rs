@@ -45,7 +45,7 @@ pub enum Error {
     Taken {
         /// What.
         what: Shared,
-        /// Who it belongs to, in words, if it is of another cluster.
+        /// Its owner, in words, if it is of another cluster.
         whose: String,
     },
 }
@@ -260,7 +260,7 @@ impl Hands<'_> {
         Api::namespaced_with(self.client.clone(), &self.namespace(), &render::resource(kind))
     }
 
-    /// Whatever somebody else has made is not taken over.
+    /// The operator does not take over an object that it has not made.
     fn check_ours(&self, what: &Shared, found: &ObjectMeta) -> Result<(), Error> {
         let label = found.labels.as_ref().and_then(|labels| labels.get(names::CLUSTER));
         let whose = match label {
@@ -390,7 +390,7 @@ where
     if on {
         list.push(name.to_owned());
     }
-    // The resource version makes it a conflict if somebody else has changed the list meanwhile.
+    // The resource version makes it a conflict if another client has changed the list meanwhile.
     let patch = json!({ "metadata": { "finalizers": list, "resourceVersion": object.resource_version() } });
     let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await?;

@@ -1,4 +1,4 @@
-//! The Kubernetes operator: a lost node or volume heals with nobody called.
+//! The Kubernetes operator: a lost node or volume heals without manual work.
 //!
 //! ```text
 //! observe ─► plan (pure) ─► act

@@ -1,4 +1,4 @@
-//! Whatever the operator says by a word is explained on the page for those who run it.
+//! Whatever the operator says by a word is explained in its manual.
 
 use crate::api::{GroupStatus, ReplacementStatus};
 use crate::metrics::Metrics;

@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Why there is no answer, or which it is.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody answers.
+    /// The node does not answer.
     #[error("{url}: {source}")]
     Silent {
         /// What was asked.
@@ -37,7 +37,7 @@ pub enum Error {
         /// What the node says.
         message: String,
     },
-    /// There is nobody to ask.
+    /// There is no node to ask.
     #[error("no node of the database answers: its pods do not run, or are not ready")]
     Nobody,
     /// It cannot be understood.

@@ -21,9 +21,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at what is in force: somebody may change it past the object.
+/// Between two looks at what is in force: a user may change it directly in the database.
 const IDLE: Duration = Duration::from_secs(60);
-/// While there is nobody to ask.
+/// While there is no node to ask.
 const WAIT: Duration = Duration::from_secs(5);
 /// Objects that are looked at at a time.
 const CONCURRENCY: u16 = 2;
@@ -87,7 +87,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let (step, verdict) = decide(&Seen { object, all: &all, database });
     let is_going = object.metadata.deletion_timestamp.is_some();
     let verdict = match step {
-        // It is nobody's of us any more.
+        // The operator is no longer responsible for it.
         Step::Nothing if is_going && !has_finalizer(object) => return Ok(Action::await_change()),
         Step::Nothing => verdict,
         Step::AddFinalizer => {
@@ -114,7 +114,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
 }
 
 impl Context {
-    /// What the database says, and who can be asked further.
+    /// What the database says, and which nodes can be asked further.
     async fn ask(&self, object: &SarsenNamespace) -> Result<(Database, Vec<String>), Error> {
         let (namespace, cluster) = (object.namespace().unwrap_or_default(), &object.spec.cluster);
         let clusters =
@@ -174,7 +174,7 @@ impl Context {
         let (path, ips) = (format!("{PATH}/{}", object.spec.name), ips.iter().map(String::as_str));
         match self.nodes(object).any(ips, Method::DELETE, &path, None).await {
             Ok(_) => Ok(()),
-            // Somebody else has.
+            // Another client has deleted it.
             Err(database::Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(()),
             Err(error) => Err(verdict(error)),
         }

@@ -80,7 +80,7 @@ impl Verdict {
         Verdict { applied: Some(false), reason: "Refused", message: why }
     }
 
-    /// There is nobody to ask.
+    /// There is no node to ask.
     pub fn silent(why: String) -> Verdict {
         Verdict { applied: None, reason: "DatabaseSilent", message: why }
     }

@@ -4,7 +4,7 @@
 //! object, database's settings ─► decide (pure) ─► one step ─► condition `Applied`
 //! ```
 //!
-//! The settings live in the database. What the object does not name is left alone, and what somebody changes past the object is changed back at the next look.
+//! The settings live in the database. Settings that the object does not name are left alone. A direct change of the others in the database is reverted at the next look.
 
 mod control;
 mod decide;

@@ -37,7 +37,7 @@ pub struct Eyes {
     pub caches: Caches,
     /// To ask the database.
     pub database: Database,
-    /// Who we are as the holder of the database's lease.
+    /// The operator's name as the holder of the database's lease.
     pub me: String,
     /// The kind ServiceMonitor is known here.
     pub has_monitors: bool,
@@ -52,7 +52,7 @@ pub struct Memory {
     placement: Placement,
     /// The id of that database.
     placed: Value,
-    /// Who answered last.
+    /// The node that answered last.
     answered: Option<String>,
     /// When the lease was last renewed.
     lease: Option<Instant>,
@@ -148,7 +148,7 @@ impl Eyes {
         memory.entry(key.clone()).or_default().taken.insert(what.clone(), why.to_owned()).is_none()
     }
 
-    /// Takes it out, for a placement is large. Whoever does not put it back has to ask again.
+    /// Takes it out, for a placement is large. A caller that does not put it back has to ask again.
     fn remember(&self, key: &Key) -> Memory {
         self.memory.lock().expect("BUG: a holder panicked").remove(key).unwrap_or_default()
     }
@@ -176,7 +176,7 @@ impl Eyes {
         }))
     }
 
-    /// Asks the database: whoever answered last first, then others.
+    /// Asks the database: first the node that answered last, then others.
     async fn ask(
         &self,
         nodes: &Database,

@@ -44,7 +44,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
             .and_then(|why| Some(Suspect { since: instant(&note(names::SUSPECT_SINCE)?)?, why })),
         leaving: note(names::LEAVING).map(|why| match why == Leaving::Abandoned.word() {
             true => Leaving::Abandoned,
-            // What somebody else has written is never a reason to delete.
+            // A value that the operator has not written is never a reason to delete.
             false => Leaving::ScaleIn,
         }),
         retired: note(names::RETIRED).and_then(|text| instant(&text)),

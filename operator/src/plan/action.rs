@@ -159,9 +159,9 @@ pub enum Request {
     },
     /// A member takes the place of another.
     Replace {
-        /// Who goes.
+        /// The node that goes.
         old: String,
-        /// Who comes.
+        /// Its replacement.
         new: String,
         /// The old one does not answer, and never will.
         lost: bool,
@@ -177,7 +177,7 @@ pub enum Request {
         /// The placement that this was decided on.
         epoch: u64,
     },
-    /// A job is given up: who was to be emptied takes copies again.
+    /// A job is given up: the node that was to be emptied takes copies again.
     Cancel {
         /// The job.
         job: u64,
@@ -202,8 +202,8 @@ impl Action {
         }
     }
 
-    /// Whether what it is decided on must be read anew first: a cache may say what is not so any more. A new instance is among it, since its name must never have been used,
-    /// and who creates the database, since somebody else may have been chosen.
+    /// Whether what it is decided on must be read anew first: a cache may say what is not so any more. That includes a new instance, since its name must never have been
+    /// used. It also includes the choice of the database's creator, since another instance may have been chosen.
     pub fn needs_certainty(&self) -> bool {
         let decides = |note: &Note| matches!(note, Note::Create | Note::Leave(_));
         match self {
@@ -326,7 +326,7 @@ pub enum Reason {
     Off,
     /// The database does not answer, or has no leader.
     DatabaseSilent,
-    /// Somebody else holds the lease.
+    /// Another operator holds the lease.
     Lease,
     /// Something else is being done.
     Busy,

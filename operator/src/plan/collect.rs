@@ -63,7 +63,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
         );
         return;
     }
-    // Taking one away while another is away would leave the fewer who vote and hold copies.
+    // Taking one away while another is away would leave even fewer nodes to vote and hold copies.
     let quorum =
         if silent { gates::quorum(database, &BTreeSet::from([id])) } else { gates::whole(database, id) };
     let gates = [gates::database(observed).map(drop), quorum];
@@ -119,13 +119,13 @@ fn depart(draft: &mut Draft, instance: &Instance) {
 }
 
 fn clear_away(draft: &mut Draft, instance: &Instance, why: &str) {
-    // Whoever was a member of a database that was written to held something, whatever was decided on since.
+    // A former member of a database that was written to held something, whatever was decided on since.
     if pod_is_gone(draft, instance, why) && may_be_deleted(draft, instance) {
         delete_claim(draft, instance, why);
     }
 }
 
-/// The database, asked now, says that the instance is gone for ever, or we have made its claim and nobody was let write to it.
+/// The database, asked now, says that the instance is gone for ever, or we have made its claim and no client was allowed to write to it.
 fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
     let has_nothing = instance.claim.is_some_and(|claim| claim.contents == Contents::Nothing);
     let is_gone = |database: &Database| database.gone.contains(instance.name);
@@ -135,7 +135,7 @@ fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
 /// Whether there is no pod any more. If there is one, it is to go.
 fn pod_is_gone(draft: &mut Draft, instance: &Instance, why: &str) -> bool {
     let Some(pod) = instance.pod else { return true };
-    // Nobody on that machine would say that it has ended. It is fenced: no node takes anything from it any more.
+    // No kubelet on that machine would report that the pod has ended. It is fenced: no node takes anything from it any more.
     let force = draft.instances.machine_is_away(instance);
     if !draft.is_disruptive() && (!pod.deleting || force) {
         draft.act(Action::DeletePod {
@@ -160,7 +160,7 @@ fn delete_claim(draft: &mut Draft, instance: &Instance, why: &str) {
     }
 }
 
-/// Whether what is on the volume may be read again some day: it is not bound to a machine, or that machine is there, or nobody knows.
+/// Whether what is on the volume may be read again some day: it is not bound to a machine, or that machine is there, or this is unknown.
 fn may_come_back(draft: &Draft, instance: &Instance) -> bool {
     let is_pinned = pinned(draft.observed, instance).unwrap_or(true);
     let machines_known = draft.observed.machines.is_some();

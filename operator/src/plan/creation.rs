@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! one that waits is chosen: its claim says so ─► it is told to ─► others join and take their share ─► every shard has all its copies ─►
-//! claims say which database they are of: it is founded ─► readiness gates open: somebody may write
+//! claims say which database they are of: it is founded ─► readiness gates open: clients may write
 //! ```
 //!
-//! Who creates it is written on a claim before it is told to, so that no two ever are. And that it is founded is written on claims before anybody is let write, so that
-//! **as long as no claim says so, nobody has written anything**. Who is lost until then may be one of the few who decide, or have the only copy of a shard, and nobody
-//! could bring that back. But nothing is lost with it: such an attempt is void, everything that belongs to it goes, and it is begun anew.
+//! The creator is recorded on a claim before it is told to create, so that two instances never are. The founding is recorded on claims before clients may write, so
+//! **as long as no claim says so, no client has written anything**. An instance that is lost before then may be one of the few voters, or have the only copy of a
+//! shard. Neither could be restored. But nothing is lost with it: such an attempt is void, everything that belongs to it goes, and it is begun anew.
 
 use super::action::{Action, Note, Reason, Request};
 use super::draft::Draft;
@@ -19,8 +19,8 @@ use crate::api::{Group, names::REPLACE};
 use crate::render::names::claim;
 use std::collections::BTreeSet;
 
-/// Whether somebody may have written to the database. That is so from when every shard has all its copies, and if the database says so itself: it is not ready then, but
-/// whoever knows a node's address can write to it.
+/// Whether a client may have written to the database. That is so from when every shard has all its copies, and if the database says so itself. It is not ready then, but
+/// a client that knows a node's address can write to it.
 pub fn is_founded(draft: &Draft) -> bool {
     let is_noted = |instance: &Instance| match instance.claim.map(|claim| (&claim.contents, &claim.volume)) {
         Some((Contents::Of(_), _)) => true,
@@ -41,7 +41,7 @@ pub fn is_founded(draft: &Draft) -> bool {
         || database.is_some_and(|database| database.has_data || is_well_begun(database))
 }
 
-/// Whether there is a group for every copy. Before, nobody is to write: it would be on too few disks.
+/// Whether there is a group for every copy. Until then no client may write: the data would be on too few disks.
 pub fn has_all_groups(draft: &Draft) -> bool {
     // One that is lost has been there: then the others have its copies, or are to have them.
     let groups: BTreeSet<&str> = draft
@@ -63,7 +63,8 @@ fn has_all_copies(database: &Database) -> bool {
     database.shards.iter().all(all)
 }
 
-/// Whether nothing is lost with anybody: nobody was let write yet, and there is no database that decides, or one that lacks what only those have that are lost or given up.
+/// Whether no instance holds anything to lose. That needs two things. No client was allowed to write yet. And either no database decides, or it lacks something that only
+/// lost or abandoned instances have.
 pub fn is_void(draft: &Draft) -> bool {
     if draft.is_founded {
         return false;
@@ -82,12 +83,12 @@ pub fn is_void(draft: &Draft) -> bool {
     })
 }
 
-/// Whether those that were given up with an attempt still answer. Until they do not, nobody new comes: it would only join what goes.
+/// Whether those that were given up with an attempt still answer. While they do, no new instance is made: it would only join the abandoned attempt.
 pub fn is_ending(draft: &Draft) -> bool {
     draft.is_void && draft.instances.all.values().any(|instance| is_abandoned(instance) && answers(instance))
 }
 
-/// Whether the claims of those that were given up may be deleted: until then they tell that the attempt is void, also to those who come back.
+/// Whether the claims of those that were given up may be deleted: until then they tell that the attempt is void, also to instances that come back.
 pub fn is_over(draft: &Draft) -> bool {
     !draft.instances.all.values().any(|instance| {
         let has_volume = instance.claim.is_some_and(|claim| claim.volume.is_some());
@@ -156,7 +157,7 @@ pub fn advance(draft: &mut Draft) {
         }
         return;
     }
-    // Somebody may come back who was in what a former one has created.
+    // An instance may come back that belonged to an earlier creator's database.
     if instances().any(|instance| creates(instance) && is_abandoned(instance)) && !is_over(draft) {
         return;
     }
@@ -167,7 +168,7 @@ pub fn advance(draft: &mut Draft) {
     }
 }
 
-/// There is a database, and nobody decides in it. In a moment there may be; but if those who do are lost and nobody sees it, only a person can know.
+/// There is a database, but it has no leader. It may have one in a moment. But if its voters are lost without any sign, only a person can know.
 fn stands_still(draft: &mut Draft, member: &Instance) {
     if draft.observed.database.as_ref().is_some_and(|database| database.has_leader) {
         return;

@@ -18,11 +18,11 @@ pub struct Draft<'a> {
     pub spec: &'a ClusterSpec,
     /// What was seen, by instance.
     pub instances: Instances<'a>,
-    /// Who may be lost, and why.
+    /// The instances that may be lost, and why.
     pub evidence: BTreeMap<&'a str, Evidence>,
-    /// Somebody may have written to the database ([`creation::is_founded`]).
+    /// A client may have written to the database ([`creation::is_founded`]).
     pub is_founded: bool,
-    /// Nothing is lost with anybody ([`creation::is_void`]).
+    /// No instance holds anything to lose ([`creation::is_void`]).
     pub is_void: bool,
     /// Why the specification cannot work.
     pub problems: Vec<String>,

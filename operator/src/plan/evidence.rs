@@ -1,4 +1,4 @@
-//! How a loss is known. Seven kinds of evidence, from what somebody has said to what is merely likely, each with the time that it must last.
+//! How a loss is known. Seven kinds of evidence, from an explicit statement to what is merely likely, each with the time that it must last.
 //!
 //! What is *no* evidence is as important: a pod that waits for CPU or memory, a machine that is cordoned, a container that ends again and again, an image that
 //! is not there. Nothing of that is mended by making the data anew elsewhere. [`trouble`] says what it is.
@@ -34,7 +34,7 @@ pub enum Kind {
     Requested,
     /// The machine has the taint that says that it is off for good.
     OutOfService,
-    /// The claim or its volume is gone, or empty, or of somebody else, or fails.
+    /// The claim or its volume is gone, or empty, or of another instance, or fails.
     VolumeLost,
     /// The machine is gone, or is another one by the same name.
     MachineGone,

@@ -1,8 +1,8 @@
 //! Freeing an instance from a machine that is lost without its volume: the pod is taken off the machine, and nothing else.
 //!
 //! Kubernetes lets the pod of a machine that does not answer hang *Terminating* until a person says that the machine is off. When the pod object is gone, the
-//! ordinary path makes it anew for the same claim, the scheduler finds another machine, and the volume is attached there. The instance stays who it is: nothing
-//! in the placement changes, nothing is copied but what it has missed.
+//! ordinary path makes it anew for the same claim, the scheduler finds another machine, and the volume is attached there. The instance keeps its identity:
+//! nothing in the placement changes, nothing is copied but what it has missed.
 //!
 //! **Why that needs no fence in the placement.** The machine may only be cut off, and the old process live. But the volume is attached in one place at a time:
 //! Kubernetes gives it to the new pod after it has taken it from the old machine (at once if that answers and has unmounted it or is called out of service, else after six
@@ -54,7 +54,7 @@ fn free(draft: &mut Draft, instance: &Instance) {
         return;
     }
     let mut gates = vec![gates::mode(spec, false)];
-    // Whoever holds nothing is missed by nobody, and is not waited for by a database that is still to be created.
+    // An instance that holds nothing is not missed. A database that is still to be created does not wait for it.
     if replace::holds_something(draft, instance) {
         gates.extend([
             gates::database(observed).map(drop),
@@ -75,7 +75,7 @@ fn free(draft: &mut Draft, instance: &Instance) {
     }
 }
 
-/// What a person can do who knows better: here it is not the replacement, which would make everything anew.
+/// Adds how a person can override the gate. Here that is not a replacement, which would make everything anew.
 fn with_the_way_out(gate: Gate, instance: &Instance, machine: &str) -> Gate {
     gate.map_err(|(reason, message)| match reason {
         Reason::Manual => {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// Why not.
 pub type Gate = Result<(), (Reason, String)>;
 
-/// The database answers, can agree on something, and we are the one who heals it.
+/// The database answers, can agree on something, and this operator heals it.
 pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
     let Some(database) = &observed.database else {
         return Err((
@@ -95,8 +95,8 @@ pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
 
 /// Nothing that was lost is being made anew in another group, and not too much in this one.
 ///
-/// What does not lack anything holds nobody up: a newcomer that is not committed may wait for long, one that has everything may itself be what is lost now, and an instance
-/// that is emptied while it answers may wait for just what is lost here.
+/// An instance that lacks nothing holds up no other. A newcomer that is not committed may wait for long. One that has everything may itself be what is lost now. An
+/// instance that is emptied while it answers may wait for just what is lost here.
 pub fn alone(
     spec: &ClusterSpec,
     database: Option<&Database>,
@@ -110,7 +110,7 @@ pub fn alone(
         _ => false,
     };
     let answers = |old: &str| instances.get(old).is_some_and(|old| old.is_heard());
-    // A newcomer whose own place is being taken never settles; who takes it is what counts.
+    // A newcomer whose own place is being taken never settles. Its successor counts instead.
     let goes_on = |new: &Instance| instances.successor(new.name).is_some_and(Instance::has_part);
     let others: Vec<&Instance> = instances
         .replacements()
@@ -133,7 +133,7 @@ pub fn alone(
     Ok(())
 }
 
-/// Not so many machines are away that it is rather what connects them. A person who asks knows better.
+/// Not so many machines are away that it is rather what connects them. A person's request overrides this.
 pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool) -> Gate {
     if requested {
         return Ok(());
@@ -144,7 +144,7 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     for instance in there {
         let Some(machine) = instances.machine(instance) else { continue };
         machines.insert(machine);
-        // Of those whom a person calls lost it is known what is wrong.
+        // If a person has declared an instance lost, the cause is known.
         let is_called_lost = instance.claim.is_some_and(|claim| claim.replace);
         if instances.machine_is_away(instance) && !instance.is_heard() && !is_called_lost {
             away.insert(machine);

@@ -77,7 +77,7 @@ impl<'a> Instances<'a> {
                 None if observed.database.is_some() && !members.contains_key(name) => Role::Retired,
                 Some(Claim { leaving: Some(why), .. }) => Role::Leaving(*why),
                 Some(Claim { replaces: Some(replaces), .. }) => {
-                    // Whoever is neither a member nor claimed any more is as good as gone.
+                    // An instance that is neither a member nor claimed any more is as good as gone.
                     let old = replaces.old.as_str();
                     let is_there = members.contains_key(old) || observed.claims.contains_key(old);
                     if is_there && !retired(old) { Role::Newcomer } else { Role::Member }
@@ -108,7 +108,7 @@ impl<'a> Instances<'a> {
         })
     }
 
-    /// Those that take the place of others, with whom.
+    /// The replacements, each with the instance that it replaces.
     pub fn replacements(&self) -> impl Iterator<Item = (&Instance<'a>, &'a str)> {
         self.all.values().filter_map(|instance| {
             if matches!(instance.role, Role::Leaving(_) | Role::Retired) {
@@ -130,7 +130,7 @@ impl<'a> Instances<'a> {
         self.observed.machines.as_ref()?.get(self.machine(instance)?)
     }
 
-    /// Whether the machine of an instance can be expected not to answer: then nobody waits for it.
+    /// Whether the machine of an instance can be expected not to answer: then the operator does not wait for it.
     pub fn machine_is_away(&self, instance: &Instance<'a>) -> bool {
         let (Some(machines), Some(name)) = (&self.observed.machines, self.machine(instance)) else {
             return false;

@@ -9,7 +9,7 @@
 //!
 //! **Invariants.** At most one action of a plan takes something away, but for the nodes of a zone that are given up together, and what goes with a cluster that is deleted. No claim is deleted unless the database, asked now, says that its instance is gone for ever, or it never had
 //! one, and none because of a machine if its volume can be used on another. Nothing is done to a second group while something of ours is not ready in a first. Every action names the uid or the epoch that it was decided on.
-//! None of that holds before anybody was let write: until then there is nothing to lose, and an attempt that cannot go on is begun anew (`creation`).
+//! None of that holds before clients are allowed to write. Until then there is nothing to lose, and an attempt that cannot go on is begun anew (`creation`).
 
 mod action;
 mod budget;

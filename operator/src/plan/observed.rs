@@ -46,7 +46,7 @@ pub struct Observed {
     pub classes: Option<Arc<BTreeMap<String, Class>>>,
     /// The secret that nodes share exists.
     pub has_token: bool,
-    /// What the database says. `None`: nobody answers, or there is none yet.
+    /// What the database says. `None`: no node answers, or there is none yet.
     pub database: Option<Database>,
     /// What was refused, by what it was about.
     pub refusals: BTreeMap<Subject, Refusal>,
@@ -110,7 +110,7 @@ pub struct Claim {
     pub capacity: u64,
     /// It has a deletion timestamp.
     pub deleting: bool,
-    /// Who it is to take the place of, why, and since when.
+    /// The instance that it is to replace, why, and since when.
     pub replaces: Option<Replaces>,
     /// Evidence that the instance is lost, and since when there is.
     pub suspect: Option<Suspect>,
@@ -132,13 +132,13 @@ pub struct Claim {
     pub host: Option<Host>,
 }
 
-/// What is on the volume of a claim, as far as anybody has noted.
+/// What is on the volume of a claim, as far as is recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Contents {
     /// Anything: another hand has made the claim.
     #[default]
     Unknown,
-    /// We have made it, and nobody was let write to what is on it.
+    /// The operator has made it, and no client was allowed to write to it.
     Nothing,
     /// Data of the database with this id.
     Of(String),
@@ -201,7 +201,7 @@ pub struct Taken {
 pub enum Leaving {
     /// Its group is to have fewer nodes: its claim is kept or not, as the specification says.
     ScaleIn,
-    /// It was made and is not needed, and never held anything that somebody wrote: its claim goes.
+    /// It was made and is not needed, and never held anything that a client wrote: its claim goes.
     Abandoned,
 }
 
@@ -323,7 +323,7 @@ pub struct Machine {
     pub labels: BTreeMap<String, String>,
     /// Its kubelet is heard.
     pub ready: bool,
-    /// Somebody who knows has said that it is off for good.
+    /// It was explicitly declared off for good.
     pub out_of_service: bool,
     /// Nothing new is to run there.
     pub cordoned: bool,
@@ -368,11 +368,11 @@ pub struct Database {
     pub nodes: BTreeMap<String, Node>,
     /// Instances whose nodes are gone for ever.
     pub gone: BTreeSet<String>,
-    /// Who holds which shard.
+    /// Which node holds which shard.
     pub shards: Vec<Vec<Copy>>,
     /// Jobs at work.
     pub jobs: Vec<Job>,
-    /// Who heals the database from outside is us.
+    /// This operator holds the lease to heal the database.
     pub lease_is_ours: bool,
 }
 

@@ -109,7 +109,7 @@ pub fn advance(draft: &mut Draft) {
 }
 
 fn begin(draft: &mut Draft, old: &Instance) {
-    // Who is to take its place sees to it, unless nothing is held that one could take over.
+    // Its successor sees to it, unless nothing is held that one could take over.
     if draft.instances.successor(old.name).is_some() && !draft.is_void {
         return;
     }
@@ -144,7 +144,8 @@ pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     }
 }
 
-/// Whether the instance is part of the placement, so that something is lost with it. Unknown is yes, unless nobody was let write yet and nobody decides.
+/// Whether the instance is part of the placement, so that something is lost with it. Unknown counts as yes, unless no client was allowed to write yet
+/// and there is no leader.
 pub fn holds_something(draft: &Draft, instance: &Instance) -> bool {
     !draft.is_void && (draft.observed.database.is_none() || instance.has_part())
 }
@@ -159,7 +160,7 @@ pub fn abandon(draft: &mut Draft, instance: &Instance, why: &str) {
     }
 }
 
-/// Not so many machines are away that it is rather the network. A person who knows better can say so.
+/// Not so many machines are away that it is rather the network. A person can override this.
 fn infrastructure(draft: &Draft, requested: bool) -> gates::Gate {
     gates::infrastructure(draft.spec, &draft.instances, requested).map_err(|(reason, message)| {
         (reason, format!("{message}, or put the annotation sarsen.dev/replace=true on the claims of those that are lost"))

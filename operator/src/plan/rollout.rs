@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// Changes the next pod.
 pub fn advance(draft: &mut Draft) {
     let spec = draft.spec;
-    // Who is about to go need not be changed.
+    // An instance that is about to go need not be changed.
     let stays = |instance: &Instance| draft.instances.successor(instance.name).is_none();
     let outdated: Vec<Instance> =
         in_order(draft).filter(|instance| is_outdated(draft.observed, instance) && stays(instance)).collect();
@@ -78,7 +78,7 @@ fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
         (Span::seconds(u64::from(rollout.min_ready_seconds)), rollout.max_unavailable_in_group as usize);
     let next =
         in_order(draft).find(|instance| is_outdated(draft.observed, instance) && instance.is_well())?;
-    // Who may be lost is nobody's change; that enough is left without it is looked at shard by shard.
+    // An instance that may be lost does not count as being changed. Whether enough copies are left without it is checked shard by shard.
     let counts = |instance: &&Instance| {
         let holds = match instance.role {
             Role::Member => true,

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// How old a pod must be that makes room for another.
 const AGE_MIN: Span = Span::seconds(10);
 
-/// A name that no instance has, or ever had as far as anybody knows: the claims, the placement with those that are gone, and the status.
+/// A name that no instance has, or ever had as far as the records show: the claims, the placement with those that are gone, and the status.
 pub fn next_name(draft: &Draft, group: &str) -> String {
     let observed = draft.observed;
     let gone = observed.database.iter().flat_map(|database| &database.gone).map(String::as_str);
@@ -69,7 +69,7 @@ pub fn inwards(draft: &mut Draft) {
             draft.defer(group, Reason::Busy, "an instance is being replaced first");
             continue;
         }
-        // Whoever does not answer first, then whoever holds least, then the youngest.
+        // First an instance that does not answer, then the one that holds least, then the youngest.
         let holds = |instance: &Instance| instance.node.map_or(0, |(id, _)| database.copies(id).count());
         let victim = members.iter().min_by_key(|instance| {
             (instance.is_well(), holds(instance), std::cmp::Reverse(serial_of(instance.name)))
@@ -129,7 +129,7 @@ fn clear_pod(draft: &mut Draft, instance: &Instance, pod: &Pod) {
     }
 }
 
-/// Members that have joined take their share, and those that were to be emptied take it back when nobody wants that any more.
+/// Members that have joined take their share, and those that were to be emptied take it back when that is no longer wanted.
 pub fn add(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     if !database.has_leader {

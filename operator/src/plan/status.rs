@@ -206,7 +206,7 @@ fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
             })
         })
         .collect();
-    // Those that are about to be made, so that nobody wonders.
+    // Lists the instances that are about to be made, so that they do not surprise the user.
     for (name, found) in &draft.evidence {
         if found.remedy == Remedy::Free || draft.instances.successor(name).is_some() {
             continue;
@@ -422,7 +422,7 @@ impl Grounds<'_, '_> {
             let is_complete = self.status.groups.iter().all(|group| group.instances == group.desired);
             let reason = match &draft.observed.database {
                 None => "Creating",
-                // Nobody wants more or fewer: some of them are not ready.
+                // The number of instances is as wanted, but some are not ready.
                 Some(_) if is_complete => "Recovering",
                 Some(_) => "Scaling",
             };

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use std::collections::BTreeMap;
 
-/// The claim of a new instance, with these annotations and one that says that nothing is on it. It has no owner: it goes only if somebody decides so.
+/// The claim of a new instance, with these annotations and one that says that nothing is on it. It has no owner: it goes only when it is deleted explicitly.
 pub fn claim(
     cluster: &SarsenCluster,
     group: &Group,

@@ -37,7 +37,7 @@ use kube::core::GroupVersionKind;
 use kube::{Resource, ResourceExt};
 use std::collections::BTreeMap;
 
-/// Who the operator is in `app.kubernetes.io/managed-by`, and as the manager of fields.
+/// The operator's name in `app.kubernetes.io/managed-by`, and as the manager of fields.
 pub const MANAGER: &str = "sarsen-operator";
 
 /// Port of the HTTP API of each node.

@@ -25,7 +25,7 @@ pub fn headless(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// The service for those who write and query: any pod that is ready.
+/// The service for clients that write and query: any pod that is ready.
 pub fn client(cluster: &str) -> String {
     cluster.to_owned()
 }

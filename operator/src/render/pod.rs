@@ -35,7 +35,7 @@ pub fn spec_hash(cluster: &SarsenCluster, group: &Group) -> String {
 fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     let more = &cluster.spec.pod_template;
     let mut metadata = owned(cluster, instance.into(), "database");
-    // The operator finds pods by its own labels: nobody else's win over them.
+    // The operator finds pods by its own labels, so the user's labels cannot override them.
     let mut labels = more.labels.clone();
     labels.append(metadata.labels.get_or_insert_default());
     labels.insert(api::names::GROUP.into(), group.name.clone());

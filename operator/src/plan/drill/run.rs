@@ -1,4 +1,4 @@
-//! One drill: when a run begins, what it takes and gives back, and what came of it. Pure; the one who runs it writes the status first and does the step then.
+//! One drill: when a run begins, what it takes and gives back, and what came of it. Pure. The controller writes the status first, and then does the step.
 //!
 //! ```text
 //! due, and all is well ─► Begin ─► Hold: finalizer ─► Mark ─► healing ─► safe ─► Verify ─► Release: marks and finalizer off

@@ -1,4 +1,4 @@
-//! How a database comes to be, and what is lost before it is: nobody has written to it, so it is begun anew.
+//! How a database comes to be, and what is lost before it is: no client has written to it, so it is begun anew.
 
 use super::super::*;
 use super::spec;

@@ -58,8 +58,9 @@ impl World {
         self.box_of(instance).filter(|_| self.runs(instance)).into_iter().chain(zombies).collect()
     }
 
-    /// The pod object goes. Its process lives on if its machine does and does not hear of it; that matters where the disk may be used elsewhere meanwhile. Of disks
-    /// that could be used from both, whoever has the object removed is right that the machine is off: otherwise it is Kubernetes itself that runs it twice.
+    /// The pod object goes. Its process lives on if its machine does and does not hear of it; that matters where the disk may be used elsewhere meanwhile. For
+    /// disks that both machines could use, the model assumes that the object is removed only when the machine is really off. Otherwise Kubernetes itself runs the
+    /// pod twice.
     pub fn remove_pod(&mut self, name: &str) {
         let Some(on) = self.box_of(name).filter(|on| on.power) else {
             self.pods.remove(name);
@@ -111,7 +112,7 @@ impl World {
                 (disk.machine, disk.machine_id, network.unused) = (machine.clone(), on.machine.clone(), None);
             }
         }
-        // Whoever wrote to it before cannot any more.
+        // A process that wrote to it before cannot any more.
         self.bury();
         for name in self.claims.keys() {
             let writers = self.writers(name);
@@ -125,7 +126,7 @@ impl World {
         network && !["Requested", "VolumeLost", "StorageGrowth"].contains(&why)
     }
 
-    /// Whether the disk of a member is there and is no machine's, and nobody has asked for it to go.
+    /// Whether the disk of a member is there and is no machine's, and no user has asked for it to go.
     pub fn is_needlessly_lost(&self, node: &str) -> bool {
         let instance = &self.db.nodes[node].instance;
         let network = self.disk_of(instance).is_some_and(|disk| disk.network.is_some());

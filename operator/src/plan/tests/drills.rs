@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// The one who runs drills looks at its object, once. All copies are equal here.
+    /// The drill controller looks at its object, once. All copies are equal here.
     pub fn drill(&mut self) {
         let Some(mut object) = self.drill.clone() else { return };
         let standing = self.standing.clone();

@@ -56,7 +56,7 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     }
 }
 
-/// Something goes wrong, or somebody changes their mind.
+/// Something goes wrong, or the user changes their mind.
 fn trouble(world: &mut World, dice: &mut Dice) {
     let names: Vec<String> = world.boxes.keys().cloned().collect();
     let Some(name) = dice.pick(&names).cloned() else { return };
@@ -139,7 +139,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
             let on = world.boxes.get_mut(&name).unwrap();
             (on.kubelet, on.network) = (false, false);
         }
-        // Somebody has switched it off and says so.
+        // An administrator has switched it off and says so.
         24 => {
             let on = world.boxes.get_mut(&name).unwrap();
             (on.power, on.out_of_service) = (false, true);
@@ -244,7 +244,7 @@ fn history(seed: u64) {
     panic!("not well: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
-/// What a person does who sees that nothing happens.
+/// What a person does on seeing that nothing happens.
 fn help(world: &mut World) {
     let lost: Vec<String> = world
         .claims

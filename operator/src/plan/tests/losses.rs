@@ -7,9 +7,9 @@ use super::world::TICK;
 use crate::api::{FailureMode, Grace, Span};
 use std::sync::Arc;
 
-/// Who is lost.
+/// The instance that is lost.
 pub const VICTIM: &str = "db-b-1";
-/// Who takes its place.
+/// The instance that takes its place.
 const HEIR: &str = "db-b-2";
 
 fn settled() -> Story {
@@ -264,7 +264,7 @@ fn each_gate_is_asked_again_before_the_placement_is_changed() {
         let done = story.steps(40);
         assert!(commits(&done).is_empty(), "{reason:?}: {done:?}");
         let plan = story.step();
-        // Where nobody answers, nobody says that it has joined.
+        // If no node answers, nothing reports that it has joined.
         let reason = if story.observe().database.is_none() { Reason::Starting } else { reason };
         assert!(defers(&plan, VICTIM, reason), "{reason:?}: {:?}", plan.deferrals);
     }

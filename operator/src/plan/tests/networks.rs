@@ -155,7 +155,7 @@ fn each_gate_of_a_replacement_is_one_of_freeing_a_pod() {
         let done = story.steps(40);
         assert!(is_quiet(&done), "{reason:?}: {done:?}");
         let plan = story.step();
-        // Where nobody answers, nobody says that the machine is more than slow.
+        // If no node answers, nothing reports that the machine is more than slow.
         let is_told = defers(&plan, VICTIM, reason) || story.observe().database.is_none();
         assert!(is_told, "{reason:?}: {:?}", plan.deferrals);
     }

@@ -1,4 +1,4 @@
-//! A toy of everything around the operator: machines, claims, volumes, pods, and a database that knows only who holds which shard.
+//! A toy of everything around the operator: machines, claims, volumes, pods, and a database that knows only which node holds which shard.
 //!
 //! It is cruder than the real ones, and harsher: it fails more often, answers older things, and checks at every step what must never happen.
 
@@ -67,9 +67,9 @@ pub struct Db {
     pub nodes: BTreeMap<String, Member>,
     pub gone: BTreeSet<String>,
     pub shards: Vec<Vec<Copy>>,
-    /// By who is emptied: who is filled, and the number of the job.
+    /// By the node that is emptied: the node that is filled, and the number of the job.
     pub replacing: BTreeMap<String, (String, u64)>,
-    /// Who must agree: as long as most of them do, others take the place of those that are away.
+    /// The voters. While a majority of them agrees, other nodes replace those that are away.
     pub voters: BTreeSet<String>,
 }
 
@@ -94,7 +94,7 @@ pub struct World {
     /// What was refused, until it is asked for again.
     pub refusals: BTreeMap<Subject, Refusal>,
     pub db: Db,
-    /// A readiness gate was open once: somebody may have written.
+    /// A readiness gate was open once: a client may have written.
     pub let_in: bool,
     pub serial: u64,
     /// Pods of ours that work and that we have deleted, until they are ready again.
@@ -148,7 +148,7 @@ impl World {
         world
     }
 
-    /// Prints a step, if somebody looks at this history.
+    /// Prints a step, if this history is being traced.
     pub fn tell(&self, what: impl std::fmt::Display) {
         if self.is_told {
             println!("{:>6} {what}", (self.now - 1_800_000_000_000) / 1000);
@@ -213,7 +213,7 @@ impl World {
         })
     }
 
-    /// Whether nothing that somebody wrote is lost for ever with the disks of this machine.
+    /// Whether nothing that a client wrote is lost for ever with the disks of this machine.
     pub fn may_destroy(&self, machine: &str) -> bool {
         let is_founded = self.claims.values().any(|claim| matches!(claim.contents, Contents::Of(_)));
         !is_founded || self.may_lose(machine)
@@ -323,7 +323,7 @@ impl World {
             if silent {
                 (pod.containers_ready, pod.ready) = (false, None);
             }
-            // Those that are of no database are asked as long as nobody decides.
+            // Those that are of no database are asked as long as there is no leader.
             if self.runs(name) && !(self.is_heard() && self.has_leader()) {
                 pod.answer = Some(match self.disk_of(name).and_then(|disk| disk.data.as_ref()) {
                     Some(node) if !self.db.nodes.contains_key(node) => Answer::Belongs("another".into()),
@@ -509,7 +509,7 @@ impl World {
             self.db.nodes.iter().find(|(_, member)| member.instance == *name).map(|(id, _)| id.clone());
         let now = self.now;
         let gone = self.db.gone.contains(name);
-        // Those who decide know that somebody was there before; nobody else does.
+        // Only a database with a leader knows that the instance had a node before.
         let is_decided_in = self.is_heard() && self.has_leader();
         let Some(disk) = self.disks.get_mut(&volume) else { return };
         if disk.network.is_some() {
@@ -554,7 +554,7 @@ impl World {
     }
 
     fn database(&mut self, dice: &mut Dice) {
-        // Whoever runs with an empty disk joins.
+        // A pod that runs with an empty disk joins.
         if self.has_leader() {
             let names: Vec<String> = self.pods.keys().cloned().collect();
             for name in names {
@@ -802,7 +802,7 @@ impl World {
         if force {
             let disk = self.disk_of(instance).filter(|_| !self.db.gone.contains(instance));
             if let Some(network) = disk.and_then(|disk| disk.network.as_ref()) {
-                // Who goes without ever having been a member is not run again.
+                // An instance that goes without ever having been a member is not run again.
                 let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                 let goes = match self.claims[instance].leaving {
                     Some(Leaving::Abandoned) => true,
@@ -845,7 +845,7 @@ impl World {
                 if !self.runs(instance) || self.disk_of(instance).is_some_and(|disk| disk.data.is_some()) {
                     return;
                 }
-                // One that nobody was let write to may be begun anew, when nothing is left of it that could come back.
+                // A cluster that no client was allowed to write to may be begun anew, when nothing is left of it that could come back.
                 assert!(!self.let_in, "a second cluster is created");
                 let left = self.claims.keys().find(|name| {
                     let claim = &self.claims[*name];
