@@ -1,8 +1,8 @@
 //! Binary operations.
 //!
 //! Series of both sides are put together by the labels that count, once for the whole range. Within such a group the
-//! steps decide: who is there at the same step meets. Nearly always a group has one series on either side, and then
-//! it is two columns against each other.
+//! steps decide: series with a value at the same step are matched. Nearly always a group has one series on either side, and then it is two columns
+//! against each other.
 
 use super::histograms::{self, Unfit};
 use super::matching::LabelChoice;

@@ -12,7 +12,7 @@ pub struct Output {
     budget: Arc<Budget>,
     index: HashMap<Labels, usize>,
     series: Vec<Series>,
-    /// For each series, who wrote to it last.
+    /// For each series, its last writer.
     writer: Vec<usize>,
 }
 
@@ -42,7 +42,7 @@ impl Output {
         Ok(slot)
     }
 
-    /// Sets a value on behalf of `writer`; when there is one already, gives back who set a value in this series last.
+    /// Sets a value on behalf of `writer`. If there is one already, returns the last writer of this series.
     pub fn set(&mut self, slot: usize, step: usize, point: Point, writer: usize) -> Result<(), usize> {
         let column = &mut self.series[slot].column;
         if column.has(step) {

@@ -123,7 +123,7 @@ fn restarted<V>(track: &Track<V>, i: usize) -> bool {
         return false;
     }
     // A start at the very time of the sample before is how deltas arrive, but also how a counter arrives whose true
-    // start nobody knows; then the sample before has no start of its own, or one that is its own time.
+    // start is unknown. Then the sample before has no start of its own, or one that is its own time.
     start > before || (starts[i - 1] != 0 && starts[i - 1] < before)
 }
 
