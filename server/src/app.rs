@@ -228,7 +228,7 @@ impl App {
         }
     }
 
-    /// It is known who the node is.
+    /// The node's identity is known.
     pub fn identified(&self, node: cluster::node::Handle) {
         assert!(self.node.set(node).is_ok(), "BUG: the node is started twice");
     }

@@ -1,5 +1,4 @@
-//! With which code the process ends, for whoever supervises it: what is to be done about it follows from the code, and the last line on standard error
-//! says it in words.
+//! The exit code, for the process's supervisor. The code tells what to do. The last line on standard error says it in words.
 
 use cluster::stop::{Reason, Stop};
 use std::io;

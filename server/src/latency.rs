@@ -19,10 +19,10 @@ const RECENT: f64 = 0.7;
 const USUAL: f64 = 1.0 - 1.0 / 60.0;
 /// So many writes of quiet times make a percentile.
 const USUAL_COUNT_MIN: f64 = 20.0;
-/// Nobody feels a difference below it.
+/// No client feels a difference below it.
 const USUAL_MIN: Duration = Duration::from_millis(2);
 
-/// Writes that have ended since somebody looked, by how long they took.
+/// Writes that have ended since the last look, by how long they took.
 pub struct Writes([AtomicU32; BUCKETS]);
 
 impl Default for Writes {

@@ -107,7 +107,7 @@ fn serve(args: &ServerArgs) -> ExitCode {
         Err(error) => return fail(&anyhow::Error::new(error).context("starting threads"), 1),
     };
     let outcome = runtime.block_on(node::run(config, sources, credentials));
-    // Evaluations that nobody waits for any more must not hold up the end.
+    // Evaluations that no client waits for any more must not hold up the end.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,7 +1,6 @@
 //! The node stores its own metrics, so that the first query has an answer and an incident has a past.
 //!
-//! The text of `/metrics` goes through the same parser and sink as everybody's samples, under `job="sarsen"` and
-//! `instance="host:port"`, with `up` beside it.
+//! The text of `/metrics` goes through the same parser and sink as all other samples, under `job="sarsen"` and `instance="host:port"`, with `up` beside it.
 
 use crate::app::{App, Database};
 use crate::time;
@@ -38,9 +37,9 @@ pub async fn run(app: Arc<App>, address: SocketAddr, stopped: impl Future<Output
 
 /// Where own metrics go.
 ///
-/// Until the first write into a cluster shards are dealt out anew to whoever joins, and from then on they have to be moved. Own metrics must never be that
-/// write, since nobody can tell how many nodes are still to come: until somebody else has written, they stay on the node. There, queries find those
-/// of shards that the node holds, which in a cluster of no more nodes than copies are all; repair spreads these.
+/// Until the first write into a cluster shards are dealt out anew to every node that joins, and from then on they have to be moved. Own metrics must never
+/// be that write, since the node cannot tell how many nodes are still to come. Until a client has written, they stay on the node. There, queries find
+/// those of shards that the node holds, which in a cluster of no more nodes than copies are all; repair spreads these.
 fn sink(db: &Database) -> Arc<dyn Sink> {
     match db.cluster.view().has_data {
         true => db.cluster.sink(None),

@@ -1,4 +1,4 @@
-//! Standard error, which may be closed, on a full disk, or a pipe that nobody empties.
+//! Standard error, which may be closed, on a full disk, or a pipe that no process empties.
 //!
 //! A line that it does not take is dropped and counted. No thread waits for a reader that has stopped, and none panics, as `eprintln!` would.
 
@@ -58,7 +58,7 @@ impl Write for Stderr {
 struct Lines {
     /// The last line was cut off.
     is_torn: bool,
-    /// Nobody took the last line.
+    /// The last line was not taken.
     is_stuck: bool,
     /// The last line of all is written.
     is_over: bool,

@@ -32,7 +32,7 @@ fn connections_of(wanted: u64, files_max: u64) -> u64 {
     wanted.min(files_max - FILES_OTHER.min(files_max / 2))
 }
 
-/// What this process found, for whoever reads the log later.
+/// Logs what this process found, for later diagnosis.
 pub fn log(app: &App) {
     let config = &app.config;
     let (files_max, connections) = (files_max(), connections_max(config));

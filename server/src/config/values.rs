@@ -122,7 +122,7 @@ impl Setting for Duration {
 /// How long data is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// Until somebody deletes it.
+    /// Until the user deletes it.
     Forever,
     /// Samples older than this many milliseconds go.
     Millis(i64),

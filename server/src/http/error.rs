@@ -33,7 +33,7 @@ impl Kind {
             Kind::Unauthorized => ("unauthorized", 401),
             Kind::Forbidden => ("forbidden", 403),
             Kind::NotFound => ("not_found", 404),
-            // What is there stands against it; somebody has to decide.
+            // The request conflicts with the present state. The user has to decide.
             Kind::Conflict => ("conflict", 409),
             // Prometheus answers 500. It is a condition that passes (starting, too busy, no majority), so 503, as
             // the guarantees say.

@@ -88,7 +88,7 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
 /// Whose page sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Cors {
-    /// Nobody's, or one that this node itself served.
+    /// No page, or one that this node itself served.
     Own,
     /// One of an origin on the list; the value for `Access-Control-Allow-Origin`.
     Allowed(HeaderValue),

@@ -1,4 +1,4 @@
-//! Compressed answers for those who ask.
+//! Compressed answers for clients that ask for them.
 
 use axum::http::{HeaderMap, header};
 use flate2::Compression;

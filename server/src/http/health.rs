@@ -38,9 +38,9 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], json.0).into_response()
 }
 
-/// Prepares the process for its end, so that nobody notices it: it is not ready any more, other nodes ask it last, another one leads the control
-/// plane, and what it has in memory is in blocks, so that its next start has little to replay. `GET` as well, since that is all that a `preStop` hook
-/// of Kubernetes can send. There is no way back but a restart.
+/// Prepares the process to end without clients noticing. The node is no longer ready, and other nodes ask it last. Another node leads the control
+/// plane. Data in memory is written to blocks, so that the next start has little to replay. `GET` as well, since that is all that a `preStop` hook of
+/// Kubernetes can send. There is no way back but a restart.
 pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let db = app.database()?;
     app.drain();

@@ -1,4 +1,4 @@
-//! `search/…`: metrics, labels and their values by parts of their names, for those who type them.
+//! `search/…`: metrics, labels and their values by parts of their names, for completion while the user types.
 //!
 //! ```text
 //! {"results":[{"name":"up"},…]}              as many lines as there are batches

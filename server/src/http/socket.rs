@@ -1,9 +1,9 @@
 //! A client's connection, as hyper sees it: with clients that stop reading, and clients that have gone.
 //!
-//! An answer that nobody reads stays in memory. So a client that has let the connection fill up must go on reading at some rate, like one that sends a body.
+//! An answer that the client does not read stays in memory. So a client that has let the connection fill up must go on reading at some rate, like one that sends a body.
 //!
 //! A client may also close its own half behind a request and wait for the answer (`nc -N` does). From here that looks the same as a client that has
-//! gone. Most requests are finished either way; only an evaluation is given up, since nothing is left of it when nobody waits.
+//! gone. Most requests are finished either way; only an evaluation is given up, since nothing is left of it when no client waits.
 
 use std::future::Future;
 use std::io;

@@ -31,7 +31,7 @@ pub fn query<'a>(extensions: &'a Extensions, uri: &'a Uri) -> &'a str {
     }
 }
 
-/// Whether a connection is at the beginning of a request, and what its first line had too much. Shared with those who read the bodies.
+/// Whether a connection is at the beginning of a request, and what its first line had too much. Shared with the readers of the bodies.
 #[derive(Clone, Debug, Default)]
 pub struct Place(Arc<Mutex<State>>);
 

@@ -1,4 +1,4 @@
-//! The node's own metrics: counted as things happen, or read when somebody asks.
+//! The node's own metrics: counted as things happen, or read on request.
 
 mod cluster;
 pub(crate) mod plain;

@@ -116,8 +116,7 @@ fn keep_token(
     Ok(())
 }
 
-/// Waits for this node's share of the shards, as long as it can still get one. A write that came before would settle that it has none. Who stands by
-/// gets none.
+/// Waits for this node's share of the shards, as long as it can still get one. A write that came before would settle that it has none. A standby node gets none.
 async fn await_share(app: &App, cluster: &cluster::node::Node) {
     if app.config.standby {
         return;

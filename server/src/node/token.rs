@@ -35,7 +35,7 @@ impl Token {
         }
     }
 
-    /// How to write it on the command line of another node. It is shown once, when nobody can know it yet.
+    /// How to write it on the command line of another node. It is shown once, when the user cannot know it yet.
     pub fn argument(&self, dir: &Path) -> String {
         match self {
             // The directory keeps a given one, too, and another terminal knows no variable of this one.
@@ -82,7 +82,7 @@ pub fn is_kept(dir: &Path, token: &Secret) -> bool {
     fs::read_to_string(path(dir)).is_ok_and(|text| text.trim_end() == token.reveal())
 }
 
-/// Keeps it for the next start, and for whoever adds a node.
+/// Keeps it for the next start, and for the user to add nodes with.
 pub fn keep(dir: &Path, token: &Secret) -> anyhow::Result<()> {
     let path = path(dir);
     let write = || {
