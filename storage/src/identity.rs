@@ -28,7 +28,7 @@ const TITLE: &str = "sarsen data directory";
 /// No identity is longer; a longer file is damaged.
 const BYTES_MAX: u64 = 4096;
 
-/// Who a data directory belongs to.
+/// The owner of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster: also the secret behind series ids.

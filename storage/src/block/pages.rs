@@ -231,7 +231,7 @@ impl Reader {
     /// it keep the file open and go on.
     pub fn detach(self: &Arc<Reader>) {
         self.detached.get_or_init(|| {
-            // Nobody can begin to use it any more.
+            // No reader can begin to use it any more.
             let is_used = Arc::strong_count(self) > 1;
             is_used.then(|| self.files.open(self.pages, &self.meta().path).ok()).flatten()
         });

@@ -202,7 +202,7 @@ impl Part {
         if let Some(missing) = self.missing().first() {
             return Err(self.corrupt(missing.start, "the page has not come"));
         }
-        // Nobody writes any more. The ids are computed here, so nobody can lie about them.
+        // All writes are done. The ids are computed here, so the sender cannot forge them.
         let (vfs, reader) = (files.vfs(), Reader::open_as(files, &self.path)?);
         let (mut cursor, mut labels) = (reader.cursor(), Vec::new());
         let checked = if planted(Mistake::TrustSender) { 0 } else { reader.series_count() };
@@ -214,7 +214,7 @@ impl Part {
             }
         }
         let meta = reader.meta().clone();
-        // The content before the name, the name before anybody relies on it.
+        // The content before the name, the name before any caller relies on it.
         if !planted(Mistake::ShowUnsynced) {
             self.on_disk(self.file.sync_data())?;
         }

@@ -27,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 /// Blocks of this process that were found damaged.
 static FOUND_DAMAGED: AtomicU64 = AtomicU64::new(0);
 
-/// How often a block, any of this process, was found damaged: as long as it stays the same, nobody has to look again.
+/// How often a block, any of this process, was found damaged: as long as it stays the same, callers need not look again.
 pub fn found_damaged() -> u64 {
     FOUND_DAMAGED.load(SeqCst)
 }
@@ -46,7 +46,7 @@ pub struct Reader {
     /// Its name in `files`.
     pub(super) pages: u64,
     pub(super) hidden: Hidden,
-    /// Set when the file loses its name; with the open file if somebody reads it still.
+    /// Set when the file loses its name; with the open file if a reader still uses it.
     pub(super) detached: OnceLock<Option<Arc<dyn File>>>,
     /// What has failed once is not read again: a disk takes seconds to give a sector up.
     pub(super) bad: Mutex<Vec<Range<usize>>>,
@@ -110,7 +110,7 @@ impl Reader {
         &self.meta
     }
 
-    /// The first defect that anybody met in it. Its owner takes it out of use.
+    /// The first defect that any reader met in it. Its owner takes it out of use.
     pub fn damaged(&self) -> Option<&str> {
         self.damaged.get().map(String::as_str)
     }
@@ -378,7 +378,7 @@ impl Reader {
         self.found(self.defect(offset, what))
     }
 
-    /// Bytes that are not the block's. Nobody is told yet: the next try may give others.
+    /// Bytes that are not the block's. The defect is not recorded yet: the next try may give other bytes.
     pub(super) fn defect(&self, offset: usize, what: impl Into<String>) -> Error {
         Error::Corrupt { path: self.meta.path.clone(), offset: offset as u64, what: what.into() }
     }

@@ -1,7 +1,7 @@
 //! Where a reading of a block is: the bytes that it used last, and its place in the series table.
 //!
-//! Neighbours in a block lie beside each other in every section. Who reads one series after the other asks the cache once for
-//! some thousand of them, and compares places otherwise.
+//! Neighbours in a block lie beside each other in every section. A caller that reads one series after the other asks the cache once for some thousand
+//! of them, and compares places otherwise.
 
 use super::column::{self, Column};
 use super::format::Section;

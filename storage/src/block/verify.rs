@@ -51,8 +51,8 @@ impl Reader {
         Ok((self.meta().bytes.saturating_sub(from as u64), true))
     }
 
-    /// Fills `into` from the place `at` of the file, for whoever copies it. Whole pages and a whole tail are compared with their checksums. `false` if
-    /// the file ends before.
+    /// Fills `into` from the place `at` of the file, for a peer that copies it. Whole pages and a whole tail are compared with their checksums.
+    /// `false` if the file ends before.
     pub(crate) fn read_raw(&self, file: &dyn File, at: u64, into: &mut [u8]) -> Result<bool> {
         let (body, len) = (self.footer().body_len(), self.meta().bytes);
         if at.checked_add(into.len() as u64).is_none_or(|end| end > len) {

@@ -9,9 +9,8 @@
 //! [`floats`] and [`times`] only turn their values into integers that are small there. Every encoder is deterministic,
 //! so equal columns have equal bytes.
 //!
-//! The number of values is never stored: whoever keeps a chunk knows it (from the timestamps' column, from the head's
-//! chunk header) and passes it to the decoder. Decoders read outside bytes: they never panic, give `None` for what
-//! makes no sense, and write no more than they were asked for.
+//! The number of values is never stored: the owner of a chunk knows it (from the timestamps' column, from the head's chunk header) and passes it to
+//! the decoder. Decoders read outside bytes: they never panic, give `None` for what makes no sense, and write no more than they were asked for.
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::indexing_slicing))]
 
 mod bits;

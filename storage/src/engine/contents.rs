@@ -179,7 +179,7 @@ pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), so
     Finding { shard: None, range: TimeRange::ALL, source, what }
 }
 
-/// Why a directory is refused whose missing parts nobody else has, and the ways out.
+/// Why a directory is refused whose missing parts no other node has, and the ways out.
 pub(super) fn refusal(missing: &[&str]) -> String {
     const SHOWN: usize = 3;
     let more = match missing.len().saturating_sub(SHOWN) {

@@ -13,7 +13,7 @@
 //!   damaged bytes, or the word of them.
 //! * A mended damage of the log stays written down as mended for as long as the log has the hole, so that a restart does not find it
 //!   anew.
-//! * What is set aside gets a new number, so that whoever compared the block while it was still in its place, by the digest of what it had
+//! * What is set aside gets a new number, so that a repair that compared the block while it was still in its place, by the digest of what it had
 //!   before it rotted, cannot mend it.
 //! * A torn tail of the log is no damage.
 
@@ -227,7 +227,7 @@ impl Ledger {
         self.next += 1;
     }
 
-    /// The same damage under a new number: who knows the old one has not seen what is missing now.
+    /// The same damage under a new number: a caller that knows the old one has not seen what is missing now.
     fn renew(&mut self, finding: Finding) {
         self.withdraw(&finding.source);
         self.add(finding);
@@ -240,7 +240,7 @@ impl Ledger {
         self.dirty |= self.entries.len() < before;
     }
 
-    /// A block is whole again, because somebody put it back.
+    /// A block is whole again, because its file was put back.
     pub fn withdraw(&mut self, source: &str) {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.source != source);
@@ -347,7 +347,7 @@ pub(super) fn sweep(vfs: &dyn Vfs, dir: &Path, ledger: &Ledger) -> Result<()> {
 
 impl Engine {
     /// See [`model::Replica::damage`]. A block that was found damaged is written down here already, and quarantined by maintenance. Every read
-    /// asks: the shards are looked through only after somebody has found something.
+    /// asks: the shards are looked through only after new damage was found.
     pub(super) fn damages(&self) -> Vec<Damage> {
         let found = block::found_damaged();
         if self.damage_seen.load(SeqCst) != found {

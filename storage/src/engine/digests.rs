@@ -101,7 +101,7 @@ impl Digests {
         self.asked += 1;
         let (key, asked) = ((window.min, window.max), self.asked);
         if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&key) {
-            // Ends that move with time leave windows behind that nobody asks for again.
+            // Ends that move with time leave windows behind that are never asked for again.
             let oldest = self.windows.iter().min_by_key(|(_, window)| window.used).map(|(key, _)| *key);
             oldest.map(|key| self.windows.remove(&key));
             self.measure();

@@ -1,7 +1,7 @@
 //! The engine of one node.
 //!
 //! ```text
-//! append ─▶ head of each shard ─▶ log record, under the shard's lock ─▶ fsync by whoever runs the commit loop
+//! append ─▶ head of each shard ─▶ log record, under the shard's lock ─▶ fsync by the thread of the commit loop
 //! maintain ─▶ cut: new generation, carry over ─▶ flush: blocks ─▶ log segments before the cut go
 //! select ─▶ head and blocks of each shard, one consistent view a shard
 //! ```

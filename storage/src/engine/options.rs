@@ -13,7 +13,7 @@ pub struct Options {
     pub dir: PathBuf,
     /// Number of shards, a power of two; fixed when the directory is created. That of `identity` if there is one.
     pub shards: u32,
-    /// Who the directory must belong to, and what an empty one is given. Without it, an empty one gets an identity of its own.
+    /// The identity that the directory must have. An empty directory is given it. Without it, an empty one gets an identity of its own.
     pub identity: Option<Identity>,
     /// Samples older than this are refused and hidden. `None` keeps them for ever.
     pub retention_ms: Option<i64>,
@@ -156,7 +156,7 @@ pub struct Stats {
     pub suspect: Vec<String>,
 }
 
-/// What the heads' series are made of, for people who look for what is too much.
+/// What the heads' series are made of, to help the user find excess cardinality.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cardinality {
     /// Series in memory.

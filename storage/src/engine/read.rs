@@ -27,7 +27,7 @@ impl Selected {
     }
 }
 
-/// Where somebody who reads one series after the other is in its blocks: those of neighbours are mostly the same, in the same order.
+/// Where a caller that reads one series after the other is in its blocks: those of neighbours are mostly the same, in the same order.
 #[derive(Default)]
 pub(super) struct Places(Vec<block::Reading>);
 
@@ -132,7 +132,7 @@ pub(super) struct Gather<'a> {
     series: &'a mut Vec<Selected>,
     by_id: Table,
     pub series_max: usize,
-    /// Whether anybody will look at the labels.
+    /// Whether the caller will look at the labels.
     with_labels: bool,
 }
 

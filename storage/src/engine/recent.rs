@@ -35,7 +35,7 @@ impl<Q: PartialEq, A: Answer> Recent<Q, A> {
         Recent { bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX), entries: Mutex::default() }
     }
 
-    /// Calls `ask` with the question and what is remembered for it. Others who ask the same wait.
+    /// Calls `ask` with the question and what is remembered for it. Other callers with the same question wait.
     pub fn ask<T>(&self, question: Q, ask: impl FnOnce(&Q, &mut A) -> T) -> T {
         let entry = self.recall(question);
         let mut answer = entry.answer.lock();

@@ -77,7 +77,7 @@ impl Engine {
                 let why = "a server has it open; ask that server (`--url`), or stop it first".to_owned();
                 return Err(Error::Refused { dir: dir.clone(), why });
             }
-            // A copy made without the lock file. Nobody serves from it: a server would have made one.
+            // A copy made without the lock file. No server uses it: a server would have made one.
             Err(e) if e.is_not_found() => None,
             Err(e) => return Err(e.into()),
         };
@@ -204,7 +204,7 @@ impl Engine {
             lost.push((format!("log/orphans/{newest}/{orphans}"), what));
         }
 
-        // Of what the log has lost, nobody knows the shard or the time.
+        // The shard and the time of what the log has lost are unknown.
         let found =
             lost.iter().map(|(source, _)| source).chain(missing.iter().map(|finding| &finding.source));
         ledger.forget_gone(&found.cloned().collect::<Vec<_>>());
@@ -310,7 +310,7 @@ fn open_blocks(
             match block::Reader::open(files, &path) {
                 Ok(reader) => {
                     let source = damage::block_source(shard, &entry.name);
-                    // Either it was found damaged and is still to be set aside, or somebody has put it back.
+                    // Either it was found damaged and is still to be set aside, or the user has put it back.
                     if ledger.knows(&source) && reader.verify_bytes().is_ok() {
                         ledger.withdraw(&source);
                     }

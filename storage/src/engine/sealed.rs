@@ -1,7 +1,7 @@
 //! Blocks as files, to and from other nodes: [`SealedBlocks`] for the engine.
 //!
-//! Whoever copies a block may be slower than retention: each piece finds the file again, or says that it is gone. What comes in is a
-//! [`Part`] until every page of it has passed; then it is visible like a block from a flush.
+//! A peer that copies a block may be slower than retention: each piece finds the file again, or says that it is gone. What comes in is a [`Part`]
+//! until every page of it has passed; then it is visible like a block from a flush.
 //!
 //! Locks: an import's own comes before the shard's ([`crate::shard`]); the table of imports is locked inside of it, for a moment.
 

@@ -11,7 +11,7 @@
 //! be new is added to its minute when it arrives: 3 ns a row, and a read of the last hour compares sixty numbers and no row.
 //!
 //! Only rows on the straight path behind every block are certain to be new. Any other may be there already, or lose to what is there: its
-//! minute is *mixed* from then on, and whoever wants its digest has to scan.
+//! minute is *mixed* from then on, and its digest needs a scan.
 //!
 //! Invariant: the sum of a minute that is not mixed is the digest of everything that the shard has of it, in the head and in blocks.
 

@@ -34,7 +34,7 @@ struct Row {
 /// A series and its samples. What every append reads is in the first cache line.
 #[repr(C)]
 pub struct Series {
-    /// Who it is.
+    /// The id of the series.
     pub id: SeriesId,
     /// The greatest timestamp on the straight path, `i64::MIN` before the first.
     last: i64,

@@ -1,7 +1,7 @@
 //! What does not fit the straight path of a series: late samples, histograms, samples with a start timestamp.
 //!
-//! Rows are kept as they come and put in order when there are enough of them, or when somebody reads. Nothing here is
-//! decided by the order of arrival: the conflict rule settles it.
+//! Rows are kept as they come and put in order when there are enough of them, or when they are read. Nothing here is decided by the order of arrival:
+//! the conflict rule settles it.
 
 use super::run::Run;
 use crate::merge;

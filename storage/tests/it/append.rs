@@ -1,4 +1,4 @@
-//! What is accepted, what is refused, and who wins.
+//! What is accepted, what is refused, and which value wins.
 
 use crate::world::*;
 use model::{RejectReason, Sink, Written};

@@ -137,7 +137,7 @@ fn a_file_that_is_cut_or_replaced_or_removed_under_a_running_engine_is_damage() 
         let (whole, meta) = (read_all(&engine), first(&engine));
         let other = engine.blocks().into_iter().find(|other| other.id != meta.id).unwrap();
         change(&meta.path, &other.path);
-        // A file that has lost its name stays whole for who has it open: what the disk has now is for scrub to find.
+        // A file that has lost its name stays whole for a reader that has it open: what the disk has now is for scrub to find.
         if what == "mv" || what == "rm" {
             assert_eq!(engine.scrub_step(u64::MAX).unwrap().damaged, 1);
             engine.maintain().unwrap();

@@ -248,7 +248,7 @@ fn a_hole_in_the_log_is_remembered_until_it_is_mended_and_not_found_twice() {
     flip(&*world.vfs, &Path::new("/data/wal").join(first), 1500, 4);
     let engine = world.open();
     let damages = engine.damage();
-    // Nobody knows of which shard.
+    // The shard is unknown.
     assert_eq!(
         damages.iter().map(|d| (d.shard.0, d.range)).collect::<Vec<_>>(),
         [(0, TimeRange::ALL), (1, TimeRange::ALL)]

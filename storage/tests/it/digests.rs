@@ -46,7 +46,7 @@ enum Event {
     Restart,
     /// Everything is merged that can be.
     Compact,
-    /// Somebody asks for every window, so that it is remembered.
+    /// Asks for every window, so that it is remembered.
     Ask,
 }
 
@@ -265,7 +265,7 @@ fn windows_that_are_sealed_in_one_block_each_cost_no_look_at_samples() {
     let wanted = digests(&engine);
     assert!(wanted.iter().all(|digest| *digest != Digest::default()));
     drop(engine);
-    // The first page of every block: values. Whoever reads one fails.
+    // The first page of every block: values. Reading one fails.
     for shard in 0..4 {
         let dir = world.options.dir.join(format!("blocks/default/{shard}"));
         for entry in vfs.list(&dir).unwrap() {
@@ -379,7 +379,7 @@ enum Deed {
     Restart,
     /// Everything is merged that can be.
     Compact,
-    /// Somebody asks for a window, so that it is remembered.
+    /// Asks for a window, so that it is remembered.
     Ask(i64),
 }
 

@@ -232,7 +232,7 @@ fn a_damaged_middle_of_the_log_is_reported_and_the_rest_is_kept() {
     std::fs::write(&first, bytes).unwrap();
     let engine = world.open();
     assert_eq!(engine.stats().suspect.len(), 1, "{:?}", engine.stats().suspect);
-    // Nobody knows of which time the lost samples are: every answer says so.
+    // The time of the lost samples is unknown, so every answer warns of them.
     let warned = warnings(&engine, model::TimeRange::new(7, 7));
     assert!(warned.len() == 1 && warned[0].contains("log segment"), "{warned:?}");
     let left = floats(&engine, &labels("m", 0));

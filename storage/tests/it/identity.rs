@@ -70,7 +70,7 @@ fn an_empty_directory_takes_the_identity_that_it_is_given_and_keeps_it() {
     assert_eq!(world.open().identity(), given);
     assert_eq!(peek(&world), Some(given));
     assert_eq!(model::Replica::shards(&*world.open()), 8);
-    // Whoever does not say takes what is there.
+    // Options without an identity accept the directory's.
     world.options.identity = None;
     world.options.shards = 8;
     assert_eq!(world.open().identity(), given);

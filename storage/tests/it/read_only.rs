@@ -77,7 +77,7 @@ fn looking_shows_what_a_restart_would_and_changes_nothing() {
         engine.close().unwrap();
     }
     assert_eq!(read_all(&one), before);
-    // While somebody looks, nobody serves.
+    // While a reader has the directory open, a server cannot open it.
     assert!(matches!(world.try_open(), Err(storage::Error::Refused { .. })));
     drop((one, other));
     assert!(content(&world.options.dir) == disk, "something was changed");

@@ -215,7 +215,7 @@ fn an_export_has_nothing_beside_what_was_asked_for() {
             assert!(range.contains(first) && range.contains(last));
             assert_eq!(engine.key().id(batch.labels(s)), s.id);
         }
-        // Where nobody has anything, nothing comes.
+        // A range in which no series has rows exports nothing.
         let mut batch = Batch::default();
         engine.export(shard, TimeRange::new(1 << 40, 1 << 41), &series, usize::MAX, &mut batch).unwrap();
         assert!(batch.series.is_empty() && batch.bytes.is_empty());

@@ -73,7 +73,7 @@ fn series_that_fell_silent_leave_memory_and_come_back_when_they_speak() {
     }
     let stats = engine.stats();
     assert_eq!((stats.series, stats.series_dropped), (1, 50));
-    // Still there to be read, and unknown to whoever writes without labels.
+    // Still there to be read, and unknown to a sender that writes without labels.
     assert_eq!(read_all(&engine).len(), 51);
     let again = Rows::default().floats(&*engine, &labels("short", 7), &[(2950, 1.0)]);
     assert_eq!(again.unchecked().append(&engine).unknown, [0]);
@@ -206,7 +206,7 @@ fn another_retention_and_durability_are_in_force_at_once() {
     assert_eq!(floats(&engine, &labels("m", 0)), [(10 * WINDOW, 2.0)]);
     let old = Rows::default().floats(&*engine, &labels("m", 0), &[(WINDOW, 1.0)]).append(&engine);
     assert_eq!(old.rejected.len(), 1);
-    // Nobody commits here: a write is done at once, or never.
+    // No thread commits here: a write is done at once, or never.
     let new = Rows::default().floats(&*engine, &labels("m", 0), &[(10 * WINDOW - 1, 3.0)]).append(&engine);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let mut poll = |mut durable: model::Durable| durable.as_mut().poll(&mut context).is_ready();
