@@ -1,6 +1,6 @@
 //! A clock of its own for a process: Debian's libfaketime shows it any time, and lets that be set while it runs.
 //!
-//! The monotonic clock stays the machine's, as it does when somebody sets the time.
+//! The monotonic clock stays the machine's, as it does when an administrator sets the time.
 
 use disk::{RealVfs, Vfs};
 use std::fs;

@@ -155,7 +155,7 @@ impl Member {
         let status = process.await_end();
         let output = process.output();
         assert_eq!(status.code(), Some(code), "it should have been refused:\n{output}");
-        // The last line is for whoever sees nothing else.
+        // The last line must suffice for a user who sees no other.
         assert!(output.lines().last().is_some_and(|line| line.starts_with("error: ")), "{output}");
         output
     }

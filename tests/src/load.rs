@@ -82,7 +82,7 @@ impl Load {
         (mix(mix(name ^ series) ^ time as u64) >> 20) as f64
     }
 
-    /// Writes until `stop`. A request that nobody acknowledges within `patience` is a failure.
+    /// Writes until `stop`. A request that no node acknowledges within `patience` is a failure.
     pub fn write(
         &self,
         clients: &[Client],
@@ -140,8 +140,7 @@ impl Load {
             .collect()
     }
 
-    /// Reads the newest requests again and again until `stop`. A read that nobody answers within `patience` is a failure, and so is
-    /// a wrong answer.
+    /// Reads the newest requests again and again until `stop`. A read that no node answers within `patience` is a failure, and so is a wrong answer.
     pub fn read(
         &self,
         clients: &[Client],

@@ -62,7 +62,7 @@ pub fn attempt(command: &str) -> Result<(), String> {
     }
 }
 
-/// Loopback, and a place for names of network namespaces that nobody else sees.
+/// Loopback, and a place for names of network namespaces that no other process sees.
 pub fn prepare() {
     run("ip link set lo up");
     run("mkdir -p /run/netns");

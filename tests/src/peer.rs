@@ -1,5 +1,5 @@
-//! Somebody at the port for other nodes, who may say anything: HTTP/2 and gRPC by hand (RFC 9113 and 7541), only as much as it takes to
-//! call and to see that the call is over.
+//! A caller at the port for other nodes that may say anything: HTTP/2 and gRPC by hand (RFC 9113 and 7541), only as much as it takes to call and to
+//! see that the call is over.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -24,9 +24,9 @@ pub struct Hello {
     pub protocol: String,
     /// The cluster.
     pub cluster: String,
-    /// Who calls.
+    /// The calling node.
     pub from: String,
-    /// Who is called.
+    /// The called node.
     pub to: String,
     /// What the nodes share.
     pub token: String,

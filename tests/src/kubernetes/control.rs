@@ -20,7 +20,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Of the person who may do everything.
+/// The administrator's token, which allows everything.
 const TOKEN: &str = "of-the-administrator";
 /// Controllers that others play.
 const LEFT_OUT: &str = "--controllers=*,-pod-garbage-collector-controller,-persistentvolume-attach-detach-controller,\
@@ -198,7 +198,7 @@ impl ControlPlane {
         write(path, &kubeconfig_of(&self.url, &self.dir, TOKEN));
     }
 
-    /// Writes a file with which a client is who the token says.
+    /// Writes a file with which a client authenticates by this token.
     pub fn kubeconfig_of(&self, path: &Path, token: &str) {
         write(path, &kubeconfig_of(&self.url, &self.dir, token));
     }

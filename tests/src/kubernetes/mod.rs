@@ -7,8 +7,8 @@
 //!                    control: kube-apiserver, etcd, kube-controller-manager, kube-scheduler
 //! ```
 //!
-//! What is real is what decides whether the operator is right: what an object may be, who may do what, what is collected, evicted and placed. What is
-//! played is what needs containers: a pod is real processes in namespaces of their own, on a machine that can be lost.
+//! What is real is what decides whether the operator is right: what an object may be, which account may do what, what is collected, evicted and
+//! placed. What is played is what needs containers: a pod is real processes in namespaces of their own, on a machine that can be lost.
 
 pub mod control;
 pub mod kubectl;

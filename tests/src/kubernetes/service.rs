@@ -37,7 +37,7 @@ impl Service {
                     return;
                 }
                 let pods: Vec<String> = ready.lock().clone();
-                // With nobody ready the connection is refused, as it is there.
+                // With no pod ready the connection is refused, as it is there.
                 let Some(ip) = pods.get(turn.fetch_add(1, Ordering::Relaxed) % pods.len().max(1)) else {
                     continue;
                 };
@@ -57,7 +57,7 @@ impl Service {
 impl Drop for Service {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
-        // Wakes whoever accepts.
+        // Wakes the accepting thread.
         let _ = TcpStream::connect(self.address);
     }
 }

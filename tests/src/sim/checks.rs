@@ -28,7 +28,7 @@ pub fn unequal(world: &World) -> Option<String> {
     }
     let (_, first) = processes[0];
     let Some(view) = first.view() else { return Some("the first node has no view".into()) };
-    // Whose disk is gone although nobody told the cluster stays known as lost.
+    // A node whose disk is gone without the cluster being told stays known as lost.
     let there = view.nodes.values().filter(|peer| peer.state != NodeState::Lost).count();
     if there != nodes || view.leader.is_none() {
         let (jobs, outlook) = (&view.jobs, first.outlook());
@@ -138,7 +138,7 @@ fn placed(id: NodeId, peer: &Peer) -> Option<Node> {
 }
 
 /// Whether a view may follow what was known on a machine before, in this run of its process or an earlier one: epochs do not go back, an epoch is
-/// the same for everybody, no change takes copies away that are needed, and after each everything that was acknowledged can be read.
+/// the same for every node, no change takes copies away that are needed, and after each everything that was acknowledged can be read.
 pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>, applied: u64) {
     let (me, epoch) = (out.me, view.epoch());
     let known = std::mem::replace(&mut out.env.epochs[me], epoch);
@@ -170,7 +170,7 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>, appli
             let (may, _) = readers(placement.replicas(shard), Consistency::Majority);
             may.iter().filter(|node| counts(node)).count()
         };
-        // Who was removed in the meantime was not given up by a move, and who is lost may be.
+        // A node that was removed meanwhile was not given up by a move. A lost node may be given up.
         let had = count(then, &|node| view.nodes.get(node).is_some_and(|peer| peer.state != NodeState::Lost));
         // One that got its copy and was removed while this node was away is known only as gone, and that only now.
         let came_and_went = |node: &NodeId| {
@@ -234,8 +234,8 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
     }
 }
 
-/// Why a row that was acknowledged might be missing in an answer, if it might be: so many of those who answer reads in the newest placement lack it that
-/// they are a majority. `None` if it is in every answer.
+/// Why a row that was acknowledged might be missing in an answer, if it might be: so many of the replicas that answer reads in the newest placement lack
+/// it that they are a majority. `None` if it is in every answer.
 pub fn unreadable(env: &Env, shard: Shard, (id, t): (SeriesId, i64), value: &Value) -> Option<String> {
     let (_, view) = env.newest.as_ref()?;
     let (may, need) = readers(view.placement.replicas(shard), Consistency::Majority);

@@ -1,4 +1,4 @@
-//! Those who write and read, and what they are told.
+//! The clients that write and read, and what they are told.
 //!
 //! A writer behaves as Prometheus does: one request at a time, sent again to any node until it is taken or refused for good, the next one only
 //! then. A reader asks any node for anything.
@@ -59,7 +59,7 @@ pub enum Request {
     },
     /// For an operation.
     Operate(Order),
-    /// To set the retention of a namespace that nobody uses.
+    /// To set the retention of a namespace that no client uses.
     Administer {
         /// Different each time.
         retention_ms: u64,

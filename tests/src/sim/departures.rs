@@ -1,7 +1,7 @@
 //! Nodes that go for good, and those that come in their place.
 //!
-//! Whoever looks after the machines may make no mistake that loses data: a disk is only lost, and a node only removed, when enough copies of
-//! everything are elsewhere. What the cluster itself says to a removal is another matter, and is looked at ([`super::checks::follows`]).
+//! The simulated administrator may make no mistake that loses data: a disk is only lost, and a node only removed, when enough copies of everything
+//! are elsewhere. What the cluster itself says to a removal is another matter, and is looked at ([`super::checks::follows`]).
 
 use super::faults::Action;
 use super::machine::Disk;
@@ -73,9 +73,9 @@ impl World {
         }
     }
 
-    /// Another number of copies is wanted. Asked once: somebody else may just have wanted another one.
+    /// Another number of copies is wanted. Asked once: another request may just have wanted another one.
     pub(super) fn replicate(&mut self, to: u8) {
-        // Who is emptied has nobody to give its copies to when more are wanted.
+        // A draining node has no node to give its copies to when more are wanted.
         let empties =
             |(_, view): &(u64, Arc<View>)| view.nodes.values().any(|peer| peer.state == NodeState::Draining);
         let known: Vec<(Machine, u8)> = self
@@ -102,7 +102,7 @@ impl World {
         (self.env.epochs[machine], self.env.has_lost_disk[machine]) = (0, true);
     }
 
-    /// Nobody reaches the machine, or one does; in half of the cases it reaches the others. After a while it is back.
+    /// At most one peer reaches the machine. In half of the cases the machine still reaches the others. After a while it is back.
     fn banish(&mut self, machine: Machine) {
         let one = self.lots.below(2 * self.slots.len() as u64) as Machine;
         let others = (0..self.slots.len()).filter(|other| *other != machine && *other != one);
@@ -147,7 +147,7 @@ impl World {
         }
         self.leaving.remove(&n);
         let Departure { how, instead, .. } = self.env.swarm.departures[n].clone();
-        // Who was banished is back before its machine is used for something else.
+        // A banished node is back before its machine is used for something else.
         self.replace(instead, if how == How::Banished { 30_000 } else { 10_000 });
     }
 
@@ -177,7 +177,7 @@ impl World {
     /// Whether nothing is lost when these nodes go now, as long as they are members.
     pub(super) fn spares(&self, nodes: &[NodeId], how: How) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
-        // Others are on their way: nobody knows yet what will be left of their shards.
+        // Others are on their way: it is not known yet what will be left of their shards.
         let mut departing = self.slots.iter().enumerate().filter(|(_, slot)| slot.role == Role::Leaving);
         let leaves = departing.any(|(at, _)| {
             self.env.tenants[at].is_some_and(|node| view.nodes.contains_key(&node) && !nodes.contains(&node))
@@ -195,7 +195,7 @@ impl World {
         }
         let gone: BTreeSet<NodeId> = self.env.lost.keys().chain(nodes).copied().collect();
         let stays = |node: &NodeId| !gone.contains(node) && view.nodes.contains_key(node);
-        // Who is drained goes when all that it holds is elsewhere.
+        // A drained node goes when all that it holds is elsewhere.
         let holds = |node: &&NodeId| stays(node) || how == How::Drained && nodes.contains(node);
         let enough = |all: &[NodeId]| all.iter().filter(holds).count() >= blocking(all.len());
         let shards = (0..view.shards()).map(|shard| Shard(shard as u16));

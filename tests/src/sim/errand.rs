@@ -1,4 +1,4 @@
-//! What whoever operates the cluster is to do in a run, drawn once.
+//! What the simulated operator is to do in a run, drawn once.
 //!
 //! An errand is a list of steps, one after the other; what makes it hard lies between them: a node that is emptied dies, the one that comes in its place dies, a
 //! zone is back before its copies are made elsewhere. It may end before each of its disasters, and everything can be well then.
@@ -143,7 +143,7 @@ fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Erra
             errand.push((0, Step::Destroy(old)));
             true
         }
-        // It lives, and nobody hears it.
+        // It lives, and no peer hears it.
         3..5 => {
             let ms = lots.between(14_000, 40_000);
             errand.push((0, Step::Away { machines: vec![old], ms, off: false }));

@@ -38,13 +38,13 @@ pub enum Action {
     Enter(Machine),
     /// The nodes of [`Swarm::departures`] with this number go, if the cluster can do without them; else later.
     Depart(usize),
-    /// Whoever looks after the machines has the cluster forget a node that went with this departure.
+    /// The administrator has the cluster forget a node that went with this departure.
     Dismiss(NodeId, usize),
     /// The operator takes the next step of its errand, or tries to.
     Operate,
     /// It says that it heals the cluster.
     HoldLease,
-    /// Somebody wants so many copies of everything.
+    /// The administrator wants so many copies of everything.
     Replicate(u8),
     /// Syncs are slow, or no longer.
     SlowDisk(Machine, bool),
@@ -121,7 +121,7 @@ impl Faults {
                 }
                 actions
             }
-            // A disk that failed takes no more writes; somebody starts the process again.
+            // A disk that failed takes no more writes; the administrator starts the process again.
             FaultKind::DiskError => vec![
                 (0, Action::FailDisk(self.fails)),
                 (2_000 + long, Action::Kill(self.fails)),

@@ -15,8 +15,8 @@ use storage::Engine;
 /// By series and timestamp the value.
 pub type Rows = BTreeMap<(SeriesId, i64), Value>;
 
-/// Whether a row that was durable has to be there or known as damaged. Not on a disk that rots, if nobody was told of the row: it may have
-/// been on this disk alone, and the damage is mended when all is back that the others have.
+/// Whether a row that was durable has to be there or known as damaged. Not on a disk that rots, if the row was never acknowledged. It may have been
+/// on this disk alone, and the damage is mended when all is back that the others have.
 pub type Owed<'a> = &'a dyn Fn(SeriesId, i64) -> bool;
 
 /// The rows that one machine has on its disk.
@@ -37,8 +37,8 @@ impl Ghost {
         self.0.lock().get(&(id, t)).is_some_and(|there| there.cmp_conflict(value).is_ge())
     }
 
-    /// These shards the machine holds a copy of, or makes one. What it has of others may be damaged and is not mended, since nobody relies on it: of a
-    /// shard that was given up once, only what a client is told and the end of the run are looked at.
+    /// These shards the machine holds a copy of, or makes one. What it has of others may be damaged and is not mended, since no node relies on it: of
+    /// a shard that was given up once, only what a client is told and the end of the run are looked at.
     pub fn holds(&self, held: ShardSet) {
         let mut shards = self.1.lock();
         let before = std::mem::replace(&mut shards.held, held);

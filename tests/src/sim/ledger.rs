@@ -204,7 +204,7 @@ impl Ledger {
     }
 
     /// Holds a lookup of series between two timestamps, both included, against the truth: one that had a row there which was acknowledged before
-    /// `since_ms` must be found, one that nobody ever sent a row of must not. (Those of other times may be: a block is looked at as a whole.)
+    /// `since_ms` must be found, one that no client ever sent a row of must not. (Those of other times may be: a block is looked at as a whole.)
     ///
     /// # Errors
     /// What is missing or invented.

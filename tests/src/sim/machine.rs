@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// The wall clock of everybody at the beginning: the middle of a day in 2026.
+/// The wall clock of every machine at the beginning: the middle of a day in 2026.
 pub const EPOCH_MS: i64 = 1_780_000_000_000;
 
 /// A disk that loses what was not synced when the power fails, and that can fail before that.
 pub struct Disk {
     vfs: FaultVfs<CrashVfs>,
-    /// Operations that somebody was told of: a crash goes back behind none of them.
+    /// Operations that were reported as done: a crash goes back behind none of them.
     stable: usize,
     weather: DiskWeather,
     lots: Random,
@@ -54,7 +54,7 @@ impl Disk {
         self.vfs.inner().operations()
     }
 
-    /// Somebody was told that everything up to here is done.
+    /// Everything up to here was reported as done.
     pub fn settle(&mut self, position: usize) {
         self.stable = self.stable.max(position);
     }
@@ -124,8 +124,8 @@ impl Disk {
 }
 
 impl Disk {
-    /// Changes one bit of a segment of the log in `dir`, not of the last one: there nobody could tell it from a torn tail, and a torn tail
-    /// was not promised to anybody. Now and then.
+    /// Changes one bit of a segment of the log in `dir`, not of the last one: there recovery could not tell it from a torn tail, and a torn tail was
+    /// never acknowledged. Now and then.
     pub fn flip_log(&mut self, dir: &str) -> Option<String> {
         let disk = self.vfs.inner().clone();
         let mut files = Vec::new();

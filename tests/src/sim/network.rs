@@ -118,10 +118,10 @@ pub fn partition(lots: &mut Random, nodes: usize) -> (&'static str, Vec<(Machine
     let (a, b) = order.split_at(size);
     let across = || a.iter().flat_map(|&x| b.iter().map(move |&y| (x, y)));
     match lots.below(4) {
-        // Nobody of the one half hears anybody of the other.
+        // No node of the one half hears any node of the other.
         0 | 1 => ("full", across().flat_map(|(x, y)| [(x, y), (y, x)]).collect()),
         2 => ("one way", across().collect()),
-        // Everybody hears its two neighbours only.
+        // Every node hears its two neighbours only.
         _ => {
             let far = |x: usize, y: usize| (x + 1) % nodes != y && (y + 1) % nodes != x;
             let all = (0..nodes).flat_map(|x| (0..nodes).map(move |y| (x, y)));

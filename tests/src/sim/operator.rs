@@ -1,4 +1,4 @@
-//! Whoever operates the cluster: runs its errand, step by step, through the requests that the Kubernetes operator makes.
+//! The simulated operator: runs its errand, step by step, through the requests that the Kubernetes operator makes.
 //!
 //! What it wants follows from what one node shows, as old as that may be, and is bound to the epoch that was seen. An answer may be lost; then it asks again, the same or
 //! with what it sees by then, and now and then although it was answered. It may make no mistake that loses data: it takes nothing away that [`super::departures`]
@@ -18,9 +18,9 @@ use cluster::view::{Health, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Who it is as a client.
+/// Its number as a client.
 pub const OPERATOR: usize = usize::MAX - 1;
-/// Who it is in jobs and leases.
+/// Its name in jobs and leases.
 pub const NAME: &str = "operator";
 /// How long it waits for an answer. A proposal may take longer, so that the same is asked twice at a time.
 const PATIENCE_MS: u64 = 6_000;
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// What is to be asked for, for who sees this.
+    /// The job to ask for, given this view.
     fn decide(&mut self, wish: Wish, view: &View) -> Result<(Kind, bool), After> {
         let node = |machine: Machine| self.tenant(machine).ok_or(After::Never);
         match wish {
@@ -246,7 +246,7 @@ impl World {
             }
             Wish::Replace { old, new, lost } => {
                 let (first, new) = (node(old)?, node(new)?);
-                // Whose place was taken already is replaced by replacing who took it.
+                // If the node was already replaced, its replacement is replaced instead.
                 let heir = |old: &NodeId| view.gone.get(old)?.heir.filter(|heir| *heir != new);
                 let last = std::iter::successors(Some(first), heir).last().unwrap_or(first);
                 let (machine, lost) = match last == first {
@@ -287,13 +287,13 @@ impl World {
             return Err(After::Later);
         }
         let lost = lost && down;
-        // Who goes already was looked at before.
+        // A node that is already leaving was checked before.
         let begun = peer.state == NodeState::Draining || self.slots[machine].role == Role::Leaving;
         let how = if lost { How::Banished } else { How::Drained };
         let may = begun || self.spares(&[node], how) && (lost || self.has_room(node, coming));
         match may {
             true => Ok(lost),
-            // Nobody needs it to go.
+            // The run does not need it to go.
             false if self.healed => Err(After::Never),
             false => Err(After::Later),
         }
@@ -306,7 +306,7 @@ impl World {
         }
     }
 
-    /// Asks somebody, in a while.
+    /// Asks a node, in a while.
     fn ask(&mut self, after_ms: u64) {
         let Some(order) = self.operator.order else { return };
         let machines = self.asked();
@@ -379,8 +379,8 @@ enum After {
     Never,
 }
 
-/// What requests of the operator have led to between two views: nothing under another epoch than was seen, and nothing twice. And whoever asked, no two jobs empty the
-/// same node.
+/// What requests of the operator have led to between two views: nothing under another epoch than was seen, and nothing twice. No two jobs empty the same node,
+/// whichever client asked for them.
 pub fn follows(env: &mut Env, before: &View, view: &View) {
     let wrong =
         emptied_twice(view).or_else(|| stale(env, before, view)).or_else(|| begun_twice(env, before, view));
@@ -435,7 +435,7 @@ fn count(env: &mut Env, before: &View, view: &View) {
     let is_over = |id: &u64| view.jobs.get(id).is_some_and(|job| job.stage == Stage::Cancelled);
     let outdone: Vec<Kind> = was_active().filter(|(id, _)| is_over(id)).map(|(_, job)| job.kind).collect();
     for (_, job) in begun(before, view) {
-        // Whoever comes by this job's forerunner goes by this one.
+        // The node that this job's forerunner brings in leaves by this job.
         let follows = |old: Kind| replaces(old) && old.coming() == job.kind.leaving();
         let is_again =
             outdone.iter().any(|old| replaces(*old)) || was_active().any(|(_, old)| follows(old.kind));

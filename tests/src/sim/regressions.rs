@@ -12,7 +12,7 @@ pub const ALL: &[Regression] = &[
     ("the epoch of a node that joins does not go back", 25),
     // A log that ran into a full disk is replaced by maintenance, and rows that wait become durable by that.
     ("what waits is durable when a log was replaced", 17),
-    // Its messages came from somebody unknown, and who that is would have been in them.
+    // Its messages came from an unknown node, and only those messages would have introduced that node.
     ("a node that was away meets a leader that joined meanwhile", 413),
     // It was known by where it begins, and that had been mended.
     ("a hole of the log that grows is damage again", 705),

@@ -32,13 +32,13 @@ pub struct Swarm {
     pub faults: Vec<(FaultKind, u64)>,
     /// Nodes that go for good.
     pub departures: Vec<Departure>,
-    /// What whoever operates the cluster does.
+    /// What the simulated operator does.
     pub errands: Vec<Errand>,
-    /// It heals the cluster, and the leader takes nobody for lost meanwhile.
+    /// It heals the cluster, and the leader takes no node for lost meanwhile.
     pub holds_lease: bool,
     /// When another number of copies is wanted, and how many.
     pub replication: Vec<(u64, u8)>,
-    /// After how long a node that nobody hears is lost, and its copies made elsewhere.
+    /// After how long a node that no peer hears is lost, and its copies made elsewhere.
     pub loss_grace_ms: u64,
     /// How far wall clocks are apart at the beginning, at most.
     pub skew_ms: u64,
@@ -125,13 +125,13 @@ pub struct Departure {
 pub enum How {
     /// Its disk is gone.
     Lost,
-    /// Its disk is gone, and nobody tells the cluster.
+    /// Its disk is gone, and the cluster is not told.
     Abandoned,
     /// It is emptied, and then removed.
     Drained,
     /// It is removed as it stands, and runs on until it hears of it.
     Removed,
-    /// It is removed while it hears nobody, or only one other, and comes back as if nothing had happened.
+    /// It is removed while it hears at most one peer, and comes back as if nothing had happened.
     Banished,
     /// It stays: it has the only copy of something, and it is asked once to remove it.
     Needed,

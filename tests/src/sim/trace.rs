@@ -3,7 +3,7 @@
 use crate::random::mix;
 use std::fmt::{Arguments, Write};
 
-/// Every event of a run as a line of text. A hash over all lines is always kept, the text only if somebody wants to read it.
+/// Every event of a run as a line of text. A hash over all lines is always kept, the text only on request.
 pub struct Trace {
     hash: u64,
     lines: u64,

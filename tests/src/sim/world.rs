@@ -65,7 +65,7 @@ pub enum Event {
     Act(Action),
 }
 
-/// What everybody shares.
+/// What all parts of the simulation share.
 pub struct Env {
     /// Time.
     pub schedule: Schedule<Event>,
@@ -103,9 +103,9 @@ pub struct Env {
     pub operated: Operated,
     /// By a process's node and a node that was removed, since when the process knows that.
     pub informed: BTreeMap<(NodeId, NodeId), u64>,
-    /// Who was heard of when.
+    /// When each node was heard of.
     pub signs: Signs,
-    /// Who led in which term.
+    /// The leader of each term.
     pub leaders: BTreeMap<u64, NodeId>,
     /// What the run is.
     pub swarm: Swarm,
@@ -236,7 +236,7 @@ pub struct World {
     pub(super) coming: BTreeSet<Machine>,
     /// By departure the nodes that the cluster does not know yet to be gone.
     pub(super) leaving: BTreeMap<usize, BTreeSet<NodeId>>,
-    /// Whoever operates the cluster.
+    /// The simulated operator.
     pub(super) operator: Operator,
     pub(super) healed: bool,
     /// How often something went wrong.
@@ -252,7 +252,7 @@ const LOG: &str = "/data/wal";
 /// And the blocks.
 const BLOCKS: &str = "/data/blocks";
 
-/// The client who asks everybody for everything at the end.
+/// The client that asks every node for everything at the end.
 const AUDITOR: usize = usize::MAX;
 
 /// What [`World::audit`] has asked for.
@@ -327,7 +327,7 @@ impl World {
         }
     }
 
-    /// Starts everything, and plans the first turn of everybody.
+    /// Starts everything, and plans the first turn of every participant.
     pub fn begin(&mut self) {
         let swarm = self.env.swarm.clone();
         self.env.note(format_args!("{swarm:?}"));
@@ -401,7 +401,7 @@ impl World {
                 } else if slot.process.is_some() {
                     self.with(to, |process, out| process.arrived(out, from, packet));
                 } else if let (Packet::Request { call, .. }, false) = (packet, slot.is_off) {
-                    // Its kernel says that nobody listens.
+                    // Its kernel says that no process listens.
                     let packet = Packet::Refused { call };
                     for delay in self.env.network.send(self.env.schedule.now_ms(), to, from) {
                         let packet = packet.clone();
@@ -556,7 +556,7 @@ impl World {
                 && view.placement.moving().next().is_none()
                 && view.placement.shards().iter().all(|replicas| replicas.len() >= 3)
         };
-        // Where nobody runs, nobody knows.
+        // If no node runs, there is no view to judge by.
         views.peek().is_some() && views.all(|view| view.is_some_and(whole))
     }
 
@@ -623,7 +623,7 @@ impl World {
             }
             Err(why) => {
                 out.note(format_args!("does not start: {why}"));
-                // Whoever looks after the machine tries again.
+                // The administrator tries again.
                 slot.disk.replug();
                 self.env.schedule.after(2_000, Event::Act(Action::Start(machine)));
             }
@@ -668,12 +668,12 @@ impl World {
         self.look_at_clocks();
     }
 
-    /// What everybody shares.
+    /// What all parts of the simulation share.
     pub fn env(&mut self) -> &mut Env {
         &mut self.env
     }
 
-    /// What everybody shares, to look at.
+    /// What all parts of the simulation share, read-only.
     pub fn env_ref(&self) -> &Env {
         &self.env
     }
@@ -721,7 +721,7 @@ impl World {
         self.coming.len()
     }
 
-    /// Whom clients may ask. As long as not everything is well also whoever is no part of the cluster any more and may not know it.
+    /// The machines that clients may ask. Until everything is well, that includes removed nodes, which may not know of their removal.
     pub(super) fn asked(&self) -> Vec<Machine> {
         let may = |machine: &Machine| match self.slots[*machine].role {
             Role::Idle => false,

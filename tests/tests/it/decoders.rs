@@ -50,7 +50,7 @@ fn real_encodings_are_taken_and_whatever_becomes_of_them_is_taken_or_refused() {
                 Err(_) => panic!("{} fails with change {number}: {bytes:02x?}", decoder.name),
             }
         }
-        // Changes that nobody notices would prove nothing.
+        // Changes that the decoder never notices would prove nothing.
         assert!(refused > 0, "{} takes everything", decoder.name);
     }
 }

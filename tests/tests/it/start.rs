@@ -40,7 +40,7 @@ fn an_empty_folder_becomes_a_node_that_prints_its_urls_and_answers_about_itself_
     let output = sarsen.process.output();
     assert!(output.contains(&url), "no {url} in:\n{output}");
 
-    // The node stores its own metrics every 15 s; the first time is before anybody could ask.
+    // The node stores its own metrics every 15 s; the first time is before any client could ask.
     let value = until("the node's own metrics", Duration::from_secs(5), || own_up(&sarsen.client));
     assert_eq!(value, 1.0);
 }

@@ -1,4 +1,4 @@
-//! What a year brings to a process: a log that nobody reads, limits of the operating system, signals, clients that stop half way.
+//! What a year brings to a process: a log that is never read, limits of the operating system, signals, clients that stop half way.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write, pipe};
@@ -111,7 +111,7 @@ fn idle_clients_leave_files_for_the_data() {
 #[test]
 fn queries_run_on_fewer_threads_when_no_more_can_be_started() {
     let (dir, port) = (folder(), free_port());
-    // The limit does not hold for root: there, the node runs as somebody else, with a binary that this user can reach.
+    // The limit does not hold for root: there, the node runs as another user, with a binary that this user can reach.
     let (mut program, mut limit) = (binary(), Command::new("prlimit"));
     let somebody = (fs::metadata("/proc/self").expect("Linux has it").uid() == 0)
         .then(|| 1_000_000 + std::process::id());

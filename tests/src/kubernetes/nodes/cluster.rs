@@ -87,7 +87,7 @@ impl Kubernetes {
                 }
                 loops.shared.world.heard().await;
                 loops.spawn(clients);
-                // Nobody waits for it any more when the test has ended.
+                // The receiver is gone when the test has ended.
                 let _ = ready.send(());
                 let _ = stopped.await;
             });

@@ -212,7 +212,7 @@ impl Controller {
     }
 }
 
-/// Says what went wrong, unless it is what always happens: somebody was faster, or the API server is away.
+/// Says what went wrong, unless it is what always happens: another client was faster, or the API server is away.
 pub(super) fn report(who: &str, result: Result<()>) {
     let Err(error) = result else { return };
     match error.downcast_ref::<kube::Error>() {

@@ -114,7 +114,7 @@ impl Kubernetes {
         self.host(host, |host, _| host.kubelet = Kubelet::Silent);
     }
 
-    /// The machine's cable is out: nobody reaches its pods, they reach nobody, and its kubelet is silent. Everything on the host goes on.
+    /// The machine's cable is out: its pods are cut off in both directions, and its kubelet is silent. Everything on the host goes on.
     pub fn unplug(&self, host: &str) {
         self.host(host, |host, _| plug(host, false));
     }
@@ -143,7 +143,7 @@ impl Kubernetes {
     pub fn taint(&self, host: &str, key: &str, effect: &str) {
         let nodes: Api<Node> = Api::all(self.client());
         let taint = json!({"key": key, "effect": effect});
-        // Controllers write taints at the same time; a list is written by whoever has seen the last one.
+        // Controllers write taints at the same time. A write succeeds only if it is based on the latest list.
         crate::until::until("a taint to be taken", crate::process::BOUND, || {
             let attempt = async {
                 let node = nodes.get(host).await?;
@@ -300,7 +300,7 @@ fn kill_all(machines: &mut Machines, namespace: &str, pods: &[&str]) {
 fn kill(record: &mut Record) {
     for process in record.containers.values_mut().filter_map(|container| container.process.as_mut()) {
         process.child.kill().expect("a child can be killed");
-        // The kubelet sees the status, too: it is kept for whoever asks again.
+        // The kubelet sees the status, too: it is kept for later calls.
         process.child.wait().expect("a child can be waited for");
     }
 }

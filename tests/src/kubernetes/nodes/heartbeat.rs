@@ -70,7 +70,7 @@ impl Agent {
             if !is_in_touch {
                 continue;
             }
-            // A node that somebody deletes is registered again only when its machine starts again.
+            // A node that is deleted is registered again only when its machine starts again.
             if registered != Some(boot) && self.register().await.is_ok() {
                 registered = Some(boot);
             }

@@ -1,7 +1,7 @@
 //! A machine: its disk, its network cable, and what its kubelet does with the pods that it knows.
 //!
-//! `step` looks at processes and clocks, starts and ends processes, and says what is to be asked or told. It talks to nobody itself, so a
-//! kubelet that is cut off goes on like this.
+//! `step` looks at processes and clocks, starts and ends processes, and says what is to be asked or told. It makes no requests itself, so a kubelet
+//! that is cut off goes on like this.
 
 use super::launch::{Facts, launch, termination_path};
 use super::network::Network;
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between two attempts at what somebody else must do first.
+/// Between two attempts at what another component must do first.
 const RETRY: Duration = Duration::from_secs(1);
 /// What a process has at least between SIGTERM and SIGKILL, however long the hook before took.
 const TERM_MIN: Duration = Duration::from_secs(2);
@@ -218,7 +218,7 @@ impl Host {
                     eprintln!("{}: {failure}", self.name);
                 }
                 if record.is_gone {
-                    // What cannot be removed is in nobody's way.
+                    // What cannot be removed does no harm.
                     let _ = fs::remove_dir_all(&scratch);
                     over.push(uid.clone());
                 } else if is_deleted

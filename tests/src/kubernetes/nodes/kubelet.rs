@@ -157,7 +157,7 @@ impl Agent {
         }
     }
 
-    /// Whether what is to be said now still reaches anybody.
+    /// Whether what is to be said now still reaches the API server.
     pub(super) fn is_in_touch(&self) -> bool {
         self.shared.machines.lock().hosts[self.index].is_in_touch()
     }
@@ -331,7 +331,7 @@ fn give(folder: &Path, group: Option<i64>) -> Result<(), String> {
     attempt(&format!("chmod g+s {}", folder.display()))
 }
 
-/// Writes the files of a volume, for everybody in the pod.
+/// Writes the files of a volume, for every container in the pod.
 fn put(folder: &Path, content: &[(String, Vec<u8>)]) -> std::io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o1777))?;

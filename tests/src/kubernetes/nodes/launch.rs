@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// What a kubelet has found out about a pod before it starts anything. It needs nobody to start a container again.
+/// What a kubelet has found out about a pod before it starts anything. With these it can restart a container without the API server.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// Configuration by name.

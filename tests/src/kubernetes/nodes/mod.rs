@@ -5,7 +5,7 @@
 //!      ┌───────────┬────┴──────┐               ┌────────── each host ──────────┐
 //!  collector    volumes       dns              kubelet ── host ── record
 //!  pods that    provisioner,  names of pods    shell      step    pods, containers
-//!  nobody ends  attaching                                   │
+//!  never end    attaching                                   │
 //!                                                         process: mounts, network namespace, chroot
 //! ```
 //!

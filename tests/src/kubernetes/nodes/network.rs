@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A host is unplugged by taking the outer ends of its pods down. An address is given to a second pod only when all others of its host
-//! have been used: who still talks to an address of a dead pod meets nobody rather than somebody else.
+//! have been used. So a client that still uses a dead pod's address reaches nothing, rather than another pod.
 
 use crate::namespaces::{attempt, prepare, run};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use std::net::Ipv4Addr;
 
 /// Where pods find the test, and what it serves.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
-/// The last part of addresses, without those of networks and of everybody.
+/// The last part of addresses, without the network and broadcast addresses.
 const LAST_MAX: u8 = 254;
 
 /// A bridge, and what hangs on it.

@@ -32,7 +32,7 @@ pub struct Record {
     pub containers: BTreeMap<String, Container>,
     /// Why it is not started.
     pub trouble: Option<Trouble>,
-    /// Since somebody wants it to end.
+    /// Set once its end is requested.
     pub ending: Option<Ending>,
     /// Why the kubelet has ended it for good.
     pub termination: Option<Termination>,
@@ -183,7 +183,7 @@ impl Record {
         self.termination = Some(termination);
     }
 
-    /// The power is gone: all processes have ended, and nobody saw it.
+    /// The power is gone: all processes have ended, and the kubelet did not see it.
     pub fn lose_power(&mut self, now: Timestamp) {
         // What the API server knows to have failed is not started again.
         if !self.has_failed() {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// The kinds of conditions that a kubelet writes; all others are somebody else's.
+/// The kinds of conditions that a kubelet writes; all others belong to other components.
 const OWN: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
 
 /// What to send, or nothing when the API server knows it.

@@ -21,7 +21,7 @@ use std::time::Instant;
 
 /// The annotation with the node that the scheduler chose for a claim.
 pub const SELECTED: &str = "volume.kubernetes.io/selected-node";
-/// The annotation with who made a volume.
+/// The annotation that names a volume's provisioner.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// Makes folders on hosts.
 pub const LOCAL: &str = "local.nodes.test";

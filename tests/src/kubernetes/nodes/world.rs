@@ -123,7 +123,7 @@ impl World {
 
     /// Waits until everything has been listed once.
     pub async fn heard(&self) {
-        // These fail only when nobody listens any more; then there is nothing to wait for.
+        // These fail only when the watches have ended; then there is nothing to wait for.
         let _ = self.nodes.wait_until_ready().await;
         let _ = self.pods.wait_until_ready().await;
         let _ = self.claims.wait_until_ready().await;
@@ -133,7 +133,7 @@ impl World {
         let _ = self.services.wait_until_ready().await;
     }
 
-    /// Wakes whoever waits for news.
+    /// Wakes every task that waits for news.
     pub fn news(&self) -> watch::Receiver<()> {
         self.news.subscribe()
     }

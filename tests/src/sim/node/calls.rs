@@ -37,9 +37,9 @@ pub enum Packet {
     },
     /// A question.
     Request {
-        /// The sender's node. Whoever calls an address does not say.
+        /// The sender's node. A call to an address does not name it.
         from: Option<NodeId>,
-        /// Who is meant to be there, if that is known.
+        /// The intended receiver, if known.
         to: Option<NodeId>,
         /// For the answer.
         call: u64,
@@ -57,7 +57,7 @@ pub enum Packet {
         /// Its pieces in order.
         chunks: Arc<[Vec<u8>]>,
     },
-    /// Nobody listens, or somebody else does.
+    /// No node listens there, or another node does.
     Refused {
         /// To which question.
         call: u64,
@@ -110,12 +110,12 @@ pub enum For {
         place: Place,
         /// Which try of it.
         of: Try,
-        /// Whom it was sent to.
+        /// The node that it was sent to.
         node: NodeId,
     },
     /// A frame of hints.
     Hint {
-        /// Whom it was sent to.
+        /// The node that it was sent to.
         node: NodeId,
     },
     /// A read's question.
@@ -179,7 +179,7 @@ impl Calls {
         self.open.remove(&call).map(|open| open.what)
     }
 
-    /// Whom a question was sent to.
+    /// The node that a question was sent to.
     pub fn node_of(&self, call: u64) -> Option<NodeId> {
         self.open.get(&call)?.node
     }

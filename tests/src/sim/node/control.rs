@@ -36,9 +36,9 @@ pub enum Waiting {
     FirstRead(Box<FirstRead>),
     /// An operation that begins when this node knows what was agreed on before.
     Order(Operation, Order),
-    /// Whoever operates the cluster, and when it was proposed.
+    /// The simulated operator, and when it was proposed.
     Ordered(Operation, u64),
-    /// Whoever looks after the machines, and looks for himself.
+    /// The administrator, which needs no answer: it checks the result itself.
     Nobody,
 }
 
@@ -51,7 +51,7 @@ pub struct Control {
     syncing: bool,
     tokens: u64,
     pub waiting: BTreeMap<u64, Waiting>,
-    /// Who asked what this node has not answered yet.
+    /// The callers of requests that this node has not answered yet.
     requests: BTreeMap<u64, (Machine, u64)>,
     request: u64,
     /// After how many changes of the state its view is.
@@ -318,7 +318,7 @@ impl Process {
         self.propose(out, Command::DeleteSeries { deletion: bytes }, Waiting::Client(operation));
     }
 
-    /// What the server does: it knows what was agreed on before, and takes nobody for lost who answers.
+    /// What the server does: it knows what was agreed on before, and never takes a node that answers for lost.
     pub(super) fn operate(&mut self, out: &mut Out<'_>, operation: Operation, order: Order) {
         self.catch_up(out, Waiting::Order(operation, order));
     }
@@ -341,7 +341,7 @@ impl Process {
         self.propose(out, command, Waiting::Ordered(operation, at_ms));
     }
 
-    /// The one who asked is told, and it is counted what that shows.
+    /// Answers the requester, and counts what the outcome shows.
     fn ordered(
         &mut self,
         out: &mut Out<'_>,

@@ -283,7 +283,7 @@ impl Process {
         self.engine.as_ref().is_some_and(|engine| engine.replica.stats().read_only.is_some())
     }
 
-    /// Who it is.
+    /// The node's id.
     pub fn id(&self) -> NodeId {
         self.me
     }

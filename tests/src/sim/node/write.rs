@@ -333,7 +333,7 @@ fn acknowledge(out: &mut Out<'_>, write: &Write) {
             }
         }
     }
-    // Only what others may rely on. Those who are content with one copy have been warned.
+    // Only what others may rely on. Clients that are content with one copy have been warned.
     for (row, id, view) in &kept {
         let (env, since_ms) = (&mut *out.env, write.operation.since_ms);
         if env.ledger.may_be_gone(&env.values, row.series, row.t, since_ms) {
@@ -345,7 +345,7 @@ fn acknowledge(out: &mut Out<'_>, write: &Write) {
         let value = out.env.values.value(*row);
         let replicas = view.placement.replicas(id.shard(view.shards()));
         let has = |replica: &&placement::Replica| {
-            // Whoever said yes had it, although its disk may be gone by now.
+            // A replica that acknowledged had it, although its disk may be gone by now.
             out.env.ghost(replica.node).is_some_and(|ghost| ghost.has(*id, row.t, &value))
         };
         // Before the move and after it: the product's own idea of the two is not asked.
@@ -363,7 +363,7 @@ fn acknowledge(out: &mut Out<'_>, write: &Write) {
             Consistency::Majority => sets.iter().all(|(have, all)| *have > all / 2),
             Consistency::All => sets.iter().all(|(have, all)| have == all && *all > 0),
         };
-        // Whoever knew, when the client asked, that this node was removed cannot have agreed.
+        // A replica that knew, when the client asked, that this node was removed cannot have agreed.
         let agrees = |r: &&placement::Replica| {
             let told = out.env.informed.get(&(r.node, view.me));
             told.is_none_or(|since_ms| *since_ms > write.operation.since_ms)
@@ -386,7 +386,7 @@ fn acknowledge(out: &mut Out<'_>, write: &Write) {
         }
         if kept {
             out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now);
-            // Also when the cluster has gone on in the meantime, and whoever said yes belongs to it no more.
+            // Also when the cluster has gone on in the meantime, and a replica that acknowledged belongs to it no more.
             let shard = id.shard(view.shards());
             if let Some(why) = checks::unreadable(out.env, shard, (*id, row.t), &value) {
                 out.env.violated(format!(

@@ -87,7 +87,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     run("ip link set lo up");
     let dir = folder();
     let hosts = dir.path().join("hosts");
-    // As a headless service: before there is any pod its name is nobody's.
+    // As a headless service: before there is any pod its name resolves to nothing.
     resolve(&hosts, &[]);
     run(&format!("mount --bind {} /etc/hosts", hosts.display()));
     let member = |number: u8, last: u8| {
@@ -113,7 +113,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     let loads = [Load::new("kept", 20, yesterday(), 1_000)];
     under_load(&loads, &cluster.clients(), 1, || progress(&loads, 5));
 
-    // A pod that is made anew gets another address, and its old one may be another's: here, that of nobody.
+    // A pod that is made anew gets another address, and its old one may be another's. Here the old one is unused.
     cluster.nodes[1].kill();
     cluster.nodes[0].await_safety("degraded");
     let moved = [("n1.test", 11), ("n2.test", 22), ("n3.test", 13)];

@@ -72,7 +72,7 @@ fn a_node_of_another_cluster_is_refused_by_name_and_told_what_to_do() {
     let status = other.nodes[0].status().expect("an answer");
     let its_own = status["cluster"].as_str().expect("an id").to_owned();
     other.nodes[0].terminate();
-    // Its folder, the flags of somebody who wants to join the first cluster.
+    // Its folder, the flags of a node that wants to join the first cluster.
     let join = [cluster.nodes[0].address.clone()];
     let settings = Settings::default();
     let folder = dir.path().join("other/node0");

@@ -202,7 +202,7 @@ fn a_node_is_added_one_drained_and_one_replaced_under_load() {
         assert_eq!((&new["state"], &new["shards"]), (&"joining".into(), &0.into()), "{new}");
         let old = node(&cluster, &added).expect("a member");
         job(&cluster, "replace", &serde_json::json!({ "old": old["id"], "new": new["id"] }));
-        // Who was replaced ends by itself.
+        // The replaced node ends by itself.
         cluster.nodes[4].process.take().expect("it ran").await_end();
         cluster.await_healed(start, end(&loads), HEALED);
         println!(

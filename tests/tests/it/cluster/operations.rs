@@ -196,7 +196,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
         if all.iter().filter(well).count() == 4 { Ok(()) } else { Err(status.to_string()) }
     });
 
-    // Whoever heals from outside says what is lost, and need not wait.
+    // An external operator says what is lost, and need not wait.
     let lease = serde_json::json!({ "holder": "operator", "ttl_s": 600 });
     assert_eq!(asked(&cluster.nodes[0], "lease", &lease).0, 200);
     let fourth = id(&cluster.nodes[0], &address);

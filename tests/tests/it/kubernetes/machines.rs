@@ -38,7 +38,7 @@ impl Case {
 
     fn with(mut parameters: Parameters) -> Case {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
-        // Containers run as somebody else, who must be able to walk to their folders.
+        // Containers run as another user, which must be able to walk to their folders.
         tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
         for (image, path) in
             [("sarsen", binary()), ("sleep", "/usr/bin/sleep".into()), ("false", "/usr/bin/false".into())]
@@ -394,7 +394,7 @@ fn a_pod_of_a_lost_machine_hangs_until_the_node_object_goes_and_its_claim_is_stu
     case.await_node(&host, "Unknown");
     case.await_pod("one", "not ready", |pod| !is_ready(pod));
     case.await_pod("one", "Terminating", |pod| pod.metadata.deletion_timestamp.is_some());
-    // It would have gone within its grace of a second, if anybody could end it.
+    // It would have gone within its grace of a second, if a kubelet could end it.
     let seen = std::time::Instant::now();
     until("time to pass", BOUND, || {
         if seen.elapsed() > Duration::from_secs(3) { Ok(()) } else { Err(String::new()) }
@@ -593,7 +593,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     case.await_pod("one", "containers ready", containers_ready);
     let pids = kubernetes.pids(NAMESPACE, "one");
 
-    // Without a cable nobody reaches it, and it lives.
+    // Without a cable the pod is unreachable, but it lives.
     kubernetes.unplug(&host);
     let address = address(&pod).parse().expect("an address");
     let reached = TcpStream::connect_timeout(&address, Duration::from_millis(500));
@@ -605,7 +605,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     case.await_node(&host, "True");
     assert_eq!(kubernetes.pids(NAMESPACE, "one"), pids);
 
-    // Two volumes are exchanged while nobody uses them, then one is emptied.
+    // Two volumes are exchanged while no pod uses them, then one is emptied.
     for (name, zone) in [("two", "b"), ("three", "c")] {
         let claim = format!("data-{name}");
         case.claim(&claim, CLASS_LOCAL);

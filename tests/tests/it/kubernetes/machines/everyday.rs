@@ -1,4 +1,4 @@
-//! What happens to machines and pods on an ordinary day: too little memory, an upgrade of the node, a folder that somebody removed.
+//! What happens to machines and pods on an ordinary day: too little memory, an upgrade of the node, a folder that an administrator removed.
 
 use super::*;
 

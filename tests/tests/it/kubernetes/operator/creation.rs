@@ -1,4 +1,4 @@
-//! What is lost before anybody was let write is begun anew, and nobody is asked.
+//! A database that is lost before clients may write is begun anew, without manual work.
 
 use super::losses::go_on;
 use super::*;
@@ -62,7 +62,7 @@ impl Case {
         names
     }
 
-    /// Who was told to create the database.
+    /// The instance that was told to create the database.
     fn creator(&self) -> String {
         let claims = self.claims();
         let creates =

@@ -1,4 +1,4 @@
-//! Pods that Kubernetes ends for good, and machines that are upgraded: the everyday events of a cluster. Nobody is asked, and no write fails.
+//! Pods that Kubernetes ends for good, and machines that are upgraded: the everyday events of a cluster. No manual work is needed, and no write fails.
 
 use super::losses::go_on;
 use super::*;

@@ -1,4 +1,4 @@
-//! What a person sees who has nothing but kubectl and the sample.
+//! What a person sees with nothing but kubectl and the sample.
 
 use super::*;
 use regex::Regex;

@@ -1,4 +1,4 @@
-//! What happens on a bad day. Each ends with every shard on three equal copies, nothing acknowledged lost, and nobody asked.
+//! What happens on a bad day. Each ends with every shard on three equal copies, nothing acknowledged lost, and no manual work.
 
 use super::*;
 use tests::kubernetes::nodes::Disk;

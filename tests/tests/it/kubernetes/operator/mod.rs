@@ -1,4 +1,4 @@
-//! The operator with a control plane, machines and real databases: whatever is lost, the copies are made anew, nothing acknowledged is lost, and nobody is asked.
+//! The operator with a control plane, machines and real databases: whatever is lost, the copies are made anew, nothing acknowledged is lost, and no manual work is needed.
 
 mod creation;
 mod drains;
@@ -403,7 +403,7 @@ async fn install(client: &kube::Client) -> Result<(), kube::Error> {
     Ok(())
 }
 
-/// With which the operator is who it is when it is installed.
+/// A token for the identity that an installed operator has.
 async fn token(client: &kube::Client) -> Result<String, kube::Error> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), NAMESPACE);
     let request = TokenRequest::default();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-/// A change of a pod, and who is away since.
+/// A change of a pod, and which pods are away since.
 struct Change {
     pod: String,
     uid: String,
@@ -74,7 +74,7 @@ impl Away {
         Away(seen)
     }
 
-    /// Each time that a pod began to go: it, and who else was away then.
+    /// Each time that a pod began to go: it, and which other pods were away then.
     pub fn gone(&self) -> Vec<(String, BTreeSet<String>)> {
         let (mut gone, mut last) = (Vec::new(), BTreeMap::new());
         for change in self.0.lock().expect("nobody panicked with it").iter() {
@@ -89,7 +89,7 @@ impl Away {
         gone
     }
 
-    /// All of it, for whoever wonders.
+    /// All of it as text, for diagnosis.
     pub fn story(&self) -> String {
         let seen = self.0.lock().expect("nobody panicked with it");
         seen.iter().map(|change| format!("{:?} after {}\n", change.away, change.what)).collect()
