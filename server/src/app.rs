@@ -10,6 +10,7 @@ use crate::latency::Writes;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
 use crate::process;
+use crate::query_log::QueryLog;
 use crate::reload::InForce;
 use ingest::remote_write::Seen;
 use model::Batch;
@@ -97,6 +98,8 @@ pub struct App {
     pub clock: model::Clock,
     /// Places for evaluations and lookups.
     pub queries: Gate,
+    /// Running and slow queries.
+    pub query_log: QueryLog,
     /// Places for decoding and appending.
     pub writes: Gate,
     /// Memory for bodies of writes, in steps of [`body::STEP`].
@@ -175,6 +178,7 @@ impl App {
                 body.capacity() + batch.bytes.capacity() + columns * 8 + series <= BUFFER_BYTES_MAX
             }),
             seen: Seen::default(),
+            query_log: QueryLog::default(),
             noticed: Noticed::default(),
             metrics: Metrics::new(),
             latency: Writes::default(),

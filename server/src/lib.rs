@@ -2,6 +2,7 @@
 
 pub mod app;
 pub mod args;
+pub mod cardinality;
 pub mod cgroup;
 pub mod client;
 pub mod clock;
@@ -17,6 +18,7 @@ pub mod namespaces;
 pub mod node;
 pub mod pool;
 pub mod process;
+pub mod query_log;
 pub mod reload;
 pub mod safety;
 pub mod self_scrape;

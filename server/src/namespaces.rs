@@ -4,6 +4,7 @@
 //! a change that removes samples must be confirmed.
 
 use crate::config::{Durability, Retention, Setting};
+use api::SettingChange;
 use cluster::quorum::Consistency;
 use cluster::view::Namespace;
 use std::collections::BTreeMap;
@@ -16,21 +17,6 @@ pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The settings in the order in which they are shown.
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
-
-/// One setting that would be another.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The namespace.
-    pub namespace: String,
-    /// The setting.
-    pub setting: &'static str,
-    /// What it is.
-    pub from: String,
-    /// What it would be.
-    pub to: String,
-    /// Whether samples go away because of it.
-    pub removes: bool,
-}
 
 /// How long a namespace keeps samples.
 pub fn retention(namespace: &Namespace) -> Retention {
@@ -80,7 +66,7 @@ pub fn set(namespace: &mut Namespace, setting: &str, text: &str) -> Result<(), S
 pub fn apply(
     now: &BTreeMap<String, Namespace>,
     wanted: &Wanted,
-) -> Result<(BTreeMap<String, Namespace>, Vec<Change>), String> {
+) -> Result<(BTreeMap<String, Namespace>, Vec<SettingChange>), String> {
     let (mut changed, mut changes) = (BTreeMap::new(), Vec::new());
     for (name, settings) in wanted {
         let before = now.get(name).ok_or_else(|| {
@@ -101,7 +87,13 @@ pub fn apply(
             let (from, to) = (get(before, setting), get(&after, setting));
             if from != to {
                 let removes = setting == "retention" && keeps(&after) < keeps(before);
-                changes.push(Change { namespace: name.clone(), setting, from, to, removes });
+                changes.push(SettingChange {
+                    namespace: name.clone(),
+                    setting: setting.to_owned(),
+                    from,
+                    to,
+                    removes,
+                });
             }
         }
         if after != *before {
@@ -143,7 +135,7 @@ mod tests {
         let asked = [("retention", "30d"), ("durability", "fsync"), ("read_consistency", "one")];
         let (changed, changes) = apply(&now(), &wanted(DEFAULT, &asked)).unwrap();
         let told: Vec<_> =
-            changes.iter().map(|c| (c.setting, c.from.as_str(), c.to.as_str(), c.removes)).collect();
+            changes.iter().map(|c| (c.setting.as_str(), c.from.as_str(), c.to.as_str(), c.removes)).collect();
         assert_eq!(
             told,
             [("retention", "forever", "30d", true), ("read_consistency", "majority", "one", false)]

@@ -7,6 +7,7 @@ use super::client::{Error, Said};
 use crate::plan::{Answer, Copy, CopyState, Database, Health, Job, Node, NodeState, Trouble, TroubleKind};
 use crate::render::names::instance_of_address;
 use hyper::StatusCode;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -45,87 +46,83 @@ pub fn understand(url: &str, status: StatusCode, body: &[u8]) -> Said {
 
 /// What a node says of itself (`/api/v1/status/node`) that is not, or not yet, part of a database that answers.
 pub fn reply(said: &Value) -> Option<Answer> {
-    if let Some(cluster) = said["cluster"].as_str().filter(|id| !id.is_empty()) {
-        return Some(Answer::Belongs(cluster.to_owned()));
+    let status = api::NodeStatus::deserialize(said).ok()?;
+    if let Some(cluster) = status.cluster.filter(|id| !id.is_empty()) {
+        return Some(Answer::Belongs(cluster));
     }
-    (said["state"] == "waiting").then_some(Answer::Waiting)
+    (status.state == api::Phase::Waiting).then_some(Answer::Waiting)
 }
 
 /// What a node says of its disk, if that has failed while it runs: it reads what it can, and does not end by itself.
 pub fn failed_disk(said: &Value) -> Option<Trouble> {
-    let message = said["reason"].as_str().unwrap_or("the disk failed").to_owned();
-    (said["state"] == "disk_failed").then_some(Trouble { kind: TroubleKind::DiskFailed, message })
+    let api::NodeStatus { state, reason, .. } = api::NodeStatus::deserialize(said).ok()?;
+    (state == api::Phase::DiskFailed).then_some(Trouble { kind: TroubleKind::DiskFailed, message: reason })
 }
 
 impl Placement {
     /// From `/api/v1/status/placement`.
     pub fn read(said: &Value) -> Option<Placement> {
-        let copy = |replica: &Value| {
-            let state = match replica["state"].as_str()? {
-                "available" => CopyState::Available,
-                "leaving" => CopyState::Leaving,
-                "arrived" => CopyState::Arrived,
+        let copy = |replica: api::Replica| {
+            let state = match replica.state {
+                api::ReplicaState::Available => CopyState::Available,
+                api::ReplicaState::Leaving => CopyState::Leaving,
+                api::ReplicaState::Arrived => CopyState::Arrived,
                 // Whatever else there may be does not count as complete.
-                _ => CopyState::Initializing,
+                api::ReplicaState::Initializing | api::ReplicaState::Unknown => CopyState::Initializing,
             };
-            Some(Copy { node: replica["node"].as_str()?.to_owned(), state })
+            Copy { node: replica.node, state }
         };
-        let shard =
-            |shard: &Value| shard["replicas"].as_array()?.iter().map(copy).collect::<Option<Vec<Copy>>>();
-        let shards = said["shards"].as_array()?.iter().map(shard).collect::<Option<_>>()?;
-        Some(Placement { epoch: said["epoch"].as_u64()?, shards })
+        let api::Placement { epoch, shards, .. } = api::Placement::deserialize(said).ok()?;
+        let shards = shards.into_iter().map(|shard| shard.replicas.into_iter().map(copy).collect());
+        Some(Placement { epoch, shards: shards.collect() })
     }
 }
 
 /// From `/api/v1/status/cluster` and the placement of the same epoch. `me` is who we are as the holder of the lease.
 pub fn database(said: &Value, placement: &Placement, me: &str) -> Option<Database> {
-    let nodes: BTreeMap<String, Node> = said["nodes"].as_array()?.iter().filter_map(node).collect();
-    let gone = said["gone"].as_array().into_iter().flatten();
-    let gone =
-        gone.filter_map(|gone| instance_of_address(gone["address"].as_str()?)).map(str::to_owned).collect();
-    let holder = said["autopilot"]["lease"]["holder"].as_str();
+    let status = api::ClusterStatus::deserialize(said).ok()?;
+    let gone = status.gone.iter().filter_map(|gone| instance_of_address(&gone.address));
     Some(Database {
-        cluster_id: said["cluster"].as_str()?.to_owned(),
-        epoch: said["epoch"].as_u64()?,
-        has_leader: said["leader"].is_string(),
-        has_data: said["has_data"] != false,
-        factor: usize::try_from(said["replication_factor"].as_u64()?).ok()?,
-        nodes,
-        gone,
+        cluster_id: status.cluster,
+        epoch: status.epoch,
+        has_leader: status.leader.is_some(),
+        has_data: status.has_data != Some(false),
+        factor: usize::from(status.replication_factor),
+        nodes: status.nodes.into_iter().filter_map(node).collect(),
+        gone: gone.map(str::to_owned).collect(),
         shards: placement.shards.clone(),
-        jobs: said["jobs"].as_array().into_iter().flatten().filter_map(job).collect(),
-        lease_is_ours: holder == Some(me),
+        jobs: status.jobs.into_iter().filter_map(job).collect(),
+        lease_is_ours: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
     })
 }
 
-fn node(said: &Value) -> Option<(String, Node)> {
-    let state = match said["member_state"].as_str().or_else(|| said["state"].as_str())? {
-        "joining" => NodeState::Standby,
-        "draining" => NodeState::Draining,
-        "lost" => NodeState::Lost,
-        "gone" => return None,
-        _ => NodeState::Up,
+fn node(member: api::Member) -> Option<(String, Node)> {
+    let state = match member.member_state.unwrap_or_else(|| api::MemberState::from_word(&member.state)) {
+        api::MemberState::Joining => NodeState::Standby,
+        api::MemberState::Draining => NodeState::Draining,
+        api::MemberState::Lost => NodeState::Lost,
+        api::MemberState::Gone => return None,
+        api::MemberState::Up | api::MemberState::Unknown => NodeState::Up,
     };
-    let health = match said["health"].as_str()? {
-        "up" => Health::Up,
-        "suspect" => Health::Suspect,
-        _ => Health::Down,
+    let health = match member.health {
+        api::Health::Up => Health::Up,
+        api::Health::Suspect => Health::Suspect,
+        api::Health::Down | api::Health::Unknown => Health::Down,
     };
-    let number = |value: &Value| value.as_u64().and_then(|number| u32::try_from(number).ok());
-    let heard = &said["seen_by"];
+    let filling = member.filling.unwrap_or_default();
     let node = Node {
-        instance: instance_of_address(said["address"].as_str()?)?.to_owned(),
+        instance: instance_of_address(&member.address)?.to_owned(),
         state,
         health,
-        heard_by: number(&heard["count"]).zip(number(&heard["of"])),
-        bytes_left: said["filling"]["bytes"].as_u64().unwrap_or(0),
-        eta_s: said["filling"]["eta_s"].as_u64(),
-        version: said["version"].as_str().unwrap_or_default().to_owned(),
+        heard_by: member.seen_by.map(|seen| (seen.count, seen.of)),
+        bytes_left: filling.bytes,
+        eta_s: filling.eta_s,
+        version: member.version.unwrap_or_default(),
     };
-    Some((said["id"].as_str()?.to_owned(), node))
+    Some((member.id, node))
 }
 
-/// Namespaces with their settings, from `GET /api/v1/admin/namespaces`.
+/// Namespaces with their settings, from `GET /api/v1/admin/namespaces`. They are read as a map, since the operator compares settings by name.
 pub fn namespaces(said: &Value) -> Option<BTreeMap<String, Settings>> {
     let namespace = |said: &Value| {
         let mut settings: Settings = said
@@ -139,19 +136,9 @@ pub fn namespaces(said: &Value) -> Option<BTreeMap<String, Settings>> {
 }
 
 /// A job at work.
-fn job(said: &Value) -> Option<Job> {
-    let text = |key: &str| said[key].as_str().map(str::to_owned);
-    let active = matches!(said["state"].as_str()?, "running" | "paused");
-    let id = said["id"].as_u64()?;
-    active.then(|| Job {
-        id,
-        kind: text("kind").unwrap_or_default(),
-        leaving: text("leaving"),
-        coming: text("coming"),
-        bytes: said["bytes"].as_u64().unwrap_or(0),
-        bytes_left: said["bytes_left"].as_u64(),
-        eta_s: said["eta_s"].as_u64(),
-    })
+fn job(job: api::Job) -> Option<Job> {
+    let api::Job { id, kind, state, leaving, coming, bytes, bytes_left, eta_s, .. } = job;
+    state.is_active().then_some(Job { id, kind, leaving, coming, bytes, bytes_left, eta_s })
 }
 
 #[cfg(test)]
@@ -162,7 +149,7 @@ mod tests {
 
     const NODE: &str = "0a0b0c0d0e0f01020304050607080900";
 
-    /// As a node of the database says it (`server/src/http/cluster.rs`).
+    /// As a node of the database says it (`server/src/http/overview.rs`).
     fn status() -> Value {
         let address = |instance: &str| format!("{instance}.metrics-nodes.db.svc:7421");
         json!({

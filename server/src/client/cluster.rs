@@ -1,40 +1,43 @@
 //! `sarsen cluster …`: nodes, and who holds what.
 
-use super::{Output, autopilot, http, jobs, operation, query, table};
+use super::{Output, autopilot, http, jobs, operation, query, read, table};
 use crate::args::{ClusterCommand, Remote};
 use crate::time::print_duration_ms;
-use serde_json::{Value, json};
+use api::{ClusterStatus, OperationRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Asks and prints.
 pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
+    let about = |node| OperationRequest { node: Some(node), ..Default::default() };
     match command {
         ClusterCommand::Create(remote) => create(&remote),
         ClusterCommand::Nodes(remote) => nodes(&remote),
         ClusterCommand::Placement(remote) => placement(&remote),
         ClusterCommand::Shards { all, remote } => shards(&remote, all),
-        ClusterCommand::Add { node, how } => operation::run("add", json!({ "node": node }), &how),
-        ClusterCommand::Drain { node, how } => operation::run("drain", json!({ "node": node }), &how),
-        ClusterCommand::Heal { node, how } => operation::run("heal", json!({ "node": node }), &how),
+        ClusterCommand::Add { node, how } => operation::run("add", about(node), &how),
+        ClusterCommand::Drain { node, how } => operation::run("drain", about(node), &how),
+        ClusterCommand::Heal { node, how } => operation::run("heal", about(node), &how),
         ClusterCommand::Remove { node, lost, how } => {
-            operation::run("remove", json!({ "node": node, "lost": lost }), &how)
+            operation::run("remove", OperationRequest { lost, ..about(node) }, &how)
         }
         ClusterCommand::Replace { old, new, lost, how } => {
-            operation::run("replace", json!({ "old": old, "new": new, "lost": lost }), &how)
+            let request = OperationRequest { old: Some(old), new: Some(new), lost, ..Default::default() };
+            operation::run("replace", request, &how)
         }
-        ClusterCommand::Rebalance { how } => operation::run("rebalance", json!({}), &how),
+        ClusterCommand::Rebalance { how } => operation::run("rebalance", OperationRequest::default(), &how),
         ClusterCommand::Autopilot(command) => autopilot::run(&command),
         ClusterCommand::ReplicationFactor { factor, how } => {
-            operation::run("replication-factor", json!({ "factor": factor }), &how)
+            let request = OperationRequest { factor: Some(factor), ..Default::default() };
+            operation::run("replication-factor", request, &how)
         }
     }
 }
 
 /// Whether the data is safe, then the nodes.
-pub fn print_summary(cluster: &Value) -> anyhow::Result<()> {
+pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
     // A node of an earlier version has no title.
-    let title = cluster["title"].as_str().unwrap_or(text(&cluster["safety"])).to_uppercase();
-    println!("{title}: {}\n", text(&cluster["summary"]));
+    let title = if cluster.title.is_empty() { cluster.safety.word() } else { &cluster.title }.to_uppercase();
+    println!("{title}: {}\n", cluster.summary);
     print_nodes(cluster)?;
     for (name, why) in reasons(cluster) {
         println!("node {name} {why}");
@@ -48,53 +51,50 @@ pub fn print_summary(cluster: &Value) -> anyhow::Result<()> {
 }
 
 /// The nodes of which there is more to say than a word, each with a sentence.
-fn reasons(cluster: &Value) -> Vec<(String, String)> {
+fn reasons(cluster: &ClusterStatus) -> Vec<(String, String)> {
     let names = short_names(cluster);
-    let why = |node: &Value| {
-        Some((names[text(&node["id"])].clone(), operation::shortened(node["why"].as_str()?, &names)))
+    let why = |node: &api::Member| {
+        Some((names[&node.id].clone(), operation::shortened(node.why.as_ref()?, &names)))
     };
-    list(&cluster["nodes"]).filter_map(why).collect()
+    cluster.nodes.iter().filter_map(why).collect()
 }
 
 /// The jobs at work, what is left to be copied, and what stands in the way. Nothing if there is nothing to do.
-fn work(cluster: &Value) -> String {
+fn work(cluster: &ClusterStatus) -> String {
     let names = short_names(cluster);
-    let active = |job: &&Value| matches!(text(&job["state"]), "running" | "paused");
-    let active: Vec<Value> = list(&cluster["jobs"]).filter(active).cloned().collect();
+    let active: Vec<api::Job> = cluster.jobs.iter().filter(|job| job.state.is_active()).cloned().collect();
     let mut out = if active.is_empty() { String::new() } else { jobs::render(&active, &names) };
-    let moves = &cluster["moves"];
-    let number = |key: &str| moves[key].as_u64().unwrap_or(0);
-    if number("copies") > 0 {
-        let (copies, copy) = (number("copies"), if number("copies") == 1 { "copy" } else { "copies" });
-        out.push_str(&format!("{copies} {copy} to be made, {}", table::bytes(number("bytes"))));
-        if let Some(rate) = moves["bytes_per_second"].as_u64() {
+    let moves = &cluster.moves;
+    if moves.copies > 0 {
+        let (copies, copy) = (moves.copies, if moves.copies == 1 { "copy" } else { "copies" });
+        out.push_str(&format!("{copies} {copy} to be made, {}", table::bytes(moves.bytes)));
+        if let Some(rate) = moves.bytes_per_second {
             out.push_str(&format!(" at {}/s", table::bytes(rate)));
         }
-        if let Some(eta) = moves["eta_s"].as_i64() {
-            out.push_str(&format!(", done in about {}", print_duration_ms(eta * 1000)));
+        if let Some(eta) = moves.eta_s {
+            out.push_str(&format!(", done in about {}", table::seconds(eta)));
         }
         out.push('\n');
     }
-    for why in list(&cluster["waits_for"]) {
-        out.push_str(&format!("waits: {}\n", operation::shortened(text(why), &names)));
+    for why in &cluster.waits_for {
+        out.push_str(&format!("waits: {}\n", operation::shortened(why, &names)));
     }
-    for why in autopilot::stands_still(&cluster["autopilot"]) {
+    for why in autopilot::stands_still(&cluster.autopilot) {
         out.push_str(&format!("autopilot: {}\n", operation::shortened(&why, &names)));
     }
     out
 }
 
 /// How this node's copies come to be like the others': repair, hints, damage. Nothing of a node that is alone.
-pub fn healing(cluster: &Value) -> Vec<(&'static str, String)> {
-    if list(&cluster["nodes"]).count() < 2 {
+pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
+    if cluster.nodes.len() < 2 {
         return Vec::new();
     }
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
     let several =
         |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
-    let repair = &cluster["repair"];
-    let due = number(&repair["running"]) + number(&repair["waiting"]);
-    let progress = match (due, number(&repair["eta_ms"])) {
+    let repair = &cluster.repair;
+    let due = repair.running + repair.waiting;
+    let progress = match (due, repair.eta_ms) {
         (0, _) => "all copies were compared".to_string(),
         (due, 0) => format!("{} due", several(due, "comparison", "comparisons")),
         (due, eta_ms) => format!(
@@ -103,30 +103,32 @@ pub fn healing(cluster: &Value) -> Vec<(&'static str, String)> {
             print_duration_ms(i64::try_from(eta_ms).unwrap_or(i64::MAX))
         ),
     };
-    let differ = match number(&repair["divergent_now"]) {
+    let differ = match repair.divergent_now {
         0 => "no window differs".to_string(),
         count => format!("{} when last compared", several(count, "window differed", "windows differed")),
     };
     let fetched = format!(
         "{} fetched ({})",
-        several(number(&repair["rows_fetched"]), "sample", "samples"),
-        table::bytes(number(&repair["bytes_fetched"]))
+        several(repair.rows_fetched, "sample", "samples"),
+        table::bytes(repair.bytes_fetched)
     );
-    let hints = &cluster["hints"];
+    let hints = &cluster.hints;
     let names = short_names(cluster);
-    let waiting: Vec<String> = list(&hints["nodes"])
+    let waiting: Vec<String> = hints
+        .nodes
+        .iter()
         .map(|node| {
-            let id = text(&node["id"]);
-            let name = names.get(id).map_or(id, String::as_str);
-            format!("{} for {name}", table::bytes(number(&node["bytes"])))
+            let id = &node.id;
+            let name = names.get(id).unwrap_or(id);
+            format!("{} for {name}", table::bytes(node.bytes))
         })
         .collect();
     let waiting = if waiting.is_empty() { "none wait".to_string() } else { waiting.join(", ") };
-    let dropped = match number(&hints["dropped"]) {
+    let dropped = match hints.dropped {
         0 => String::new(),
         count => format!("; {count} dropped, which repair brings"),
     };
-    let shards: BTreeSet<u64> = list(&cluster["damage"]).map(|damage| number(&damage["shard"])).collect();
+    let shards: BTreeSet<u16> = cluster.damage.iter().map(|damage| damage.shard).collect();
     let damage = match shards.len() as u64 {
         0 => "none".to_string(),
         count => format!(
@@ -136,7 +138,7 @@ pub fn healing(cluster: &Value) -> Vec<(&'static str, String)> {
     };
     vec![
         ("repair", format!("{progress}; {differ}; {fetched}")),
-        ("hints", format!("{waiting}; {} replayed{dropped}", number(&hints["replayed"]))),
+        ("hints", format!("{waiting}; {} replayed{dropped}", hints.replayed)),
         ("damage", damage),
     ]
 }
@@ -146,10 +148,11 @@ fn create(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return query::print_json(&made);
     }
+    let made: api::Created = read(&made)?;
     println!(
         "node {} has made cluster {}; the others that wait for one join it by themselves",
-        text(&made["node"]),
-        text(&made["cluster"])
+        made.node,
+        made.cluster.unwrap_or_default()
     );
     Ok(())
 }
@@ -158,45 +161,41 @@ fn nodes(remote: &Remote) -> anyhow::Result<()> {
     let cluster = http::get(&remote.url, "/api/v1/status/cluster", &[])?.data;
     match remote.output {
         Output::Json => query::print_json(&cluster["nodes"]),
-        Output::Table => print_nodes(&cluster),
+        Output::Table => print_nodes(&read(&cluster)?),
     }
 }
 
-fn print_nodes(cluster: &Value) -> anyhow::Result<()> {
+fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
     let names = short_names(cluster);
-    let row = |node: &Value| {
-        let name = &names[text(&node["id"])];
+    let row = |node: &api::Member| {
+        let name = &names[&node.id];
+        let is_leader = cluster.leader.as_ref() == Some(&node.id);
         let mut roles = Vec::new();
-        for (is, role) in [
-            (node["id"] == cluster["me"], "asked"),
-            (node["id"] == cluster["leader"], "leader"),
-            (node["voter"] == true && node["id"] != cluster["leader"], "voter"),
-        ] {
+        for (is, role) in
+            [(node.id == cluster.me, "asked"), (is_leader, "leader"), (node.voter && !is_leader, "voter")]
+        {
             roles.extend(is.then_some(role));
         }
         vec![
             name.clone(),
-            text(&node["state"]).to_string(),
-            Some(text(&node["zone"])).filter(|zone| !zone.is_empty()).unwrap_or("-").to_string(),
-            text(&node["address"]).to_string(),
-            text(&node["http_address"]).to_string(),
-            node["shards"].to_string(),
-            disk(&node["disk"]),
+            node.state.clone(),
+            Some(node.zone.as_str()).filter(|zone| !zone.is_empty()).unwrap_or("-").to_string(),
+            node.address.clone(),
+            node.http_address.clone(),
+            node.shards.to_string(),
+            node.disk.as_ref().map_or("-".to_owned(), disk),
             roles.join(", "),
         ]
     };
     // Those of one domain together.
-    let mut nodes: Vec<&Value> = list(&cluster["nodes"]).collect();
-    nodes.sort_by_key(|node| (text(&node["zone"]), text(&node["address"])));
+    let mut nodes: Vec<&api::Member> = cluster.nodes.iter().collect();
+    nodes.sort_by_key(|node| (&node.zone, &node.address));
     let rows: Vec<Vec<String>> = nodes.into_iter().map(row).collect();
     Ok(table::print(&["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DISK FREE", "ROLE"], &rows)?)
 }
 
-fn disk(disk: &Value) -> String {
-    match (disk["free_bytes"].as_u64(), disk["total_bytes"].as_u64()) {
-        (Some(free), Some(total)) => format!("{} of {}", table::bytes(free), table::bytes(total)),
-        _ => "-".to_string(),
-    }
+fn disk(disk: &api::Disk) -> String {
+    format!("{} of {}", table::bytes(disk.free_bytes), table::bytes(disk.total_bytes))
 }
 
 fn placement(remote: &Remote) -> anyhow::Result<()> {
@@ -204,55 +203,57 @@ fn placement(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return query::print_json(&placement);
     }
-    let names = short_names(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data);
-    println!("epoch {}, {} copies wanted\n", placement["epoch"], placement["replication_factor"]);
-    let rows: Vec<Vec<String>> = list(&placement["shards"])
-        .map(|shard| vec![shard["shard"].to_string(), replicas(shard, &names)])
-        .collect();
+    let names = fetch_names(remote)?;
+    let placement: api::Placement = read(&placement)?;
+    println!("epoch {}, {} copies wanted\n", placement.epoch, placement.replication_factor);
+    let rows: Vec<Vec<String>> =
+        placement.shards.iter().map(|shard| vec![shard.shard.to_string(), replicas(shard, &names)]).collect();
     Ok(table::print(&["SHARD", "NODES"], &rows)?)
 }
 
 fn shards(remote: &Remote, all: bool) -> anyhow::Result<()> {
-    let placement = http::get(&remote.url, "/api/v1/status/placement", &[])?.data;
-    let shown = list(&placement["shards"]).filter(|shard| all || shard["state"] != "ok");
+    let data = http::get(&remote.url, "/api/v1/status/placement", &[])?.data;
+    let placement: api::Placement = read(&data)?;
+    let shown = placement.shards.iter().filter(|shard| all || shard.state != api::ShardState::Ok);
     if remote.output == Output::Json {
-        return query::print_json(&Value::Array(shown.cloned().collect()));
+        let shards = shown.map(|shard| data["shards"][usize::from(shard.shard)].clone());
+        return query::print_json(&shards.collect());
     }
-    let names = short_names(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data);
+    let names = fetch_names(remote)?;
     let rows: Vec<Vec<String>> = shown
         .map(|shard| {
             vec![
-                shard["shard"].to_string(),
-                text(&shard["state"]).replace('_', "-"),
-                format!("{} of {}", shard["live"], placement["replication_factor"]),
-                shard["need"].to_string(),
+                shard.shard.to_string(),
+                shard.state.word().replace('_', "-"),
+                format!("{} of {}", shard.live, placement.replication_factor),
+                shard.need.to_string(),
                 replicas(shard, &names),
             ]
         })
         .collect();
     if rows.is_empty() {
-        println!("every shard has its {} copies", placement["replication_factor"]);
+        println!("every shard has its {} copies", placement.replication_factor);
         return Ok(());
     }
     Ok(table::print(&["SHARD", "STATE", "COPIES", "NEEDS", "NODES"], &rows)?)
 }
 
 /// The nodes of a shard, with what is special about their copies.
-fn replicas(shard: &Value, names: &BTreeMap<String, String>) -> String {
-    let replica = |replica: &Value| {
-        let id = text(&replica["node"]);
-        let name = names.get(id).map_or(id, String::as_str);
-        match text(&replica["state"]) {
-            "available" => name.to_string(),
-            state => format!("{name} ({state})"),
+fn replicas(shard: &api::PlacedShard, names: &BTreeMap<String, String>) -> String {
+    let replica = |replica: &api::Replica| {
+        let id = &replica.node;
+        let name = names.get(id).unwrap_or(id);
+        match replica.state {
+            api::ReplicaState::Available => name.to_string(),
+            state => format!("{name} ({})", state.word()),
         }
     };
-    list(&shard["replicas"]).map(replica).collect::<Vec<_>>().join("  ")
+    shard.replicas.iter().map(replica).collect::<Vec<_>>().join("  ")
 }
 
 /// By id: as much of its beginning as tells it from the other nodes, and no less than eight digits.
-pub fn short_names(cluster: &Value) -> BTreeMap<String, String> {
-    let ids: Vec<&str> = list(&cluster["nodes"]).map(|node| text(&node["id"])).collect();
+pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
+    let ids: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
     let cut = |length: usize| ids.iter().map(|id| id.get(..length).unwrap_or(id)).collect::<Vec<_>>();
     let distinct = |length: &usize| {
         let mut short = cut(*length);
@@ -263,23 +264,33 @@ pub fn short_names(cluster: &Value) -> BTreeMap<String, String> {
     ids.iter().map(ToString::to_string).zip(cut(length).into_iter().map(str::to_string)).collect()
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+/// Asks for the status of the cluster.
+pub fn fetch(remote: &Remote) -> anyhow::Result<ClusterStatus> {
+    read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data)
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("-")
+/// Asks for the [`short_names`] of the nodes.
+pub fn fetch_names(remote: &Remote) -> anyhow::Result<BTreeMap<String, String>> {
+    Ok(short_names(&fetch(remote)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
+
+    /// A status with these fields, and those that every status has.
+    fn status(fields: &Value) -> ClusterStatus {
+        let mut all = json!({ "cluster": "c", "epoch": 1, "replication_factor": 3 });
+        all.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        read(&all).unwrap()
+    }
 
     #[test]
     fn names_are_as_short_as_they_can_be_told_apart() {
         let of = |ids: &[&str]| {
             let nodes: Vec<Value> = ids.iter().map(|id| json!({ "id": id })).collect();
-            short_names(&json!({ "nodes": nodes })).into_values().collect::<Vec<_>>()
+            short_names(&status(&json!({ "nodes": nodes }))).into_values().collect::<Vec<_>>()
         };
         assert_eq!(of(&["0123456789abcdef", "fedcba9876543210"]), ["01234567", "fedcba98"]);
         assert_eq!(of(&["0123456789abcdef", "0123456789abcdff"]), ["0123456789abcde", "0123456789abcdf"]);
@@ -289,7 +300,7 @@ mod tests {
     #[test]
     fn repair_hints_and_damage_are_told_in_a_line_each() {
         let told = |cluster: &Value| -> Vec<String> {
-            healing(cluster).into_iter().map(|(key, text)| format!("{key}: {text}")).collect()
+            healing(&status(cluster)).into_iter().map(|(key, text)| format!("{key}: {text}")).collect()
         };
         assert_eq!(told(&json!({ "nodes": [{ "id": "1" }] })), [""; 0]);
         let nodes = json!([{ "id": "0123456789abcdef" }, { "id": "fedcba9876543210" }]);
@@ -321,7 +332,7 @@ mod tests {
     fn work_and_what_it_waits_for_is_told_and_nothing_where_there_is_none() {
         let nodes = json!([{ "id": "0123456789abcdef" }, { "id": "fedcba9876543210" }]);
         let idle = json!({ "nodes": nodes, "jobs": [{ "id": 1, "state": "done" }], "moves": { "copies": 0 }, "waits_for": [] });
-        assert_eq!(work(&idle), "");
+        assert_eq!(work(&status(&idle)), "");
         let busy = json!({
             "nodes": nodes,
             "jobs": [{ "id": 1, "state": "done" }, {
@@ -332,7 +343,7 @@ mod tests {
             "waits_for": ["2 copies wait for node 0123456789abcdef, which is down"],
             "autopilot": { "paused": false, "lease": null, "held": "node fedcba9876543210 still hears node 0123456789abcdef" },
         });
-        insta::assert_snapshot!(work(&busy), @r"
+        insta::assert_snapshot!(work(&status(&busy)), @r"
         JOB  WHAT            PHASE    DONE  COPIES  BYTES             RATE  LEFT  SINCE                 BY
           2  drain fedcba98  copying  12 %  1 of 8  512 B of 4.0 KiB  -     -     1970-01-01T00:00:00Z  ada
         9 copies to be made, 4.5 KiB at 512 B/s, done in about 9s
@@ -344,6 +355,7 @@ mod tests {
     #[test]
     fn what_is_special_about_a_copy_is_said() {
         let shard = json!({ "replicas": [{ "node": "a", "state": "available" }, { "node": "b", "state": "leaving" }] });
+        let shard = read(&shard).unwrap();
         assert_eq!(replicas(&shard, &BTreeMap::from([("a".to_string(), "A".to_string())])), "A  b (leaving)");
     }
 }

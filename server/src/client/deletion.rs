@@ -1,6 +1,6 @@
 //! `sarsen delete`.
 
-use super::{Output, http, query};
+use super::{Output, http, query, read};
 use crate::args::{Between, Remote};
 use crate::time;
 use anyhow::bail;
@@ -17,7 +17,8 @@ pub fn run(
     let params = query::lookup(selectors, between, None, time::now())?;
     let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
     let found = http::send("POST", &remote.url, DELETE, &counted, None)?.data;
-    let told = format!("{} samples of {} series", found["samples"], found["series"]);
+    let api::Matched { series, samples } = read(&found)?;
+    let told = format!("{samples} samples of {series} series");
     let is_done = yes && !dry_run;
     if is_done {
         http::send("POST", &remote.url, DELETE, &params, None)?;

@@ -1,12 +1,13 @@
 //! `sarsen jobs …`: the work on a cluster.
 
-use super::{Output, cluster, http, operation, query, table};
+use super::{Output, cluster, http, operation, query, read, table};
 use crate::args::{JobsCommand, OneJob, Remote};
 use crate::config::{Bytes, Setting};
-use crate::time::{print_duration_ms, print_rfc3339};
+use crate::time::print_rfc3339;
 use anyhow::{Context, bail};
+use api::{Job, JobState};
 use model::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -41,7 +42,7 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
             Some(rate.with_context(|| format!("the rate is {} a second, or `default`", Bytes::EXPECTS))?.0)
         }
     };
-    let body = json!({ "bytes_per_second": bytes });
+    let body = json!(api::Throttle { bytes_per_second: bytes });
     let data = http::send("POST", &remote.url, "/api/v1/admin/cluster/throttle", &[], Some(&body))?.data;
     match (remote.output, bytes) {
         (Output::Json, _) => return query::print_json(&data),
@@ -68,68 +69,60 @@ fn list(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return query::print_json(&jobs);
     }
-    let jobs = jobs.as_array().map(Vec::as_slice).unwrap_or_default();
+    let jobs: Vec<Job> = read(&jobs)?;
     if jobs.is_empty() {
         println!("there was no job yet");
         return Ok(());
     }
-    let names = cluster::short_names(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data);
-    print!("{}", render(jobs, &names));
+    let names = cluster::fetch_names(remote)?;
+    print!("{}", render(&jobs, &names));
     Ok(())
 }
 
 /// Jobs as a table, and below it what they wait for and why they failed.
-pub fn render(jobs: &[Value], names: &BTreeMap<String, String>) -> String {
+pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
     // Nodes that are gone have no name any more.
     let mut names = names.clone();
-    for id in jobs.iter().flat_map(|job| [&job["leaving"], &job["coming"]]).filter_map(Value::as_str) {
+    for id in jobs.iter().flat_map(|job| [&job.leaving, &job.coming]).flatten() {
         names.entry(id.to_owned()).or_insert_with(|| id.chars().take(8).collect());
     }
     let names = &names;
     let rows = jobs.iter().map(|job| {
-        let done = |key: &str| match (
-            job[key].as_u64().unwrap_or(0),
-            job[format!("{key}_left").as_str()].as_u64(),
-        ) {
-            (total, Some(left)) => (total - left.min(total), total),
-            (total, None) if job["state"] == "done" => (total, total),
-            (total, None) => (0, total),
+        let done = |total: u64, left: Option<u64>| match left {
+            Some(left) => total.saturating_sub(left),
+            None if job.state == JobState::Done => total,
+            None => 0,
         };
-        let (copies, of_copies) = done("copies");
-        let (bytes, of_bytes) = done("bytes");
-        let created = job["created_ms"].as_i64().unwrap_or(0);
+        let (copies, bytes) = (done(job.copies, job.copies_left), done(job.bytes, job.bytes_left));
+        let created = i64::try_from(job.created_ms).unwrap_or(0);
         vec![
-            job["id"].to_string(),
-            operation::shortened(text(job, "what"), names),
-            text(job, "phase").to_owned(),
+            job.id.to_string(),
+            operation::shortened(&job.what, names),
+            job.phase.clone(),
             percent(job),
-            format!("{copies} of {of_copies}"),
-            format!("{} of {}", table::bytes(bytes), table::bytes(of_bytes)),
-            job["bytes_per_second"].as_u64().map_or("-".into(), |rate| format!("{}/s", table::bytes(rate))),
-            job["eta_s"].as_i64().map_or("-".into(), |eta| print_duration_ms(eta * 1000)),
+            format!("{copies} of {}", job.copies),
+            format!("{} of {}", table::bytes(bytes), table::bytes(job.bytes)),
+            job.bytes_per_second.map_or("-".into(), |rate| format!("{}/s", table::bytes(rate))),
+            job.eta_s.map_or("-".into(), table::seconds),
             print_rfc3339(Timestamp(created / 1000 * 1000)).replace(".000Z", "Z"),
-            text(job, "by").to_owned(),
+            job.by.clone(),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let header = ["JOB", "WHAT", "PHASE", "DONE", "COPIES", "BYTES", "RATE", "LEFT", "SINCE", "BY"];
     let mut out = table::render(&header, &rows);
     for job in jobs {
-        for (key, words) in [("waits_for", "waits"), ("error", "failed")] {
-            if let Some(why) = job[key].as_str() {
-                out.push_str(&format!("job {} {words}: {}\n", job["id"], operation::shortened(why, names)));
+        for (why, words) in [(&job.waits_for, "waits"), (&job.error, "failed")] {
+            if let Some(why) = why {
+                out.push_str(&format!("job {} {words}: {}\n", job.id, operation::shortened(why, names)));
             }
         }
     }
     out
 }
 
-fn text<'a>(job: &'a Value, key: &str) -> &'a str {
-    job[key].as_str().unwrap_or("-")
-}
-
-fn percent(job: &Value) -> String {
-    job["percent"].as_f64().map_or("-".into(), |percent| format!("{} %", percent.floor()))
+fn percent(job: &Job) -> String {
+    job.percent.map_or("-".into(), |percent| format!("{} %", percent.floor()))
 }
 
 fn step(job: &OneJob, step: &str, means: &str) -> anyhow::Result<()> {
@@ -138,7 +131,7 @@ fn step(job: &OneJob, step: &str, means: &str) -> anyhow::Result<()> {
     match remote.output {
         Output::Json => query::print_json(&data),
         Output::Table => {
-            println!("job {id} ({}) {means}", text(&data["job"], "what"));
+            println!("job {id} ({}) {means}", read::<api::JobAnswer>(&data)?.job.unwrap_or_default().what);
             Ok(())
         }
     }
@@ -150,33 +143,34 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     let terminal = std::io::stdout().is_terminal() && remote.output == Output::Table;
     let mut last = String::new();
     loop {
-        let job = http::get(&remote.url, &format!("{PATH}/{id}"), &[])
+        let data = http::get(&remote.url, &format!("{PATH}/{id}"), &[])
             .with_context(|| {
                 format!("job {id} does not need this to go on; {} returns to it", return_to(id, remote))
             })?
             .data;
+        let job: Job = read(&data)?;
         let line = match remote.output {
-            Output::Json => job.to_string(),
+            Output::Json => data.to_string(),
             Output::Table => progress(&job),
         };
         let mut out = std::io::stdout().lock();
         if terminal {
             // To the beginning of the line, and what is left of the one before is cleared.
-            write!(out, "\r{} {line}\x1b[K", bar(job["percent"].as_f64().unwrap_or(0.0)))?;
+            write!(out, "\r{} {line}\x1b[K", bar(job.percent.unwrap_or(0.0)))?;
         } else if line != last {
             writeln!(out, "{line}")?;
         }
         out.flush()?;
         last = line;
-        let over = !matches!(text(&job, "state"), "running" | "paused");
+        let over = !job.state.is_active();
         if terminal && over {
             writeln!(out)?;
         }
-        match text(&job, "state") {
-            "running" | "paused" => {}
-            "done" => return Ok(()),
-            "failed" => bail!("job {id} failed: {}", text(&job, "error")),
-            other => bail!("job {id} was {other}"),
+        match job.state {
+            JobState::Running | JobState::Paused => {}
+            JobState::Done => return Ok(()),
+            JobState::Failed => bail!("job {id} failed: {}", job.error.unwrap_or_default()),
+            other => bail!("job {id} was {}", other.word()),
         }
         let interrupted = runtime.block_on(async {
             tokio::select! {
@@ -197,19 +191,21 @@ fn bar(percent: f64) -> String {
 }
 
 /// How far a job is, in a line.
-fn progress(job: &Value) -> String {
-    let mut parts = vec![format!("{} {}", percent(job), text(job, "phase"))];
-    if let (Some(left), Some(total)) = (job["copies_left"].as_u64(), job["copies"].as_u64()) {
-        parts.push(format!("{} of {total} copies", total - left.min(total)));
+fn progress(job: &Job) -> String {
+    let mut parts = vec![format!("{} {}", percent(job), job.phase)];
+    if let Some(left) = job.copies_left {
+        parts.push(format!("{} of {} copies", job.copies.saturating_sub(left), job.copies));
     }
-    if let (Some(left), Some(total)) =
-        (job["bytes_left"].as_u64(), job["bytes"].as_u64().filter(|total| *total > 0))
-    {
-        parts.push(format!("{} of {}", table::bytes(total - left.min(total)), table::bytes(total)));
+    if let Some(left) = job.bytes_left.filter(|_| job.bytes > 0) {
+        parts.push(format!(
+            "{} of {}",
+            table::bytes(job.bytes.saturating_sub(left)),
+            table::bytes(job.bytes)
+        ));
     }
-    parts.extend(job["bytes_per_second"].as_u64().map(|rate| format!("{}/s", table::bytes(rate))));
-    parts.extend(job["eta_s"].as_i64().map(|eta| format!("{} left", print_duration_ms(eta * 1000))));
-    parts.extend(job["waits_for"].as_str().map(str::to_owned));
+    parts.extend(job.bytes_per_second.map(|rate| format!("{}/s", table::bytes(rate))));
+    parts.extend(job.eta_s.map(|eta| format!("{} left", table::seconds(eta))));
+    parts.extend(job.waits_for.clone());
     parts.join(", ")
 }
 
@@ -217,8 +213,8 @@ fn progress(job: &Value) -> String {
 mod tests {
     use super::*;
 
-    fn example() -> Value {
-        json!([
+    fn example() -> Vec<Job> {
+        let jobs = json!([
             {
                 "id": 1, "what": "drain fedcba9876543210", "leaving": "fedcba9876543210", "state": "done", "phase": "done", "percent": 100.0, "copies": 8,
                 "bytes": 2048, "copies_left": null, "bytes_left": null, "created_ms": 0, "by": "ada",
@@ -232,13 +228,14 @@ mod tests {
                 "id": 13, "what": "rebalance", "state": "failed", "phase": "failed", "percent": null, "copies": 0, "bytes": 0,
                 "created_ms": 0, "by": "eve", "error": "no way",
             },
-        ])
+        ]);
+        read(&jobs).unwrap()
     }
 
     #[test]
     fn jobs_stand_in_a_table_with_what_they_wait_for_below_it() {
         let names = BTreeMap::from([("0123456789abcdef".to_owned(), "01234567".to_owned())]);
-        insta::assert_snapshot!(render(example().as_array().unwrap(), &names), @r"
+        insta::assert_snapshot!(render(&example(), &names), @r"
         JOB  WHAT            PHASE    DONE   COPIES  BYTES               RATE     LEFT  SINCE                 BY
           1  drain fedcba98  done     100 %  8 of 8  2.0 KiB of 2.0 KiB  -        -     1970-01-01T00:00:00Z  ada
          12  add 01234567    waiting  37 %   3 of 8  1.5 KiB of 4.0 KiB  512 B/s  1m5s  2026-01-02T03:04:05Z  http
@@ -250,7 +247,7 @@ mod tests {
 
     #[test]
     fn how_far_a_job_is_fits_into_a_line() {
-        let lines: Vec<String> = example().as_array().unwrap().iter().map(progress).collect();
+        let lines: Vec<String> = example().iter().map(progress).collect();
         insta::assert_snapshot!(lines.join("\n"), @r"
         100 % done
         37 % waiting, 3 of 8 copies, 1.5 KiB of 4.0 KiB, 512 B/s, 1m5s left, 5 copies wait for node 0123456789abcdef, which is down

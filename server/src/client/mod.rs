@@ -21,3 +21,9 @@ pub enum Output {
     /// The data as the API gives it.
     Json,
 }
+
+/// The `data` of an answer as one of the types of [`api`]. JSON output prints `data` itself, so that it keeps the fields of a newer node.
+fn read<T: serde::de::DeserializeOwned>(data: &serde_json::Value) -> anyhow::Result<T> {
+    T::deserialize(data)
+        .map_err(|error| anyhow::anyhow!("the answer cannot be read: {error}; is it a Sarsen?"))
+}

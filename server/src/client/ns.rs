@@ -1,6 +1,6 @@
 //! `sarsen ns …`: namespaces.
 
-use super::{Output, http, query, table};
+use super::{Output, cluster, http, query, read, table};
 use crate::args::{NsCommand, Remote};
 use crate::config;
 use crate::namespaces::{SETTINGS, Wanted};
@@ -37,15 +37,10 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return query::print_json(&data);
     }
-    let text = |value: &Value| value.as_str().unwrap_or("-").to_string();
-    let rows: Vec<Vec<String>> = data
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|ns| {
-            std::iter::once(text(&ns["name"])).chain(SETTINGS.map(|setting| text(&ns[setting]))).collect()
-        })
-        .collect();
+    let row = |ns: api::Namespace| {
+        vec![ns.name, ns.retention, ns.durability, ns.write_consistency, ns.read_consistency]
+    };
+    let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
     Ok(table::print(&["NAMESPACE", "RETENTION", "DURABILITY", "WRITE", "READ"], &rows)?)
 }
 
@@ -87,19 +82,18 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body)).map(|answer| answer.data)
     };
     let plan = post(true)?;
-    let changes = plan["changes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let shorter = changes.iter().find(|change| change["removes"] == true);
-    let told = shorter.map(|change| hidden(change, &plan["hides"]));
+    let api::NamespaceChanges { changes, hides, .. } = read(&plan)?;
+    let shorter = changes.iter().find(|change| change.removes);
+    let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
         bail!("{told}. Look at it with --dry-run, and confirm with --yes");
     }
-    let done = if dry_run || changes.is_empty() { plan.clone() } else { post(false)? };
+    let done = if dry_run || changes.is_empty() { plan } else { post(false)? };
     if remote.output == Output::Json {
         return query::print_json(&done);
     }
-    for change in changes {
-        let text = |key: &str| change[key].as_str().unwrap_or_default();
-        println!("{}: {} {} -> {}", text("namespace"), text("setting"), text("from"), text("to"));
+    for api::SettingChange { namespace, setting, from, to, .. } in &changes {
+        println!("{namespace}: {setting} {from} -> {to}");
     }
     if let Some(told) = told {
         println!("{told}");
@@ -116,22 +110,21 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
 }
 
 /// What a shorter retention hides, until when it can be taken back, and how.
-fn hidden(change: &Value, hides: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (to, from, namespace) = (text(&change["to"]), text(&change["from"]), text(&change["namespace"]));
+fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
+    let api::SettingChange { namespace, from, to, .. } = change;
     format!(
         "samples older than {to} are hidden: {}. They are removed for good after {} of running time; until then `sarsen ns apply {namespace} retention={from}` brings them back",
-        amount(hides),
-        text(&hides["removed_after"]),
+        amount(&hides.amount),
+        hides.removed_after,
     )
 }
 
 /// How much a node has, for people.
-fn amount(of: &Value) -> String {
-    let bytes = table::bytes(of["bytes"].as_u64().unwrap_or(0));
-    match of["oldest"].as_str() {
+fn amount(of: &api::Amount) -> String {
+    let bytes = table::bytes(of.bytes);
+    match &of.oldest {
         Some(oldest) => {
-            format!("on this node {} ({bytes} of blocks), the oldest from {oldest}", of["samples"])
+            format!("on this node {} ({bytes} of blocks), the oldest from {oldest}", of.samples)
         }
         None => "on this node none".to_owned(),
     }
@@ -139,15 +132,14 @@ fn amount(of: &Value) -> String {
 
 /// Asks all nodes before any removes something.
 fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
-    let status = http::get(&remote.url, "/api/v1/status/cluster", &[])?.data;
-    let nodes = status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let url = |node: &Value| match node["id"] == status["me"] {
+    let api::ClusterStatus { me, nodes, .. } = cluster::fetch(remote)?;
+    let url = |node: &api::Member| match node.id == me {
         true => remote.url.clone(),
-        false => format!("http://{}", node["http_address"].as_str().unwrap_or_default()),
+        false => format!("http://{}", node.http_address),
     };
     let ask = |dry_run: bool| {
-        let body = serde_json::json!({ "dry_run": dry_run, "trust_clock": trust_clock });
-        let one = |node: &Value| {
+        let body = serde_json::json!(api::PurgeRequest { dry_run, trust_clock });
+        let one = |node: &api::Member| {
             let url = url(node);
             let answer = http::send("POST", &url, PURGE, &[], Some(&body));
             answer.map(|answer| (url.clone(), answer.data)).with_context(|| url)
@@ -159,16 +151,12 @@ fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         query::print_json(&removed.iter().cloned().collect::<serde_json::Map<_, _>>().into())?;
     } else {
-        let row = |(url, of): &(String, Value)| {
-            let bytes = table::bytes(of["bytes"].as_u64().unwrap_or(0));
-            vec![
-                url.clone(),
-                of["samples"].to_string(),
-                bytes,
-                of["oldest"].as_str().unwrap_or("-").to_owned(),
-            ]
+        let row = |(url, data): &(String, Value)| {
+            let api::Amount { samples, bytes, oldest } = read(data)?;
+            Ok(vec![url.clone(), samples.to_string(), table::bytes(bytes), oldest.unwrap_or("-".to_owned())])
         };
-        table::print(&["NODE", "SAMPLES", "BLOCKS", "OLDEST"], &removed.iter().map(row).collect::<Vec<_>>())?;
+        let rows = removed.iter().map(row).collect::<anyhow::Result<Vec<_>>>()?;
+        table::print(&["NODE", "SAMPLES", "BLOCKS", "OLDEST"], &rows)?;
     }
     match yes {
         true => println!("removed"),

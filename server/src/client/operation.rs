@@ -1,33 +1,33 @@
 //! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: asks for a job, or for what it would do.
 
-use super::cluster::short_names;
-use super::{Output, http, jobs, query, table};
+use super::cluster::fetch_names;
+use super::{Output, http, jobs, query, read, table};
 use crate::args::Operation;
-use crate::time::print_duration_ms;
-use serde_json::Value;
+use api::Estimate;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
 /// Asks, and prints what would be done, or waits until it is done.
-pub fn run(operation: &str, mut body: Value, how: &Operation) -> anyhow::Result<()> {
+pub fn run(operation: &str, mut body: api::OperationRequest, how: &Operation) -> anyhow::Result<()> {
     let remote = &how.remote;
-    body["dry_run"] = how.dry_run.into();
-    body["by"] = std::env::var("USER").unwrap_or_else(|_| "sarsen cluster".into()).into();
+    body.dry_run = how.dry_run;
+    body.by = Some(std::env::var("USER").unwrap_or_else(|_| "sarsen cluster".into()));
     let path = format!("/api/v1/admin/cluster/{operation}");
-    let data = http::send("POST", &remote.url, &path, &[], Some(&body))?.data;
+    let data = http::send("POST", &remote.url, &path, &[], Some(&json!(body)))?.data;
     if remote.output == Output::Json {
         return query::print_json(&data);
     }
     if how.dry_run {
-        let names = short_names(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data);
-        print!("{}", plan(&data["plan"], &names));
+        let names = fetch_names(remote)?;
+        print!("{}", plan(&read::<api::PlanAnswer>(&data)?.plan, &names));
         return Ok(());
     }
-    let Some(id) = data["job"]["id"].as_u64() else {
+    let Some(api::Job { id, what, .. }) = read::<api::JobAnswer>(&data)?.job else {
         println!("it was done before, by a job that is not remembered any more");
         return Ok(());
     };
-    println!("job {id}: {}", data["job"]["what"].as_str().unwrap_or_default());
+    println!("job {id}: {what}");
     if how.detach || !std::io::stdout().is_terminal() {
         println!("it goes on by itself; {} follows it", jobs::return_to(id, remote));
         return Ok(());
@@ -36,22 +36,20 @@ pub fn run(operation: &str, mut body: Value, how: &Operation) -> anyhow::Result<
 }
 
 /// What would be done, for people.
-fn plan(plan: &Value, names: &BTreeMap<String, String>) -> String {
-    let number = |key: &str| plan[key].as_u64().unwrap_or(0);
-    let node = |id: &Value| match id.as_str() {
-        Some(id) => names.get(id).map_or(id, String::as_str).to_owned(),
+fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
+    let node = |id: &Option<String>| match id {
+        Some(id) => names.get(id).unwrap_or(id).clone(),
         None => "-".to_owned(),
     };
-    let moves = plan["moves"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let rows = moves.iter().map(|step| {
+    let rows = plan.moves.iter().map(|step| {
         vec![
-            step["order"].to_string(),
-            step["shard"].to_string(),
-            node(&step["from"]),
-            node(&step["to"]),
-            step["bytes"].as_u64().filter(|bytes| *bytes > 0).map_or("-".into(), table::bytes),
-            step["live_copies"].to_string(),
-            shortened(step["why"].as_str().unwrap_or_default(), names),
+            step.order.to_string(),
+            step.shard.to_string(),
+            node(&step.from),
+            node(&step.to),
+            Some(step.bytes).filter(|bytes| *bytes > 0).map_or("-".into(), table::bytes),
+            step.live_copies.to_string(),
+            shortened(&step.why, names),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
@@ -61,14 +59,14 @@ fn plan(plan: &Value, names: &BTreeMap<String, String>) -> String {
     } else {
         text.push_str(&table::render(&["ORDER", "SHARD", "FROM", "TO", "BYTES", "LIVE", "WHY"], &rows));
     }
-    let expected = plan["expected_s"].as_i64().map(|s| print_duration_ms(s.max(1) * 1000));
-    let time = match (plan["expected_by"].as_str(), expected) {
-        (Some("measured"), Some(time)) => format!("about {time}, at the pace of the copies under way"),
-        (Some("limit"), Some(time)) => format!(
+    let expected = plan.expected_s.map(|s| table::seconds(s.max(1)));
+    let time = match (plan.expected_by, expected) {
+        (Estimate::Measured, Some(time)) => format!("about {time}, at the pace of the copies under way"),
+        (Estimate::Limit, Some(time)) => format!(
             "{time} or more: nothing was measured yet, and a node takes at most {} a second",
-            table::bytes(number("limit_bytes_per_second"))
+            table::bytes(plan.limit_bytes_per_second)
         ),
-        (Some("nothing is copied"), _) => "nothing is copied".to_owned(),
+        (Estimate::NothingIsCopied, _) => "nothing is copied".to_owned(),
         _ => "unknown: no node has said how much data it has".to_owned(),
     };
     let several =
@@ -77,31 +75,27 @@ fn plan(plan: &Value, names: &BTreeMap<String, String>) -> String {
     let mut line = |key: &str, value: &str| text.push_str(&format!("{key:<14}{value}\n"));
     line(
         "copies",
-        &format!(
-            "{} of {} in all",
-            several(number("copies"), "copy", "copies"),
-            table::bytes(number("bytes"))
-        ),
+        &format!("{} of {} in all", several(plan.copies, "copy", "copies"), table::bytes(plan.bytes)),
     );
     line("time", &time);
     line(
         "safety",
         &format!(
             "every shard keeps {} or more, as long as no node fails",
-            several(number("fewest_live_copies"), "live copy", "live copies")
+            several(plan.fewest_live_copies as u64, "live copy", "live copies")
         ),
     );
-    if number("other_moves") > 0 {
+    if plan.other_moves > 0 {
         line(
             "besides",
-            &format!("{} made for other reasons", several(number("other_moves"), "move is", "moves are")),
+            &format!("{} made for other reasons", several(plan.other_moves as u64, "move is", "moves are")),
         );
     }
-    if let Some(shortfall) = plan["shortfall"].as_str() {
+    if let Some(shortfall) = &plan.shortfall {
         line("but", shortfall);
     }
-    if let Some(shards) = plan["stranded_shards"].as_array().filter(|shards| !shards.is_empty()) {
-        let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
+    if !plan.stranded_shards.is_empty() {
+        let shards: Vec<String> = plan.stranded_shards.iter().map(ToString::to_string).collect();
         line("but", &format!("shards {} have no live copy to make others from", shards.join(", ")));
     }
     text.push_str("nothing was changed (--dry-run)\n");
@@ -116,7 +110,6 @@ pub fn shortened(text: &str, names: &BTreeMap<String, String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn a_plan_says_everything_before_anything_happens() {
@@ -136,7 +129,7 @@ mod tests {
             "shortfall": "replication factor 3 with 2 nodes to hold copies: add 1",
             "stranded_shards": [7, 8],
         });
-        insta::assert_snapshot!(plan(&full, &names), @r"
+        insta::assert_snapshot!(plan(&read(&full).unwrap(), &names), @r"
         ORDER  SHARD  FROM      TO        BYTES    LIVE  WHY
             1      5  a1234567  fedcba98  1.5 KiB     3  node a1234567 is draining
             2     60  a1234567  -         -           3  the shard has 4 copies and needs 3
@@ -150,7 +143,7 @@ mod tests {
         nothing was changed (--dry-run)
         ");
         let limited = json!({ "moves": [], "expected_s": 0, "expected_by": "limit", "copies": 4, "bytes": 5, "limit_bytes_per_second": 1 << 24 });
-        insta::assert_snapshot!(plan(&limited, &names), @r"
+        insta::assert_snapshot!(plan(&read(&limited).unwrap(), &names), @r"
         nothing would move
 
         copies        4 copies of 5 B in all
@@ -159,7 +152,7 @@ mod tests {
         nothing was changed (--dry-run)
         ");
         assert!(
-            plan(&json!({ "expected_s": null, "expected_by": "unknown" }), &names)
+            plan(&read(&json!({ "expected_s": null, "expected_by": "unknown" })).unwrap(), &names)
                 .contains("unknown: no node")
         );
     }

@@ -33,7 +33,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
                 return print_json(part);
             }
             let mut rows = Vec::new();
-            explain(part, 0, &mut rows);
+            explain(&super::read(part)?, 0, &mut rows);
             Ok(table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?)
         }
         QueryCommand::Series { selectors, between, limit, remote } => {
@@ -79,16 +79,15 @@ fn range_params(
 }
 
 /// A row for each part, those inside further to the right.
-fn explain(part: &Value, depth: usize, rows: &mut Vec<Vec<String>>) {
-    let number = |key: &str| part[key].as_u64().unwrap_or_default();
+fn explain(part: &api::ExplainedPart, depth: usize, rows: &mut Vec<Vec<String>>) {
     rows.push(vec![
-        format!("{:.1} ms", part["seconds"].as_f64().unwrap_or_default() * 1000.0),
-        number("series").to_string(),
-        number("samples").to_string(),
-        table::bytes(number("bytes")),
-        format!("{}{}", "  ".repeat(depth), part["expr"].as_str().unwrap_or_default()),
+        format!("{:.1} ms", part.seconds * 1000.0),
+        part.series.to_string(),
+        part.samples.to_string(),
+        table::bytes(part.bytes),
+        format!("{}{}", "  ".repeat(depth), part.expr),
     ]);
-    part["parts"].as_array().into_iter().flatten().for_each(|part| explain(part, depth + 1, rows));
+    part.parts.iter().for_each(|part| explain(part, depth + 1, rows));
 }
 
 fn moment(flag: &str, text: Option<&str>, now: Timestamp) -> anyhow::Result<Option<Timestamp>> {

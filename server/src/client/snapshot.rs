@@ -1,6 +1,6 @@
 //! `sarsen snapshot`.
 
-use super::{Output, http, query, table};
+use super::{Output, http, query, read, table};
 use crate::args::Remote;
 use anyhow::{Context, bail};
 use disk::{OpenMode, RealVfs, Vfs};
@@ -16,15 +16,15 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     }
     let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?.data;
     if let Some(to) = to {
-        let from = taken["path"].as_str().unwrap_or_default().to_owned();
+        let from = read::<api::Snapshot>(&taken)?.path;
         put(Path::new(&from), to).with_context(|| format!("the snapshot stays in {from}"))?;
         taken["path"] = std::path::absolute(to)?.to_string_lossy().into();
     }
     if remote.output == Output::Json {
         return query::print_json(&taken);
     }
-    let bytes = table::bytes(taken["bytes"].as_u64().unwrap_or(0));
-    println!("{}: {} blocks, {bytes}", taken["path"].as_str().unwrap_or_default(), taken["blocks"]);
+    let api::Snapshot { path, blocks, bytes, .. } = read(&taken)?;
+    println!("{path}: {blocks} blocks, {}", table::bytes(bytes));
     Ok(())
 }
 

@@ -1,16 +1,16 @@
 //! `sarsen status`: the first line answers "am I safe?".
 
-use super::{Output, cluster, http, query, table};
+use super::{Output, cluster, http, query, read, table};
 use crate::args::Remote;
-use crate::time::print_duration_ms;
 use serde_json::Value;
 
 /// Asks and prints.
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let mut data = http::status(&remote.url, "/api/v1/status/node")?.data;
+    let node: api::NodeStatus = read(&data)?;
     // A node that starts, or waits for a cluster to join, knows none yet.
-    let cluster = match data["state"].as_str() {
-        Some("starting" | "waiting") => None,
+    let cluster = match node.state {
+        api::Phase::Starting | api::Phase::Waiting => None,
         _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?.data),
     };
     if remote.output == Output::Json {
@@ -19,49 +19,39 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         }
         return query::print_json(&data);
     }
+    let cluster: Option<api::ClusterStatus> = cluster.as_ref().map(read).transpose()?;
     match &cluster {
         Some(cluster) => cluster::print_summary(cluster)?,
-        None => {
-            let state = data["state"].as_str().unwrap_or_default().to_uppercase();
-            println!("{state}: {}\n", data["reason"].as_str().unwrap_or_default());
-        }
+        None => println!("{}: {}\n", node.state.word().to_uppercase(), node.reason),
     }
-    let text = |key: &str| data[key].as_str().unwrap_or("-").to_string();
-    let storage = &data["storage"];
-    let number = |key: &str| storage[key].as_u64().unwrap_or(0);
-    let uptime = data["uptimeSeconds"].as_i64().unwrap_or(0);
-    let durability = match data["durability"].as_str() {
-        Some("interval") => "interval (acknowledged before the fsync: a power cut can lose 200 ms)",
+    let durability = match node.durability.as_str() {
+        "interval" => "interval (acknowledged before the fsync: a power cut can lose 200 ms)",
         _ => "fsync (acknowledged means durable)",
     };
     let mut rows = vec![
-        ("state", format!("{} ({})", text("state"), text("reason"))),
-        ("version", text("version")),
-        ("uptime", print_duration_ms(uptime * 1000)),
-        ("data", text("dataDir")),
-        ("retention", text("retention")),
+        ("state", format!("{} ({})", node.state.word(), node.reason)),
+        ("version", node.version),
+        ("uptime", table::seconds(node.uptime_seconds)),
+        ("data", node.data_dir),
+        ("retention", node.retention),
         ("durability", durability.to_string()),
-        ("memory", table::bytes(data["residentBytes"].as_u64().unwrap_or(0))),
+        ("memory", table::bytes(node.resident_bytes.unwrap_or(0))),
     ];
     rows.extend(cluster.iter().flat_map(cluster::healing));
-    if storage.is_object() {
-        let blocks = format!("{} ({})", number("blocks"), table::bytes(number("blockBytes")));
+    if let Some(storage) = node.storage {
+        let blocks = format!("{} ({})", storage.blocks, table::bytes(storage.block_bytes));
         rows.extend([
-            ("series", format!("{} in memory", number("series"))),
-            ("samples", format!("{} in memory, {} in blocks", number("headSamples"), number("blockSamples"))),
+            ("series", format!("{} in memory", storage.series)),
+            ("samples", format!("{} in memory, {} in blocks", storage.head_samples, storage.block_samples)),
             ("blocks", blocks),
-            ("log", format!("{} segments", number("walSegments"))),
+            ("log", format!("{} segments", storage.wal_segments)),
         ]);
-        for place in storage["suspect"].as_array().into_iter().flatten() {
-            rows.push(("damaged", place.as_str().unwrap_or_default().to_string()));
-        }
+        rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
     }
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
     // Damaged places have a line each already.
-    let conditions = data["conditions"].as_array().into_iter().flatten();
-    rows.extend(conditions.filter(|condition| condition["condition"] != "damage").map(|condition| {
-        ["condition", "text"].map(|key| condition[key].as_str().unwrap_or("-").to_string()).to_vec()
-    }));
+    let conditions = node.conditions.into_iter().filter(|found| found.condition != "damage");
+    rows.extend(conditions.map(|found| vec![found.condition, found.text]));
     Ok(table::print(&["NODE", &remote.url], &rows)?)
 }

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use cluster::node::{Error, Facts};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 
 /// Whoever asks and does not know whether it was heard asks again: 409 with a cluster is "done already", or "it joined that one".
@@ -17,14 +17,14 @@ pub async fn create(State(app): State<Arc<App>>) -> Response {
         return ApiError::busy(app.phase().reason(), 1).into_response();
     };
     match node.create().await {
-        Ok(()) => answer(&told(node.facts())),
+        Ok(()) => answer(&describe(node.facts())),
         Err(error) => refused(error, node.facts()),
     }
 }
 
-fn told(facts: Facts) -> Value {
+fn describe(facts: Facts) -> api::Created {
     let cluster = facts.cluster.map(|cluster| format!("{cluster:032x}"));
-    json!({ "cluster": cluster, "node": facts.node.to_string() })
+    api::Created { cluster, node: facts.node.to_string() }
 }
 
 /// As every error, and with what is known of the node.
@@ -34,6 +34,7 @@ fn refused(error: Error, facts: Facts) -> Response {
         return error.into_response();
     }
     let (kind, _) = error.kind.wire();
-    let body = json!({ "status": "error", "errorType": kind, "error": error.message, "data": told(facts) });
+    let body =
+        json!({ "status": "error", "errorType": kind, "error": error.message, "data": describe(facts) });
     (error.status(), Json(body)).into_response()
 }

@@ -11,15 +11,8 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cluster::node::ReadOptions;
 use model::{Deletion, Matcher, Samples, Selection, SeriesId, Source, TimeRange};
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// What the series of some selectors have in a range.
-struct Found {
-    series: usize,
-    samples: u64,
-}
 
 /// Deletes the samples that there are now of the series that match, on all nodes. With `dry_run=true` they are only counted.
 pub async fn delete_series(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
@@ -46,7 +39,7 @@ async fn deleted(app: &App, request: Request<Body>) -> Result<Response, ApiError
         db.cluster.before_read(app.config.limits.query_timeout).await?;
         let source = db.cluster.source(ReadOptions::default());
         let found = run_blocking(move || Ok(count(&*source, &selectors, range))).await??;
-        return Ok(answer(&json!({ "series": found.series, "samples": found.samples })));
+        return Ok(answer(&found));
     }
     refuse_unless_allowed(app)?;
     db.cluster.delete(selectors, range).await.map_err(failed)?;
@@ -81,9 +74,13 @@ fn refuse_unless_allowed(app: &App) -> Result<(), ApiError> {
     }
 }
 
-fn count(source: &dyn Source, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Found, model::Error> {
+fn count(
+    source: &dyn Source,
+    selectors: &[Vec<Matcher>],
+    range: TimeRange,
+) -> Result<api::Matched, model::Error> {
     let (mut seen, mut samples) = (BTreeSet::<SeriesId>::new(), Samples::default());
-    let mut found = Found { series: 0, samples: 0 };
+    let mut found = api::Matched { series: 0, samples: 0 };
     for selector in selectors {
         let selection = Selection { matchers: selector.clone(), range, series_max: usize::MAX, shards: None };
         let set = source.select(&selection)?;

@@ -3,7 +3,7 @@
 use super::error::{ApiError, Kind};
 use super::params::Params;
 use super::socket::Client;
-use super::{Rejected, form, gzip};
+use super::{Rejected, form, gzip, queries};
 use crate::app::{App, Database};
 use axum::body::Body;
 use axum::extract::State;
@@ -89,11 +89,15 @@ async fn answer(app: Arc<App>, request: Request<Body>, handler: Handler) -> Resu
     let accept = parts.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let accept = accept.unwrap_or_default().to_owned();
     let asked = Asked { now, received, path: parts.uri.path().to_string(), accept, options };
-    let (body, compressed) = evaluate(app, db, asked, move |context| {
+    let record = queries::record(&parts, &params, now);
+    let evaluation = evaluate(app.clone(), db, asked, move |context| {
         let body = handler(context, &params)?;
         Ok(if gzip { gzip::compress(body) } else { (body, false) })
-    })
-    .await?;
+    });
+    let (body, compressed) = match record {
+        Some(record) => app.query_log.follow(record, evaluation).await?,
+        None => evaluation.await?,
+    };
     let mut response = body.into_response();
     if compressed {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));

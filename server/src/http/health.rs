@@ -2,11 +2,12 @@
 
 use super::error::{ApiError, Kind};
 use super::json::Json;
-use super::status::write_conditions;
+use super::json_response;
+use super::status::{list_conditions, start_progress};
 use crate::app::{App, Phase};
 use crate::conditions;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
@@ -21,21 +22,16 @@ pub async fn healthy() -> &'static str {
 /// queries to it otherwise, and none at all when every disk is full. That it is read-only stands in the answer.
 pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let (phase, conditions) = (app.phase(), conditions::now(&app));
-    let (status, ready) = match phase {
-        Phase::Ready => (StatusCode::OK, "true"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "false"),
+    let ready = phase == Phase::Ready;
+    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let readiness = api::Readiness {
+        ready,
+        state: api::Phase::from_word(phase.word()),
+        reason: conditions::reason(&phase, &conditions),
+        conditions: list_conditions(&conditions),
+        progress: start_progress(&phase),
     };
-    let mut json = Json::default();
-    json.raw("{\"ready\":").raw(ready).raw(",\"state\":").string(phase.word());
-    json.raw(",\"reason\":").string(&conditions::reason(&phase, &conditions));
-    json.raw(",\"conditions\":");
-    write_conditions(&mut json, &conditions);
-    if let Phase::Starting { step, done_bytes, total_bytes } = &phase {
-        json.raw(",\"progress\":{\"step\":").string(step);
-        json.raw(&format!(",\"done_bytes\":{done_bytes},\"total_bytes\":{total_bytes}}}"));
-    }
-    json.raw("}\n");
-    (status, [(header::CONTENT_TYPE, "application/json")], json.0).into_response()
+    (status, json_line(&readiness)).into_response()
 }
 
 /// Prepares the process for its end, so that nobody notices it: it is not ready any more, other nodes ask it last, another one leads the control
@@ -48,17 +44,18 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let engine = db.engine.clone();
     let flushed = tokio::task::spawn_blocking(move || engine.flush_all()).await;
     let flushed = flushed.map_err(|_| ApiError::new(Kind::Internal, "the flush was stopped by a bug"))?;
-    let mut json = Json::default();
-    json.raw("{\"drained\":true,\"leader\":");
-    match db.cluster.view().leader {
-        Some(leader) => json.string(&leader.to_string()),
-        None => json.raw("null"),
-    };
     // Only the next start is slower for it.
-    if let Err(error) = flushed {
+    if let Err(error) = &flushed {
         tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
-        json.raw(",\"warning\":").string(&error.to_string());
     }
-    json.raw("}\n");
-    Ok(([(header::CONTENT_TYPE, "application/json")], json.0).into_response())
+    let leader = db.cluster.view().leader.map(|leader| leader.to_string());
+    let warning = flushed.err().map(|error| error.to_string());
+    Ok(json_line(&api::Drained { drained: true, leader, warning }))
+}
+
+/// An answer without the API's envelope.
+fn json_line(value: &impl serde::Serialize) -> Response {
+    let mut json = Json::default();
+    json.value(value).raw("\n");
+    json_response(json.0)
 }

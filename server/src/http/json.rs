@@ -44,6 +44,12 @@ impl Json {
         self
     }
 
+    /// Appends one of the types of [`api`].
+    pub fn value(&mut self, value: &impl serde::Serialize) -> &mut Self {
+        serde_json::to_writer(&mut self.0, value).expect("BUG: a type of the API is not JSON");
+        self
+    }
+
     /// Appends an integer.
     pub fn int(&mut self, value: i64) -> &mut Self {
         put_int(&mut self.0, value);

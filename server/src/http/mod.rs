@@ -8,6 +8,7 @@
 
 mod autopilot;
 pub mod body;
+mod cardinality;
 mod cluster;
 mod create;
 mod deletion;
@@ -27,9 +28,12 @@ pub mod json;
 mod linger;
 mod lookup;
 mod operations;
+mod overview;
+mod page;
 pub mod params;
 mod pieces;
 mod push;
+mod queries;
 mod query;
 mod read;
 mod reload;
@@ -121,6 +125,9 @@ pub fn router(app: Arc<App>) -> Router {
         ("/api/v1/status/cluster", get(cluster::status)),
         ("/api/v1/status/placement", get(cluster::placement)),
         ("/api/v1/status/digests", read_only(cluster::digests)),
+        ("/api/v1/status/cardinality", read(cardinality::cardinality)),
+        ("/api/v1/status/queries", get(queries::list)),
+        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/namespaces", get(cluster::namespaces).post(cluster::apply_namespaces)),
         ("/api/v1/admin/namespaces/{name}", delete(cluster::delete_namespace)),
         ("/api/v1/admin/purge", post(retention::purge)),
@@ -139,6 +146,7 @@ pub fn router(app: Arc<App>) -> Router {
         ("/api/v1/admin/jobs/{id}", get(operations::job)),
         ("/api/v1/admin/jobs/{id}/{step}", post(operations::step)),
         ("/", get(status::index)),
+        ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
         ("/federate", get(|app, request| endpoint::run_as(federate::TEXT, app, request, federate::federate))),
         ("/drain", get(health::drain).post(health::drain)),

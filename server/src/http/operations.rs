@@ -8,6 +8,7 @@ use super::error::{ApiError, Kind};
 use super::status::data;
 use crate::app::{App, Database};
 use crate::time;
+use api::{OperationRequest, Throttle};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::Request;
@@ -17,34 +18,12 @@ use cluster::node::Status;
 use cluster::placement::NodeId;
 use cluster::state::{Command, Outcome};
 use cluster::view::{Health, View};
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Jobs that are over and are told with the status.
 const OVER_SHOWN: usize = 8;
 /// The longest name of who asks that is kept.
 const BY_CHARS_MAX: usize = 60;
-
-/// What is asked for.
-#[derive(Debug, Default, serde::Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct Ask {
-    /// Of add, drain, heal and remove.
-    node: Option<String>,
-    /// Of replace.
-    old: Option<String>,
-    new: Option<String>,
-    /// Of replication-factor.
-    factor: Option<u8>,
-    /// Only say what would be done.
-    dry_run: bool,
-    /// The node that goes never comes back.
-    lost: bool,
-    /// The placement from which this follows: refused under any other.
-    epoch: Option<u64>,
-    /// Who asks, for people.
-    by: Option<String>,
-}
 
 /// `POST /api/v1/admin/cluster/{operation}`
 pub async fn start(
@@ -57,7 +36,7 @@ pub async fn start(
 
 async fn started(app: &App, operation: &str, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let ask: Ask = asked(app, request, form(operation)).await?;
+    let ask: OperationRequest = asked(app, request, form(operation)).await?;
     if !ask.dry_run {
         // What this node does not know yet must not make a difference.
         db.cluster.catch_up().await.map_err(super::cluster::failed)?;
@@ -71,15 +50,15 @@ async fn started(app: &App, operation: &str, request: Request<Body>) -> Result<R
     let preview = db.cluster.preview(kind, lost).await.map_err(super::cluster::failed)?;
     if ask.dry_run {
         let limit = view.move_bytes_per_second.unwrap_or(db.cluster.copying_limit());
-        let plan = plan(&db.cluster.status(), limit, &kind, &preview);
-        return Ok(answer(&json!({ "plan": plan })));
+        let plan = plan(&db.cluster.status(), view.epoch(), limit, &kind, &preview);
+        return Ok(answer(&api::PlanAnswer { plan }));
     }
     let by: String = ask.by.as_deref().unwrap_or("http").chars().take(BY_CHARS_MAX).collect();
     let at_ms = u64::try_from(time::now().0).unwrap_or(0);
     let Preview { copies, bytes, .. } = preview;
     let command = Command::StartJob { kind, lost, epoch: ask.epoch, at_ms, by, copies, bytes };
     let outcome = propose(&db, command).await?;
-    Ok(answer(&json!({ "job": changed(&db, outcome) })))
+    Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
 /// The body of a request; nothing is `{}`.
@@ -98,14 +77,6 @@ pub(super) async fn asked<T: serde::de::DeserializeOwned>(
         .map_err(|error| ApiError::bad_data(format!("the body is not of the form {form}: {error}")))
 }
 
-/// How fast copies may be made.
-#[derive(Debug, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Throttle {
-    /// Of blocks that one node takes from others; `None` for what it is configured with.
-    bytes_per_second: Option<u64>,
-}
-
 /// `POST /api/v1/admin/cluster/throttle`
 pub async fn throttle(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     throttled(&app, request).await.unwrap_or_else(IntoResponse::into_response)
@@ -122,7 +93,7 @@ async fn throttled(app: &App, request: Request<Body>) -> Result<Response, ApiErr
     }
     let command = Command::ThrottleMoves { bytes_per_second: bytes_per_second.unwrap_or(0) };
     propose(&db, command).await?;
-    Ok(answer(&json!({ "bytes_per_second": bytes_per_second })))
+    Ok(answer(&Throttle { bytes_per_second }))
 }
 
 fn form(operation: &str) -> &'static str {
@@ -135,7 +106,7 @@ fn form(operation: &str) -> &'static str {
     }
 }
 
-fn kind(view: &View, operation: &str, ask: &Ask) -> Result<Operation, ApiError> {
+fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operation, ApiError> {
     let node = |given: &Option<String>| match given {
         Some(given) => find(view, given),
         None => Err(ApiError::bad_data(format!("name the node: the body is {}", form(operation)))),
@@ -230,7 +201,7 @@ pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Respons
     let found = app.database().and_then(|db| {
         let status = db.cluster.status();
         let (id, job) = find_job(&status.view, &id)?;
-        Ok(answer(&told(id, job, &status.outlook)))
+        Ok(answer(&describe_job(id, job, &status.outlook)))
     });
     found.unwrap_or_else(IntoResponse::into_response)
 }
@@ -257,7 +228,7 @@ async fn stepped(app: &App, id: &str, step: &str) -> Result<Response, ApiError> 
     let (id, job) = find_job(&view, id)?;
     let at_ms = u64::try_from(time::now().0).unwrap_or(0);
     let outcome = propose(&db, Command::ChangeJob { id, revision: job.revision, step, at_ms }).await?;
-    Ok(answer(&json!({ "job": changed(&db, outcome) })))
+    Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
 fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), ApiError> {
@@ -270,14 +241,15 @@ fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), ApiError> {
 }
 
 /// The job that a change was about.
-fn changed(db: &Database, outcome: Outcome) -> Value {
+fn changed(db: &Database, outcome: Outcome) -> Option<api::Job> {
     let status = db.cluster.status();
     match outcome {
         Outcome::Record { id, .. } => {
             // It may be over and forgotten already, if very many are.
-            status.view.jobs.get(&id).map_or(json!({ "id": id }), |job| told(id, job, &status.outlook))
+            let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.outlook));
+            Some(job.unwrap_or(api::Job { id, ..api::Job::default() }))
         }
-        _ => Value::Null,
+        _ => None,
     }
 }
 
@@ -294,18 +266,19 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     }
 }
 
-pub(super) fn answer(value: &Value) -> Response {
+/// A successful answer with this `data`.
+pub(super) fn answer(value: &impl serde::Serialize) -> Response {
     data(|json| {
-        json.raw(&value.to_string());
+        json.value(value);
     })
 }
 
-fn all(status: &Status) -> Value {
-    status.view.jobs.iter().map(|(id, job)| told(*id, job, &status.outlook)).collect()
+fn all(status: &Status) -> Vec<api::Job> {
+    status.view.jobs.iter().map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
 }
 
 /// For the status of the cluster: the jobs at work, and the last ones that are over.
-pub fn recent(status: &Status) -> Value {
+pub fn recent(status: &Status) -> Vec<api::Job> {
     let over = status.view.jobs.values().filter(|job| !job.is_active()).count();
     let mut skip = over.saturating_sub(OVER_SHOWN);
     let shown = status.view.jobs.iter().filter(|(_, job)| {
@@ -313,16 +286,16 @@ pub fn recent(status: &Status) -> Value {
         skip -= usize::from(hidden);
         !hidden
     });
-    shown.map(|(id, job)| told(*id, job, &status.outlook)).collect()
+    shown.map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
 }
 
 /// For the status of the cluster: what is left to be copied in all.
-pub fn remaining(status: &Status) -> Value {
+pub fn remaining(status: &Status) -> api::Moves {
     let Outlook { copies, bytes, bytes_per_s, .. } = *status.outlook;
     let limit = status.view.move_bytes_per_second;
     let eta_s = (bytes_per_s > 0 && bytes > 0).then(|| bytes.div_ceil(bytes_per_s));
     let pace = known(bytes_per_s);
-    json!({ "copies": copies, "bytes": bytes, "bytes_per_second": pace, "eta_s": eta_s, "limit_bytes_per_second": limit })
+    api::Moves { copies, bytes, bytes_per_second: pace, eta_s, limit_bytes_per_second: limit }
 }
 
 /// 0 is not known.
@@ -331,7 +304,7 @@ fn known(number: u64) -> Option<u64> {
 }
 
 /// A job as the API tells it.
-fn told(id: u64, job: &Job, outlook: &Outlook) -> Value {
+fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
     let active = job.is_active();
     let progress = outlook.of(id).filter(|_| active);
     let waits = progress.map_or("", |progress| progress.waits.as_str());
@@ -351,76 +324,75 @@ fn told(id: u64, job: &Job, outlook: &Outlook) -> Value {
     };
     let node = |node: Option<NodeId>| node.map(|node| node.to_string());
     let failed = match &job.stage {
-        Stage::Failed(why) => Some(why),
+        Stage::Failed(why) => Some(why.clone()),
         _ => None,
     };
-    json!({
-        "id": id,
-        "kind": job.kind.word(),
-        "what": job.kind.to_string(),
-        "leaving": node(job.kind.leaving()),
-        "coming": node(job.kind.coming()),
-        "state": job.stage.word(),
-        "phase": phase,
-        "percent": percent,
-        "copies": job.copies.max(copies_left.unwrap_or(0)),
-        "copies_left": copies_left,
-        "bytes": job.bytes.max(bytes_left.unwrap_or(0)),
-        "bytes_left": bytes_left,
-        "bytes_per_second": progress.and_then(|progress| known(progress.bytes_per_s)),
-        "eta_s": progress.filter(|_| job.stage == Stage::Running).and_then(|progress| progress.eta_s),
-        "waits_for": Some(waits).filter(|waits| !waits.is_empty()),
-        "error": failed,
-        "by": job.by,
-        "created_ms": job.created_ms,
-        "finished_ms": known(job.finished_ms),
-        "revision": job.revision,
-    })
+    api::Job {
+        id,
+        kind: job.kind.word().to_owned(),
+        what: job.kind.to_string(),
+        leaving: node(job.kind.leaving()),
+        coming: node(job.kind.coming()),
+        state: api::JobState::from_word(job.stage.word()),
+        phase: phase.to_owned(),
+        percent,
+        copies: job.copies.max(copies_left.unwrap_or(0)),
+        copies_left,
+        bytes: job.bytes.max(bytes_left.unwrap_or(0)),
+        bytes_left,
+        bytes_per_second: progress.and_then(|progress| known(progress.bytes_per_s)),
+        eta_s: progress.filter(|_| job.stage == Stage::Running).and_then(|progress| progress.eta_s),
+        waits_for: Some(waits.to_owned()).filter(|waits| !waits.is_empty()),
+        error: failed,
+        by: job.by.clone(),
+        created_ms: job.created_ms,
+        finished_ms: known(job.finished_ms),
+        revision: job.revision,
+    }
 }
 
 /// A plan as the API tells it.
-fn plan(status: &Status, limit: u64, kind: &Operation, preview: &Preview) -> Value {
+fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Preview) -> api::Plan {
     let node = |node: Option<NodeId>| node.map(|node| node.to_string());
-    let moves: Vec<Value> = preview
+    let moves = preview
         .moves
         .iter()
         .zip(1..)
-        .map(|(step, order)| {
-            json!({
-                "order": order,
-                "shard": step.shard.0,
-                "from": node(step.from),
-                "to": node(step.to),
-                "why": step.reason.to_string(),
-                "bytes": step.bytes,
-                "step": step.step + 1,
-                "live_copies": step.live,
-            })
+        .map(|(step, order)| api::PlannedMove {
+            order,
+            shard: step.shard.0,
+            from: node(step.from),
+            to: node(step.to),
+            why: step.reason.to_string(),
+            bytes: step.bytes,
+            step: step.step as u64 + 1,
+            live_copies: step.live,
         })
         .collect();
     let measured = status.outlook.bytes_per_s;
     let (expected_s, expected_by) = match preview.bytes {
-        0 if preview.copies == 0 => (Some(0), "nothing is copied"),
-        0 => (None, "unknown"),
-        bytes if measured > 0 => (Some(bytes.div_ceil(measured)), "measured"),
-        _ if limit > 0 => (Some(preview.bytes_to_one.div_ceil(limit)), "limit"),
-        _ => (None, "unknown"),
+        0 if preview.copies == 0 => (Some(0), api::Estimate::NothingIsCopied),
+        0 => (None, api::Estimate::Unknown),
+        bytes if measured > 0 => (Some(bytes.div_ceil(measured)), api::Estimate::Measured),
+        _ if limit > 0 => (Some(preview.bytes_to_one.div_ceil(limit)), api::Estimate::Limit),
+        _ => (None, api::Estimate::Unknown),
     };
     let stranded: Vec<u16> = preview.stranded.iter().map(|shard| shard.0).collect();
-    json!({
-        "kind": kind.word(),
-        "what": kind.to_string(),
-        "moves": moves,
-        "copies": preview.copies,
-        "bytes": preview.bytes,
-        "fewest_live_copies": preview.fewest_live,
-        "expected_s": expected_s,
-        "expected_by": expected_by,
-        "limit_bytes_per_second": limit,
-        "other_moves": preview.others,
-        "stranded_shards": stranded,
-        "shortfall": preview.shortfall,
-    })
+    api::Plan {
+        kind: kind.word().to_owned(),
+        what: kind.to_string(),
+        epoch: Some(epoch),
+        moves,
+        copies: preview.copies,
+        bytes: preview.bytes,
+        fewest_live_copies: preview.fewest_live,
+        expected_s,
+        expected_by,
+        limit_bytes_per_second: limit,
+        other_moves: preview.others,
+        stranded_shards: stranded,
+        shortfall: preview.shortfall.clone(),
+    }
 }
 
 #[cfg(test)]
@@ -428,6 +400,11 @@ mod tests {
     use super::*;
     use crate::safety::tests::view;
     use cluster::jobs::Progress;
+    use serde_json::{Value, json};
+
+    fn job_json(id: u64, job: &Job, outlook: &Outlook) -> Value {
+        json!(describe_job(id, job, outlook))
+    }
 
     #[test]
     fn a_node_is_named_by_as_much_of_its_id_as_tells_it_from_others() {
@@ -453,7 +430,7 @@ mod tests {
         let error = may_be_lost(&view, &Operation::Remove(NodeId(2))).unwrap_err();
         assert_eq!(error.status().as_u16(), 409);
         assert!(may_be_lost(&view, &Operation::Replace { old: NodeId(3), new: NodeId(2) }).is_ok());
-        let ask = Ask { node: Some("2".into()), lost: true, ..Ask::default() };
+        let ask = OperationRequest { node: Some("2".into()), lost: true, ..OperationRequest::default() };
         assert!(kind(&view, "drain", &ask).unwrap_err().message.contains("removed or replaced"));
         assert_eq!(kind(&view, "remove", &ask).unwrap(), Operation::Remove(NodeId(2)));
         assert!(kind(&view, "replace", &ask).unwrap_err().message.contains("OLD-ID"));
@@ -488,17 +465,17 @@ mod tests {
             jobs: vec![Progress { waits: waits.into(), ..progress.clone() }],
             ..Outlook::default()
         };
-        let goes_on = told(7, &job, &outlook(""));
+        let goes_on = job_json(7, &job, &outlook(""));
         assert_eq!(
             (&goes_on["phase"], &goes_on["percent"], &goes_on["eta_s"]),
             (&json!("copying"), &json!(75.0), &json!(20))
         );
-        assert_eq!(told(7, &job, &outlook("node 3"))["phase"], "waiting");
+        assert_eq!(job_json(7, &job, &outlook("node 3"))["phase"], "waiting");
         // Nobody knows how far it is: no leader has said so yet.
-        assert_eq!(told(8, &job, &outlook(""))["percent"], Value::Null);
-        let paused = told(7, &Job { stage: Stage::Paused, ..job.clone() }, &outlook(""));
+        assert_eq!(job_json(8, &job, &outlook(""))["percent"], Value::Null);
+        let paused = job_json(7, &Job { stage: Stage::Paused, ..job.clone() }, &outlook(""));
         assert_eq!((&paused["phase"], &paused["eta_s"]), (&json!("paused"), &Value::Null));
-        let done = told(7, &Job { stage: Stage::Done, finished_ms: 9, ..job }, &outlook("node 3"));
+        let done = job_json(7, &Job { stage: Stage::Done, finished_ms: 9, ..job }, &outlook("node 3"));
         assert_eq!(
             (&done["phase"], &done["percent"], &done["waits_for"]),
             (&json!("done"), &json!(100.0), &Value::Null)

@@ -156,8 +156,7 @@ fn respond(
             stats(json, context.queued.as_secs_f64(), seconds, &answer);
         }
         if let Some(part) = &answer.explained {
-            json.raw(",\"explain\":");
-            explain::write(json, part);
+            json.raw(",\"explain\":").value(&explain::describe(part));
         }
         json.raw("}");
         Ok(())

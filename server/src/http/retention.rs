@@ -11,20 +11,9 @@ use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 use cluster::view::Namespace;
 use model::clock::{Clock, Standing};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Amount, Engine, Shortened};
-
-/// What is asked for.
-#[derive(Debug, Default, serde::Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct Ask {
-    /// Only say how much there is.
-    dry_run: bool,
-    /// This machine's clock is right, whatever contradicts it.
-    trust_clock: bool,
-}
 
 /// `POST /api/v1/admin/purge`: removes from this node at once what is past the retention.
 pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
@@ -33,7 +22,7 @@ pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Respo
 
 async fn purged(app: &App, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let Ask { dry_run, trust_clock } =
+    let api::PurgeRequest { dry_run, trust_clock } =
         asked(app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
     if trust_clock {
         db.engine.clock().confirm();
@@ -56,20 +45,18 @@ async fn purged(app: &App, request: Request<Body>) -> Result<Response, ApiError>
             "what was past the retention was removed on request"
         );
     }
-    Ok(answer(&amount_json(amount)))
+    Ok(answer(&describe_amount(amount)))
 }
 
-fn amount_json(Amount { samples, bytes, oldest }: Amount) -> Value {
-    json!({ "samples": samples, "bytes": bytes, "oldest": oldest.map(print_rfc3339) })
+fn describe_amount(Amount { samples, bytes, oldest }: Amount) -> api::Amount {
+    api::Amount { samples, bytes, oldest: oldest.map(print_rfc3339) }
 }
 
 /// What a shorter retention would hide of this node's data, and for how long it can be taken back.
-pub(super) async fn hidden_by(app: &App, db: &Database, namespace: &Namespace) -> Value {
+pub(super) async fn hidden_by(app: &App, db: &Database, namespace: &Namespace) -> api::Hidden {
     let (engine, retention_ms) = (db.engine.clone(), i64::try_from(namespace.retention_ms).ok());
     let hidden = tokio::task::spawn_blocking(move || engine.hidden_by(retention_ms)).await;
-    let mut hidden = amount_json(hidden.unwrap_or_default());
-    hidden["removed_after"] = grace(app).into();
-    hidden
+    api::Hidden { amount: describe_amount(hidden.unwrap_or_default()), removed_after: grace(app) }
 }
 
 /// `retention_grace` as people write it.
@@ -79,18 +66,23 @@ fn grace(app: &App) -> String {
 }
 
 /// The clock as the status tells it.
-pub fn clock_json(machine: &Clock) -> Value {
+pub fn describe_clock(machine: &Clock) -> api::Clock {
     let (standing, doubt) = match machine.standing() {
         Standing::Confirmed => ("confirmed", None),
         Standing::Unconfirmed => ("unconfirmed", None),
         Standing::Doubted(doubt) => ("doubted", Some(clock::sentence(doubt))),
     };
-    let nodes: serde_json::Map<String, Value> = machine
+    let nodes = machine
         .nodes()
         .into_iter()
-        .map(|(node, ahead_ms)| (cluster::placement::NodeId(node).to_string(), ahead_ms.into()))
+        .map(|(node, ahead_ms)| (cluster::placement::NodeId(node).to_string(), ahead_ms))
         .collect();
-    json!({ "now": print_rfc3339(machine.now()), "standing": standing, "doubt": doubt, "nodes_ahead_ms": nodes })
+    api::Clock {
+        now: print_rfc3339(machine.now()),
+        standing: standing.to_owned(),
+        doubt,
+        nodes_ahead_ms: nodes,
+    }
 }
 
 /// What a retention that was shortened hides, and how to get it back; `None` if there is nothing to take back.

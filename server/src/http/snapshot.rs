@@ -10,7 +10,6 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 use std::sync::Arc;
 
 /// The folder of snapshots in the data directory.
@@ -39,7 +38,7 @@ async fn taken(app: &App, query: &str) -> Result<Response, ApiError> {
     let taken = run_blocking(move || engine.snapshot(&to, with_head)).await?;
     tracing::info!(path = %path.display(), blocks = taken.blocks, bytes = taken.bytes, "took a snapshot");
     let (blocks, bytes) = (taken.blocks, taken.bytes);
-    Ok(answer(&json!({ "name": name, "path": path, "blocks": blocks, "bytes": bytes })))
+    Ok(answer(&api::Snapshot { name, path: path.display().to_string(), blocks, bytes }))
 }
 
 /// The second it was taken in, and a few random digits.

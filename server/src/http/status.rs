@@ -4,6 +4,8 @@ use super::endpoint::Context;
 use super::error::ApiError;
 use super::json::{self, Json, Notes};
 use super::json_response;
+use super::operations::answer;
+use super::page;
 use super::params::Params;
 use super::retention;
 use crate::app::{App, Phase, VERSION};
@@ -171,72 +173,66 @@ pub async fn node(State(app): State<Arc<App>>) -> Response {
     let stats = app.opened().map(|db| db.engine.stats());
     let usage = crate::process::Usage::read();
     let (phase, conditions) = (app.phase(), conditions::now(&app));
-    data(|json| {
-        json.raw("{\"version\":").string(VERSION).raw(",\"state\":").string(phase.word());
-        json.raw(",\"reason\":").string(&conditions::reason(&phase, &conditions));
-        json.raw(",\"conditions\":");
-        write_conditions(json, &conditions);
-        let facts = app.node().map(|node| node.facts());
-        let id = |json: &mut Json, text: Option<String>| match text {
-            Some(text) => drop(json.string(&text)),
-            None => drop(json.raw("null")),
-        };
-        json.raw(",\"node\":");
-        id(json, facts.map(|facts| facts.node.to_string()));
-        json.raw(",\"cluster\":");
-        id(json, facts.and_then(|facts| facts.cluster).map(|cluster| format!("{cluster:032x}")));
-        json.raw(",\"epoch\":");
-        match app.node().and_then(|node| node.view()) {
-            Some(view) => json.raw(&view.epoch().to_string()),
-            None => json.raw("null"),
-        };
-        json.raw(&format!(",\"uptimeSeconds\":{}", app.started.elapsed().as_secs()));
-        json.raw(",\"dataDir\":").string(&app.config.data_dir.display().to_string());
-        json.raw(",\"retention\":").string(&in_force(&app, "retention"));
-        json.raw(",\"durability\":").string(&in_force(&app, "durability"));
-        if let Some(usage) = usage {
-            json.raw(&format!(
-                ",\"residentBytes\":{},\"cpuSeconds\":{}",
-                usage.resident_bytes, usage.cpu_seconds
-            ));
-        }
-        if let Some(s) = stats {
-            json.raw(&format!(
-                ",\"storage\":{{\"series\":{},\"headSamples\":{},\"headBytes\":{},\"blocks\":{},\"blockSamples\":{},\
-                 \"blockBytes\":{},\"walSegments\":{},\"walPendingBytes\":{},\"readOnly\":",
-                s.series,
-                s.head_samples,
-                s.head_bytes,
-                s.blocks,
-                s.block_samples,
-                s.block_bytes,
-                s.wal_segments,
-                s.wal_pending_bytes
-            ));
-            match &s.read_only {
-                Some(reason) => json.string(reason),
-                None => json.raw("null"),
-            };
-            json.raw(",\"suspect\":").list(&s.suspect, |json, text| {
-                json.string(text);
-            });
-            json.raw("}");
-        }
-        json.raw(",\"clock\":").raw(&retention::clock_json(&app.clock).to_string());
-        json.raw("}");
+    let facts = app.node().map(|node| node.facts());
+    answer(&api::NodeStatus {
+        version: VERSION.to_owned(),
+        state: api::Phase::from_word(phase.word()),
+        reason: conditions::reason(&phase, &conditions),
+        conditions: list_conditions(&conditions),
+        node: facts.map(|facts| facts.node.to_string()),
+        cluster: facts.and_then(|facts| facts.cluster).map(|cluster| format!("{cluster:032x}")),
+        epoch: app.node().and_then(|node| node.view()).map(|view| view.epoch()),
+        uptime_seconds: app.started.elapsed().as_secs(),
+        data_dir: app.config.data_dir.display().to_string(),
+        retention: in_force(&app, "retention"),
+        durability: in_force(&app, "durability"),
+        resident_bytes: usage.map(|usage| usage.resident_bytes),
+        cpu_seconds: usage.map(|usage| usage.cpu_seconds),
+        storage: stats.map(|stats| api::Storage {
+            series: stats.series,
+            head_samples: stats.head_samples,
+            head_bytes: stats.head_bytes,
+            blocks: stats.blocks,
+            block_samples: stats.block_samples,
+            block_bytes: stats.block_bytes,
+            wal_segments: stats.wal_segments,
+            wal_pending_bytes: stats.wal_pending_bytes,
+            read_only: stats.read_only,
+            suspect: stats.suspect,
+        }),
+        progress: start_progress(&phase),
+        clock: retention::describe_clock(&app.clock),
     })
 }
 
 /// The conditions that are so, as a list.
-pub fn write_conditions(json: &mut Json, conditions: &Conditions) {
-    json.list(conditions, |json, (condition, text)| {
-        json.raw("{\"condition\":").string(condition.word()).raw(",\"text\":").string(text).raw("}");
-    });
+pub fn list_conditions(conditions: &Conditions) -> Vec<api::Condition> {
+    conditions
+        .iter()
+        .map(|(condition, text)| api::Condition {
+            condition: condition.word().to_owned(),
+            text: text.clone(),
+        })
+        .collect()
 }
 
-/// `/`: for whoever opens the address in a browser.
-pub async fn index(State(app): State<Arc<App>>) -> String {
-    let (phase, conditions) = (app.phase(), conditions::now(&app));
+/// How far the start is; `None` in every other phase.
+pub fn start_progress(phase: &Phase) -> Option<api::StartProgress> {
+    let Phase::Starting { step, done_bytes, total_bytes } = phase.clone() else { return None };
+    Some(api::StartProgress { step, done_bytes, total_bytes })
+}
+
+/// `/`: the web page for a browser, and a summary in plain text for every other client.
+pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+    let body = match page::is_accepted(&headers) {
+        true => page::html(app.config.http_path_prefix.text()),
+        false => summary(&app).into_response(),
+    };
+    ([(header::VARY, "Accept")], body).into_response()
+}
+
+fn summary(app: &App) -> String {
+    let (phase, conditions) = (app.phase(), conditions::now(app));
     let mut now = format!("This node: {}.\n", conditions::reason(&phase, &conditions));
     if let Some(db) = app.opened() {
         let (safety, summary) = safety::assess(&super::cluster::view(db));
@@ -246,7 +242,7 @@ pub async fn index(State(app): State<Arc<App>>) -> String {
         now.push_str(&format!("{}: {text}.\n", condition.word()));
     }
     format!(
-        "Sarsen {VERSION}, a durable database for Prometheus metrics. There is no web page yet; add this address to \
+        "Sarsen {VERSION}, a durable database for Prometheus metrics. Open this address in a browser, or add it to \
          Grafana as a data source of the type Prometheus.\n\n{now}\n\
          /api/v1/query?query=up   the HTTP API of Prometheus\n\
          /api/v1/write            remote write, 1.0 and 2.0\n\

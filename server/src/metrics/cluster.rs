@@ -1,7 +1,7 @@
 //! The node's part in its cluster, read when somebody asks.
 
 use crate::app::Database;
-use crate::safety;
+use crate::{process, safety};
 use cluster::node::Status;
 use cluster::placement::NodeId;
 use cluster::transport::{Flow, Kind, Refusal};
@@ -39,6 +39,7 @@ impl Cluster {
         all.agreement(&status);
         all.copies(&status.view);
         all.work(&status);
+        all.machine(&status);
         all.traffic(&status);
         all.hints(&status);
         all.repair(&status, db);
@@ -99,6 +100,27 @@ impl Cluster {
             "Messages of the control plane that made no sense",
             status.control_refused,
         );
+    }
+
+    /// Heartbeats do not carry memory. The web page finds that of other nodes among their stored metrics, by the label `node`.
+    fn machine(&mut self, status: &Status) {
+        let me = status.view.me;
+        let report = status.health.iter().find(|(node, _)| *node == me).map(|(_, seen)| seen.beat.report);
+        let disk = report.filter(|report| report.disk_total > 0);
+        let resident = process::Usage::read().map(|usage| usage.resident_bytes);
+        for (name, help, bytes) in [
+            ("sarsen_node_memory_bytes", "Resident memory of this node", resident),
+            ("sarsen_node_memory_limit_bytes", "Memory that this node may use", process::memory_bytes()),
+            ("sarsen_node_disk_bytes", "Size of this node's disk", disk.map(|disk| disk.disk_total)),
+            (
+                "sarsen_node_disk_free_bytes",
+                "Free space on this node's disk; 0 while it refuses writes",
+                disk.map(|disk| disk.disk_free),
+            ),
+        ] {
+            let value = bytes.map(|bytes| (vec![("node", me.to_string())], bytes as f64));
+            self.family(name, help, MetricType::Gauge, value);
+        }
     }
 
     fn clocks(&mut self, view: &View, clock: &Clock) {

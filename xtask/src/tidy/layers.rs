@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// The layers, lowest first. A crate may import what is in a lower layer; nothing beside it and nothing above.
 const LAYERS: [&[&str]; 5] = [
-    &["model"],
+    &["model", "api"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
     &["server", "operator", "xtask"],
@@ -14,7 +14,7 @@ const LAYERS: [&[&str]; 5] = [
 ];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
-const PURE: [&str; 5] = ["model", "disk", "storage", "query", "ingest"];
+const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
 
 /// What a pure crate does not depend on, directly or through others.
 const IMPURE: [&str; 11] =

@@ -1,0 +1,48 @@
+//! Enums that are one word in JSON.
+
+/// Defines such an enum. It also gets `Unknown`, so that a word from a newer node does not make the whole answer unreadable.
+macro_rules! words {
+    (#[doc = $doc:literal] $name:ident { $(#[doc = $about:literal] $variant:ident = $word:literal,)+ }) => {
+        #[doc = $doc]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        pub enum $name {
+            $(#[doc = $about] #[serde(rename = $word)] $variant,)+
+            /// Not known, or a word of a newer version.
+            #[default]
+            #[serde(rename = "unknown", other)]
+            Unknown,
+        }
+
+        impl $name {
+            /// The word in JSON.
+            pub fn word(self) -> &'static str {
+                match self {
+                    $($name::$variant => $word,)+
+                    $name::Unknown => "unknown",
+                }
+            }
+
+            /// The reverse of [`Self::word`].
+            pub fn from_word(word: &str) -> $name {
+                match word {
+                    $($word => $name::$variant,)+
+                    _ => $name::Unknown,
+                }
+            }
+        }
+    };
+}
+
+pub(crate) use words;
+
+#[cfg(test)]
+mod tests {
+    use crate::{Job, JobState};
+
+    #[test]
+    fn an_answer_of_another_version_is_read() {
+        let job: Job = serde_json::from_str(r#"{"id":7,"state":"asleep","colour":"red"}"#).unwrap();
+        assert_eq!((job.id, job.state, job.eta_s), (7, JobState::Unknown, None));
+    }
+}

@@ -1,0 +1,153 @@
+//! Counts series by metric, label and pair, and how many would be left without each label.
+
+use model::Labels;
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+/// The label that holds the name of the metric.
+pub const METRIC: &str = "__name__";
+/// What an entry of a map takes beside the text of its key, roughly.
+const ENTRY_BYTES: usize = 64;
+
+/// The counts of one span of time.
+#[derive(Debug, Default)]
+pub struct Census {
+    series: u64,
+    labels: HashMap<String, Label>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Label {
+    series_by_value: HashMap<String, u64>,
+    /// How many fewer series there would be without this label.
+    saved: u64,
+}
+
+impl Census {
+    /// Counts distinct series. All series of a metric must come in one call: only series of one call are found to merge when a label is dropped.
+    pub fn add(&mut self, series: &[Labels]) {
+        // The hash of a series is the XOR of those of its pairs, so that one more XOR drops a label.
+        let hasher = RandomState::new();
+        let mut whole = Vec::with_capacity(series.len());
+        let mut by_label: HashMap<&str, (HashMap<&str, u64>, Vec<u64>)> = HashMap::new();
+        for labels in series {
+            let hash = labels.iter().fold(0, |hash, pair| hash ^ hasher.hash_one(pair));
+            whole.push(hash);
+            for (name, value) in labels.iter() {
+                let (values, without) = by_label.entry(name).or_default();
+                *values.entry(value).or_default() += 1;
+                without.push(hash ^ hasher.hash_one((name, value)));
+            }
+        }
+        whole.sort_unstable();
+        self.series += series.len() as u64;
+        for (name, (values, mut without)) in by_label {
+            let label = self.labels.entry(name.to_owned()).or_default();
+            let with = without.len();
+            without.sort_unstable();
+            without.dedup();
+            // A series may also merge with one that never had the label.
+            without.retain(|hash| whole.binary_search(hash).is_err());
+            label.saved += (with - without.len()) as u64;
+            for (value, count) in values {
+                *label.series_by_value.entry(value.to_owned()).or_insert_with(|| {
+                    self.bytes += ENTRY_BYTES + value.len();
+                    0
+                }) += count;
+            }
+        }
+    }
+
+    /// The memory of the counts, roughly.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The `limit` largest items of each list, beside their counts in `before`. With `label`, only pairs of that label are listed.
+    pub fn report(&self, before: &Census, label: Option<&str>, limit: usize) -> api::Cardinality {
+        let metric = |name: &str| api::MetricCount {
+            name: name.to_owned(),
+            series: self.count(METRIC, name),
+            series_before: before.count(METRIC, name),
+        };
+        let gains =
+            self.values(METRIC).map(|(name, count)| (name, count.saturating_sub(before.count(METRIC, name))));
+        let names = || self.labels.keys().map(String::as_str).filter(|name| *name != METRIC);
+        let labels =
+            top(names().map(|name| (name, self.value_count(name))), limit).map(|name| api::LabelCount {
+                name: name.to_owned(),
+                values: self.value_count(name),
+                values_before: before.value_count(name),
+                series: self.values(name).map(|(_, count)| count).sum(),
+                series_without: self.series - self.labels[name].saved,
+            });
+        let pairs = names()
+            .filter(|name| label.is_none_or(|label| label == *name))
+            .flat_map(|name| self.values(name).map(move |(value, count)| ((name, value), count)));
+        let pairs = top(pairs, limit).map(|(name, value)| api::PairCount {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            series: self.count(name, value),
+            series_before: before.count(name, value),
+        });
+        api::Cardinality {
+            series: self.series,
+            series_before: before.series,
+            metrics: top(self.values(METRIC), limit).map(metric).collect(),
+            growing: top(gains, limit).map(metric).collect(),
+            labels: labels.collect(),
+            pairs: pairs.collect(),
+        }
+    }
+
+    fn values(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
+        let values = self.labels.get(name).into_iter().flat_map(|label| &label.series_by_value);
+        values.map(|(value, count)| (value.as_str(), *count))
+    }
+
+    fn value_count(&self, name: &str) -> u64 {
+        self.labels.get(name).map_or(0, |label| label.series_by_value.len() as u64)
+    }
+
+    fn count(&self, name: &str, value: &str) -> u64 {
+        self.labels.get(name).and_then(|label| label.series_by_value.get(value)).copied().unwrap_or(0)
+    }
+}
+
+/// The keys with the largest counts above 0. Keys with equal counts are sorted.
+fn top<K: Ord>(counts: impl Iterator<Item = (K, u64)>, limit: usize) -> impl Iterator<Item = K> {
+    let mut best = std::collections::BinaryHeap::new();
+    for (key, count) in counts.filter(|(_, count)| *count > 0) {
+        best.push((Reverse(count), key));
+        if best.len() > limit {
+            best.pop();
+        }
+    }
+    best.into_sorted_vec().into_iter().map(|(_, key)| key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::{btree_map, btree_set};
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    proptest! {
+        #[test]
+        fn the_count_without_a_label_is_what_dropping_it_leaves(
+            sets in btree_set(btree_map("[a-c]", "[1-3]", 0..4), 0..40),
+        ) {
+            let series = sets.iter().map(|set| Labels::from_pairs(set.iter().map(|(n, v)| (&**n, &**v))));
+            let series: Vec<Labels> = series.map(Result::unwrap).collect();
+            let mut census = Census::default();
+            census.add(&series);
+            for label in census.report(&Census::default(), None, 10).labels {
+                let left: BTreeSet<_> = series.iter().map(|all| all.retain(|name, _| name != label.name)).collect();
+                prop_assert_eq!(label.series_without, left.len() as u64);
+            }
+        }
+    }
+}

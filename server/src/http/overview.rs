@@ -1,0 +1,184 @@
+//! The cluster's status and placement, in the types of the API.
+
+use super::{autopilot, operations};
+use crate::safety;
+use cluster::node::Status;
+use cluster::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
+use cluster::view::{Health, Peer, View};
+use model::Shard;
+use std::collections::BTreeMap;
+
+/// The data of `/api/v1/status/cluster`.
+pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
+    let (safety, summary) = safety::assess(view);
+    let mut copies = count_copies(view);
+    let nodes = view
+        .nodes
+        .iter()
+        .map(|(id, peer)| member(status, view, *id, peer, copies.remove(id).unwrap_or_default()));
+    let gone = view.gone.iter().map(|(id, gone)| api::FormerMember {
+        id: id.to_string(),
+        address: gone.address.clone(),
+        gone_ms: (gone.at_ms > 0).then_some(gone.at_ms),
+        replaced_by: gone.heir.map(|heir| heir.to_string()),
+    });
+    let damage = status.damage.iter().map(|damage| api::Damage {
+        shard: damage.shard.0,
+        start: damage.range.min.0,
+        end: damage.range.max.0,
+        what: damage.what.clone(),
+    });
+    api::ClusterStatus {
+        safety: api::Safety::from_word(safety.word()),
+        title: safety.title().to_owned(),
+        summary,
+        cluster: format!("{:032x}", view.cluster),
+        me: view.me.to_string(),
+        leader: view.leader.map(|leader| leader.to_string()),
+        epoch: view.epoch(),
+        has_data: Some(view.has_data),
+        replication_factor: view.replication_factor,
+        shards: api::ShardCounts {
+            total: status.shards.total,
+            under_replicated: status.shards.under_replicated,
+            unavailable: status.shards.unavailable,
+            min_copies: status.shards.min_copies,
+            moving: status.shards.moving,
+        },
+        nodes: nodes.collect(),
+        gone: gone.collect(),
+        jobs: operations::recent(status),
+        moves: operations::remaining(status),
+        waits_for: status.outlook.waits.clone(),
+        autopilot: autopilot::describe(status),
+        repair: repair(status),
+        hints: hints(status),
+        damage: damage.collect(),
+    }
+}
+
+fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::CopyCounts) -> api::Member {
+    let seen = status.health.iter().find(|(node, _)| *node == id).map(|(_, seen)| seen);
+    let report = seen.map(|seen| seen.beat.report);
+    api::Member {
+        id: id.to_string(),
+        zone: peer.zone.to_string(),
+        state: safety::state(peer).to_owned(),
+        member_state: Some(match peer.state {
+            NodeState::Joining => api::MemberState::Joining,
+            NodeState::Draining => api::MemberState::Draining,
+            NodeState::Lost => api::MemberState::Lost,
+            NodeState::Gone => api::MemberState::Gone,
+            NodeState::Up | NodeState::Down => api::MemberState::Up,
+        }),
+        health: match peer.health {
+            Health::Up => api::Health::Up,
+            Health::Suspect => api::Health::Suspect,
+            Health::Down => api::Health::Down,
+        },
+        read_only: peer.is_read_only,
+        why: safety::explain(id, peer),
+        address: peer.address.clone(),
+        http_address: peer.http_address.clone(),
+        version: None,
+        capacity: peer.capacity,
+        starts: peer.starts,
+        shards: view.held_by(id).len(),
+        voter: status.voters.contains(&id),
+        copies,
+        filling: status.outlook.to(id).map(|left| api::Filling {
+            copies: left.copies,
+            bytes: left.bytes,
+            eta_s: left.eta_s,
+        }),
+        seen_ms_ago: seen.map(|seen| seen.age_ms),
+        seen_by: seen.map(|seen| api::SeenBy { count: seen.heard.by, of: seen.heard.of }),
+        epoch: seen.map(|seen| seen.beat.epoch),
+        series: report.map(|report| report.series),
+        load: report.map(|report| f64::from(report.load_permille) / 1000.0),
+        damaged: report.map(|report| report.damage),
+        disk: report
+            .filter(|report| report.disk_total > 0)
+            .map(|report| api::Disk { free_bytes: report.disk_free, total_bytes: report.disk_total }),
+    }
+}
+
+fn count_copies(view: &View) -> BTreeMap<NodeId, api::CopyCounts> {
+    let mut held: BTreeMap<NodeId, api::CopyCounts> = BTreeMap::new();
+    for replica in view.placement.shards().iter().flatten() {
+        let copies = held.entry(replica.node).or_default();
+        match replica.state {
+            ReplicaState::Initializing { .. } => copies.initializing += 1,
+            // It answers reads.
+            ReplicaState::Available | ReplicaState::Arrived => copies.available += 1,
+            ReplicaState::Leaving => copies.leaving += 1,
+        }
+    }
+    held
+}
+
+fn repair(Status { repair, .. }: &Status) -> api::Repair {
+    api::Repair {
+        windows_compared: repair.compared,
+        windows_divergent: repair.divergent,
+        divergent_now: repair.divergent_now,
+        rows_fetched: repair.rows,
+        rows_appended: repair.appended,
+        bytes_fetched: repair.bytes,
+        running: repair.running,
+        waiting: repair.waiting,
+        eta_ms: repair.eta_ms,
+        copying: repair.copying,
+        copied: repair.copied,
+    }
+}
+
+fn hints(Status { hints, .. }: &Status) -> api::Hints {
+    let nodes = hints.waiting.iter().map(|&(id, bytes)| api::HintBacklog { id: id.to_string(), bytes });
+    api::Hints {
+        bytes: hints.counts.bytes,
+        queued_bytes: hints.queued_bytes,
+        kept: hints.counts.added,
+        replayed: hints.replayed.delivered,
+        dropped: hints.replayed.dropped + hints.lost,
+        dropped_bytes: hints.counts.dropped_bytes,
+        expired_bytes: hints.counts.expired_bytes + hints.replayed.expired_bytes,
+        nodes: nodes.collect(),
+    }
+}
+
+/// The data of `/api/v1/status/placement`.
+pub fn placement(view: &View) -> api::Placement {
+    let shards = (0..=u16::MAX).zip(view.placement.shards()).zip(safety::copies(view));
+    let shards = shards.map(|((shard, replicas), copies)| api::PlacedShard {
+        shard,
+        state: match copies.live {
+            live if live < copies.need => api::ShardState::Unavailable,
+            live if live < usize::from(view.replication_factor) => api::ShardState::UnderReplicated,
+            _ => api::ShardState::Ok,
+        },
+        live: copies.live,
+        r#move: match view.placement.phase(Shard(shard)) {
+            Phase::Settled => None,
+            Phase::Copying(_) => Some("copying".to_owned()),
+            Phase::CutOver => Some("cut-over".to_owned()),
+        },
+        need: copies.need,
+        replicas: replicas.iter().map(replica).collect(),
+    });
+    api::Placement {
+        epoch: view.epoch(),
+        replication_factor: view.replication_factor,
+        shards: shards.collect(),
+    }
+}
+
+fn replica(replica: &Replica) -> api::Replica {
+    let state = match replica.state {
+        ReplicaState::Initializing { .. } => api::ReplicaState::Initializing,
+        ReplicaState::Available => api::ReplicaState::Available,
+        ReplicaState::Leaving => api::ReplicaState::Leaving,
+        ReplicaState::Arrived => api::ReplicaState::Arrived,
+    };
+    api::Replica { node: replica.node.to_string(), state }
+}

@@ -1,0 +1,66 @@
+//! The web page. Its files are built by `cargo xtask ui`, checked in compressed, and part of the binary.
+
+use super::gzip;
+use axum::extract::Path;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use flate2::read::GzDecoder;
+
+const HTML: &str = include_str!("../../../ui/index.html");
+
+/// Name, content type and gzipped content.
+static FILES: [(&str, &str, &[u8]); 4] = [
+    ("app.js", "text/javascript; charset=utf-8", include_bytes!("../../../ui/dist/app.js.gz")),
+    ("app.css", "text/css; charset=utf-8", include_bytes!("../../../ui/dist/app.css.gz")),
+    ("icon.svg", "image/svg+xml", include_bytes!("../../../ui/dist/icon.svg.gz")),
+    ("licenses.txt", "text/plain; charset=utf-8", include_bytes!("../../../ui/dist/licenses.txt.gz")),
+];
+
+const HEADERS: [(HeaderName, &str); 3] = [
+    // No frames: another site could lay the page's buttons under its own.
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    ),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    // The browser checks its copy each time, so an upgrade shows at the next load.
+    (header::CACHE_CONTROL, "no-cache"),
+];
+
+/// Whether the client asks for HTML by name, as browsers do.
+pub fn is_accepted(headers: &HeaderMap) -> bool {
+    headers
+        .get(header::ACCEPT)
+        .and_then(|accept| accept.to_str().ok())
+        .is_some_and(|accept| accept.contains("text/html"))
+}
+
+/// The document. Its links are relative, for proxies that remove their path. With `http_path_prefix` they are absolute, since relative links
+/// would miss when the address has no slash at its end.
+pub fn html(prefix: &str) -> Response {
+    let base = match prefix {
+        "" => "./".to_owned(),
+        prefix => format!("/{}/", prefix.replace('&', "&amp;").replace('"', "&quot;")),
+    };
+    (HEADERS, Html(HTML.replace("./", &base))).into_response()
+}
+
+/// `GET /ui/{file}`
+pub async fn file(Path(name): Path<String>, request: HeaderMap) -> Response {
+    let Some(&(_, content_type, compressed)) = FILES.iter().find(|file| file.0 == name) else {
+        return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
+    };
+    // A gzip file ends with the checksum and the length of its content.
+    let trailer = compressed.last_chunk().expect("BUG: a file of the page is not gzip");
+    let tag = format!("W/\"{:x}\"", u64::from_le_bytes(*trailer));
+    let body = if request.get(header::IF_NONE_MATCH).is_some_and(|known| *known == tag) {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else if gzip::accepted(&request) {
+        ([(header::CONTENT_ENCODING, "gzip")], compressed).into_response()
+    } else {
+        let text = std::io::read_to_string(GzDecoder::new(compressed));
+        text.expect("BUG: a file of the page is not gzip").into_response()
+    };
+    let own = [(header::CONTENT_TYPE, content_type), (header::ETAG, &tag), (header::VARY, "Accept-Encoding")];
+    (HEADERS, own, body).into_response()
+}

@@ -1,0 +1,47 @@
+//! Listing and stopping the queries of this node.
+
+use super::error::{ApiError, Kind};
+use super::operations::answer;
+use super::params::Params;
+use crate::app::App;
+use crate::query_log::shorten;
+use axum::extract::{Path, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::Response;
+use model::Timestamp;
+use std::sync::Arc;
+
+/// `GET /api/v1/status/queries`. It takes no place among the queries, so it answers when all places are taken.
+pub async fn list(State(app): State<Arc<App>>) -> Response {
+    answer(&app.query_log.list())
+}
+
+/// `POST /api/v1/admin/queries/{id}/stop`
+pub async fn stop(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+    if id.parse().is_ok_and(|id| app.query_log.stop(id)) {
+        tracing::info!(id, "stopped a query on request");
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    Err(ApiError::new(Kind::NotFound, format!("query {id:?} is not running on this node; it may have ended")))
+}
+
+/// How a request is listed. Requests with neither an expression nor a selector are not.
+pub fn record(request: &Parts, params: &Params, now: Timestamp) -> Option<api::QueryRecord> {
+    let query = match params.get("query") {
+        Some(expression) => shorten(expression),
+        None => shorten(&params.all("match[]").collect::<Vec<_>>().join(" or ")),
+    };
+    let time = |name| params.optional_time(name).ok().flatten();
+    let client = request.headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    (!query.is_empty()).then(|| api::QueryRecord {
+        path: shorten(request.uri.path()),
+        query,
+        range_seconds: time("start")
+            .zip(time("end"))
+            .map(|(start, end)| end.0.abs_diff(start.0) as f64 / 1e3),
+        client: shorten(client.unwrap_or_default()),
+        started_ms: now.0,
+        ..Default::default()
+    })
+}

@@ -1,0 +1,168 @@
+//! The queries that this node is running, and the last slow ones. The list is in memory only.
+//!
+//! A connection has one request at a time, so `limits.connections_max` bounds the running queries.
+
+use crate::http::error::{ApiError, Kind};
+use api::QueryRecord;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// A query that takes this long is remembered.
+const SLOW: Duration = Duration::from_secs(1);
+/// Slow queries that are remembered.
+const SLOW_COUNT_MAX: usize = 100;
+
+/// Running and slow queries.
+pub struct QueryLog(Mutex<State>);
+
+struct State {
+    last_id: u64,
+    running: BTreeMap<u64, Running>,
+    /// Newest first.
+    slow: VecDeque<QueryRecord>,
+}
+
+struct Running {
+    record: QueryRecord,
+    since: Instant,
+    stop: Arc<Notify>,
+}
+
+impl Default for QueryLog {
+    fn default() -> QueryLog {
+        // An id from another node, or from before a restart, must not stop a query here. 48 bits are exact in JavaScript.
+        let last_id = crate::node::random() as u64 >> 16;
+        QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new() }))
+    }
+}
+
+impl QueryLog {
+    /// Lists a query while `evaluation` runs. Stopping the query drops `evaluation`.
+    pub async fn follow<T>(
+        &self,
+        record: QueryRecord,
+        evaluation: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let stop = Arc::new(Notify::new());
+        let id = self.insert(record, stop.clone());
+        let mut entry =
+            Entry { log: self, id, error: Some("the client went away".to_owned()), is_stopped: false };
+        let result = tokio::select! {
+            result = evaluation => result,
+            () = stop.notified() => {
+                entry.is_stopped = true;
+                Err(ApiError::new(Kind::Canceled, "query was stopped by an administrator"))
+            }
+        };
+        entry.error = result.as_ref().err().map(|error| shorten(&error.message));
+        result
+    }
+
+    fn insert(&self, record: QueryRecord, stop: Arc<Notify>) -> u64 {
+        let mut state = self.0.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        state
+            .running
+            .insert(id, Running { record: QueryRecord { id, ..record }, since: Instant::now(), stop });
+        id
+    }
+
+    /// Stops a query. False if no running query has this id.
+    pub fn stop(&self, id: u64) -> bool {
+        self.0.lock().running.get(&id).map(|running| running.stop.notify_one()).is_some()
+    }
+
+    /// Both lists at this moment.
+    pub fn list(&self) -> api::Queries {
+        let state = self.0.lock();
+        let running = state.running.values().map(|running| QueryRecord {
+            seconds: running.since.elapsed().as_secs_f64(),
+            ..running.record.clone()
+        });
+        api::Queries {
+            running: running.collect(),
+            slow: state.slow.iter().cloned().collect(),
+            slow_seconds: SLOW.as_secs_f64(),
+        }
+    }
+}
+
+/// Cuts a text to what the log keeps of it: a query may have a megabyte.
+pub fn shorten(text: &str) -> String {
+    const BYTES_MAX: usize = 4096;
+    match text.len() > BYTES_MAX {
+        true => format!("{}…", &text[..text.floor_char_boundary(BYTES_MAX)]),
+        false => text.to_owned(),
+    }
+}
+
+/// Takes a query off the list when it is dropped, which also happens when the client goes away.
+struct Entry<'a> {
+    log: &'a QueryLog,
+    id: u64,
+    error: Option<String>,
+    is_stopped: bool,
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let mut state = self.log.0.lock();
+        let Some(Running { record, since, .. }) = state.running.remove(&self.id) else { return };
+        let took = since.elapsed();
+        if took >= SLOW || self.is_stopped {
+            state.slow.push_front(QueryRecord {
+                seconds: took.as_secs_f64(),
+                error: self.error.take(),
+                ..record
+            });
+            state.slow.truncate(SLOW_COUNT_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::pending;
+    use tokio::time::{advance, timeout};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_slow_queries_are_remembered() {
+        let log = QueryLog::default();
+        for number in 0..300 {
+            let evaluation = async {
+                advance(if number % 2 == 0 { SLOW } else { SLOW / 2 }).await;
+                Ok(())
+            };
+            log.follow(QueryRecord { query: number.to_string(), ..Default::default() }, evaluation)
+                .await
+                .unwrap();
+        }
+        let api::Queries { running, slow, .. } = log.list();
+        assert_eq!((running.len(), slow.len()), (0, SLOW_COUNT_MAX));
+        assert_eq!((&*slow[0].query, &*slow[1].query, &slow[0].error), ("298", "296", &None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_leaves_the_list_when_it_is_stopped_or_abandoned() {
+        let log = QueryLog::default();
+        let endless = || log.follow::<()>(QueryRecord::default(), pending());
+        let (result, found) = tokio::join!(biased; endless(), async { log.stop(log.list().running[0].id) });
+        assert_eq!((result.unwrap_err().kind, found), (Kind::Canceled, true));
+        timeout(SLOW, endless()).await.unwrap_err();
+        let api::Queries { running, slow, .. } = log.list();
+        assert!(running.is_empty() && !log.stop(slow[0].id));
+        let errors: Vec<_> = slow.into_iter().filter_map(|record| record.error).collect();
+        assert_eq!(errors, ["the client went away", "query was stopped by an administrator"]);
+    }
+
+    #[test]
+    fn a_long_text_is_cut_between_characters() {
+        assert_eq!(shorten(&"€".repeat(2000)), "€".repeat(1365) + "…");
+    }
+}

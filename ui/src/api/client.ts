@@ -1,0 +1,84 @@
+// The typed client of the HTTP API.
+
+import type { Metadata, QueryData } from "./prometheus";
+import type * as Api from "./types";
+
+/** The node's address with any path prefix, without a slash at its end. This script is at `ui/app.js` below it. */
+export const BASE = new URL("..", import.meta.url).href.slice(0, -1);
+
+/** A node has its status in memory. If it takes longer than this, it is frozen or cut off. */
+const STATUS_TIMEOUT_MS = 6000;
+
+export interface Answer<T> {
+  data: T;
+  warnings?: string[];
+  infos?: string[];
+}
+
+export class ApiError extends Error {
+  /** `status` is 0 when there was no answer. */
+  constructor(
+    readonly status: number,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+export type Params = Record<string, string | number | boolean | undefined>;
+export type Operation = "add" | "drain" | "heal" | "remove" | "replace" | "rebalance" | "replication-factor";
+
+async function request<T>(path: string, init: RequestInit): Promise<Answer<T>> {
+  const noAnswer = () => Promise.reject(new ApiError(0, "The node does not answer."));
+  const response = await fetch(`${BASE}/api/v1/${path}`, init).catch(noAnswer);
+  const text = await response.text().catch(noAnswer);
+  const body = response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text) : {};
+  if (body.status === "success" || response.status === 204) return body;
+  throw new ApiError(response.status, body.error ?? `HTTP ${response.status}: ${text.slice(0, 300)}`);
+}
+
+function encode(params: Params) {
+  const given = Object.entries(params).filter(([, value]) => value !== undefined && value !== "");
+  return new URLSearchParams(given.map(([name, value]) => [name, String(value)]));
+}
+
+async function status<T>(path: string) {
+  return (await request<T>(path, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) })).data;
+}
+
+/** Reads accept a partial answer, so callers must show the warnings. */
+function read<T>(path: string) {
+  return (params: Params, signal: AbortSignal) =>
+    request<T>(path, { method: "POST", body: encode({ ...params, partial: true }), signal });
+}
+
+async function change<T>(path: string, body?: object) {
+  const headers = { "Content-Type": "application/json" };
+  return (await request<T>(`admin/${path}`, { method: "POST", headers, body: JSON.stringify(body) })).data;
+}
+
+export const api = {
+  node: () => status<Api.NodeStatus>("status/node"),
+  cluster: () => status<Api.ClusterStatus>("status/cluster"),
+  placement: () => status<Api.Placement>("status/placement"),
+  queries: () => status<Api.Queries>("status/queries"),
+  flags: () => status<Record<string, string>>("status/flags"),
+  jobs: () => status<Api.Job[]>("admin/jobs"),
+  namespaces: () => status<Api.Namespace[]>("admin/namespaces"),
+
+  query: read<QueryData>("query"),
+  queryRange: read<QueryData>("query_range"),
+  metricNames: read<string[]>("label/__name__/values"),
+  cardinality: read<Api.Cardinality>("status/cardinality"),
+  metadata: (signal: AbortSignal) => request<Record<string, Metadata[]>>("metadata?partial=true", { signal }),
+
+  plan: (operation: Operation, body: Partial<Api.OperationRequest>) =>
+    change<Api.PlanAnswer>(`cluster/${operation}`, { ...body, dry_run: true }),
+  start: (operation: Operation, body: Partial<Api.OperationRequest>) =>
+    change<Api.JobAnswer>(`cluster/${operation}`, { ...body, by: "web page" }),
+  changeJob: (id: number, step: "pause" | "resume" | "cancel") => change<Api.JobAnswer>(`jobs/${id}/${step}`),
+  throttle: (body: Api.Throttle) => change<Api.Throttle>("cluster/throttle", body),
+  applyNamespace: (name: string, settings: Partial<Api.Namespace>, dryRun: boolean) =>
+    change<Api.NamespaceChanges>(`namespaces?dry_run=${dryRun}`, { [name]: settings }),
+  stopQuery: (id: number) => change<void>(`queries/${id}/stop`),
+};

@@ -1,0 +1,92 @@
+import { useContext, useMemo } from "preact/hooks";
+import type uPlot from "uplot";
+import type { Series } from "../api/prometheus";
+import { compact } from "../lib/format";
+import { Dark } from "../lib/theme";
+import { type Bucket, buckets } from "./buckets";
+import { align, type Grid } from "./grid";
+import { type Drawing, type OnZoom, Plot } from "./Plot";
+
+const AXIS_LABELS_MAX = 16;
+
+/** The colour for a share of the highest count. The root keeps rare values visible. */
+function shade(share: number, dark: boolean) {
+  const heat = Math.sqrt(share);
+  return dark
+    ? `hsl(${225 - 75 * heat} 60% ${18 + 52 * heat}%)`
+    : `hsl(${165 + 55 * heat} 62% ${92 - 66 * heat}%)`;
+}
+
+function draw(rows: Bucket[], grid: Grid, color: (count: number) => string): Drawing {
+  function paint(plot: uPlot) {
+    const time = (at: number) => Math.min(grid.end, grid.start + Math.max(at - 0.5, 0) * grid.step);
+    const x = (at: number) => Math.round(plot.valToPos(time(at), "x", true));
+    const y = (row: number) => Math.round(plot.valToPos(row, "y", true));
+    plot.ctx.save();
+    for (const [row, { counts }] of rows.entries()) {
+      counts.forEach((count, at) => {
+        if (count === 0) return;
+        plot.ctx.fillStyle = color(count);
+        plot.ctx.fillRect(x(at), y(row + 1), x(at + 1) - x(at), y(row) - y(row + 1));
+      });
+    }
+    plot.ctx.restore();
+  }
+  const labelled = [...rows.keys()].filter((row) => row % Math.ceil(rows.length / AXIS_LABELS_MAX) === 0);
+  return {
+    paint,
+    // uPlot draws an axis only for a scale that has a series.
+    lines: [{ style: {}, values: align(grid, []) }],
+    yScale: { range: [0, rows.length] },
+    yAxis: {
+      splits: () => labelled.map((row) => row + 1),
+      values: () => labelled.map((row) => compact(rows[row]!.upper)),
+    },
+  };
+}
+
+export function HeatMap({ series, grid, onZoom }: { series: Series[]; grid: Grid; onZoom?: OnZoom }) {
+  const dark = useContext(Dark);
+  const rows = useMemo(() => buckets(series, grid), [series]);
+  const highest = useMemo(
+    () => rows.flatMap((row) => row.counts).reduce((a, b) => Math.max(a, b), 0),
+    [rows],
+  );
+  const drawing = useMemo(() => draw(rows, grid, (count) => shade(count / highest, dark)), [rows, dark]);
+  if (rows.length === 0) {
+    return (
+      <p class="empty">
+        No histogram in this range. A heat map needs native histograms or the label <code>le</code>, as in{" "}
+        <code>sum by (le) (rate(…_bucket[5m]))</code>.
+      </p>
+    );
+  }
+
+  function tooltip(column: number, y: number) {
+    const row = rows[Math.floor(y)];
+    return (
+      row && (
+        <div>
+          <strong>{compact(row.counts[column] ?? 0)}</strong> in the bucket up to {compact(row.upper)}
+        </div>
+      )
+    );
+  }
+
+  const stops = [0, 0.25, 0.5, 0.75, 1].map((share) => shade(share, dark));
+  return (
+    <>
+      <Plot
+        label={`Heat map of ${rows.length} buckets`}
+        grid={grid}
+        drawing={drawing}
+        tooltip={tooltip}
+        onZoom={onZoom}
+      />
+      <small class="row end">
+        0<i class="scale" style={{ background: `linear-gradient(90deg, ${stops.join()})` }} />
+        {compact(highest)}
+      </small>
+    </>
+  );
+}

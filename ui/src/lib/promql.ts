@@ -1,0 +1,33 @@
+// Pieces of PromQL as text.
+
+import type { Labels } from "../api/prometheus";
+
+const UNITS = { y: 31_536_000, w: 604_800, d: 86_400, h: 3600, m: 60, s: 1 };
+
+/** The seconds of a duration such as `1h30m`; undefined if it is none, or 0. */
+export function parseDuration(text: string) {
+  if (!/^(\d+[ywdhms])+$/.test(text)) return undefined;
+  const parts = [...text.matchAll(/(\d+)(\D)/g)];
+  return (
+    parts.reduce((sum, [, n, unit]) => sum + Number(n) * UNITS[unit as keyof typeof UNITS], 0) || undefined
+  );
+}
+
+export function printDuration(seconds: number) {
+  let text = "";
+  for (const unit of ["d", "h", "m", "s"] as const) {
+    if (seconds >= UNITS[unit]) text += Math.floor(seconds / UNITS[unit]) + unit;
+    seconds %= UNITS[unit];
+  }
+  return text || "1s";
+}
+
+/** A selector for these labels. Names outside the classic alphabet are quoted. */
+export function selector({ __name__: metric = "", ...labels }: Labels) {
+  const quote = JSON.stringify;
+  const pairs = Object.entries(labels).map(
+    ([name, value]) => `${/^[a-z_]\w*$/i.test(name) ? name : quote(name)}=${quote(value)}`,
+  );
+  if (/^[a-z_:][\w:]*$/i.test(metric)) return pairs.length ? `${metric}{${pairs.join(", ")}}` : metric;
+  return `{${(metric ? [quote(metric), ...pairs] : pairs).join(", ")}}`;
+}

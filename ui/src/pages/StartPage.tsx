@@ -1,0 +1,89 @@
+import { useState } from "preact/hooks";
+import { api, BASE } from "../api/client";
+import { useLoad } from "../api/hooks";
+import { link } from "../lib/route";
+import { Card } from "../parts/Card";
+import { CopyButton, Tabs } from "../parts/controls";
+import { Failure } from "../parts/Notice";
+import { POLL_MS } from "../shell/status";
+
+const SENDERS = { prometheus: "Prometheus", otel: "OpenTelemetry", shell: "Shell" };
+
+const RECIPES = {
+  prometheus: {
+    hint: "Add this to prometheus.yml, and reload Prometheus.",
+    code: `remote_write:\n  - url: ${BASE}/api/v1/write`,
+  },
+  otel: {
+    hint: "Add this exporter to the configuration of your OpenTelemetry Collector.",
+    code: `exporters:
+  prometheusremotewrite:
+    endpoint: ${BASE}/api/v1/write
+service:
+  pipelines:
+    metrics:
+      receivers: [otlp]
+      exporters: [prometheusremotewrite]`,
+  },
+  shell: {
+    hint: "This writes one sample.",
+    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${BASE}/api/v1/import/prometheus'`,
+  },
+};
+
+/** Everything but the metrics that the node stores about itself. */
+const FOREIGN = '{__name__!="", job!="sarsen"}';
+
+function Snippet({ code }: { code: string }) {
+  return (
+    <div class="snippet">
+      <pre>{code}</pre>
+      <CopyButton text={code} />
+    </div>
+  );
+}
+
+function FirstSample() {
+  const [metric, setMetric] = useState<string>();
+  async function look(signal: AbortSignal) {
+    if (!metric) setMetric((await api.metricNames({ "match[]": FOREIGN, limit: 1 }, signal)).data[0]);
+  }
+  const { error } = useLoad(look, [], metric ? undefined : POLL_MS);
+  return (
+    <>
+      <div class={`verdict ${metric ? "good" : "plain"}`} role="status">
+        <h2 class="dot">{metric ? "Your data has arrived" : "Waiting for the first sample"}</h2>
+        {metric ? (
+          <p>
+            Have a look at <a href={link("explore", { metric })}>{metric}</a>, or{" "}
+            <a href={link("query")}>write a query</a>.
+          </p>
+        ) : (
+          <p>This node is ready. The box turns green when a sample arrives.</p>
+        )}
+      </div>
+      <Failure error={error} />
+    </>
+  );
+}
+
+export function StartPage() {
+  const [sender, setSender] = useState<keyof typeof SENDERS>("prometheus");
+  return (
+    <div class="stack narrow">
+      <FirstSample />
+      <Card
+        title="Send data"
+        aside={<Tabs label="Sender" value={sender} options={SENDERS} onChange={setSender} />}
+      >
+        <p>{RECIPES[sender].hint}</p>
+        <Snippet code={RECIPES[sender].code} />
+        <small>If this node asks for a password or a token, give the sender one that may write.</small>
+      </Card>
+      <Card title="Read it in Grafana">
+        <p>Add a data source of the type Prometheus with this URL.</p>
+        <Snippet code={BASE} />
+      </Card>
+    </div>
+  );
+}

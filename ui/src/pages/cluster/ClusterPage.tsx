@@ -1,0 +1,65 @@
+import { useState } from "preact/hooks";
+import { Card, Figures } from "../../parts/Card";
+import { Notice, Prose } from "../../parts/Notice";
+import type { PageProps } from "../../shell/status";
+import { Healing } from "./Healing";
+import { Moves } from "./Moves";
+import { Nodes } from "./Nodes";
+import { type Change, PlanDialog } from "./PlanDialog";
+import { ShardGrid } from "./ShardGrid";
+
+export function ClusterPage({ cluster, node, verdict }: PageProps) {
+  const [change, setChange] = useState<Change>();
+  const { shards, autopilot } = cluster;
+  const nodes = cluster.nodes.toSorted(
+    (a, b) => a.zone.localeCompare(b.zone) || a.address.localeCompare(b.address),
+  );
+  const changes = (
+    <div class="row">
+      <button onClick={() => setChange({ operation: "rebalance" })}>Rebalance…</button>
+      <button onClick={() => setChange({ operation: "replication-factor" })}>Number of copies…</button>
+    </div>
+  );
+  return (
+    <>
+      <section class={`verdict ${verdict.tone}`} aria-label="Safety">
+        <h2 class="dot">{verdict.title}</h2>
+        <p>
+          <Prose text={verdict.text} />.
+        </p>
+        <Figures
+          of={{
+            "Nodes answering": `${nodes.filter(({ health }) => health === "up").length} of ${nodes.length}`,
+            "Fewest live copies": `${shards.min_copies} of ${cluster.replication_factor}`,
+            "Shards short of copies": `${shards.under_replicated} of ${shards.total}`,
+            "Shards unavailable": shards.unavailable,
+            Autopilot: autopilot.paused
+              ? "paused"
+              : autopilot.lease
+                ? `left to ${autopilot.lease.holder}`
+                : "on",
+          }}
+        />
+      </section>
+      {!cluster.leader && (
+        <Notice tone="warn" title="The control plane has no leader.">
+          Changes of nodes and settings wait for one.
+        </Notice>
+      )}
+      {autopilot.held && (
+        <Notice tone="warn" title="The copies of a lost node are not made anew:">
+          <Prose text={autopilot.held} />
+        </Notice>
+      )}
+      {(cluster.moves.copies > 0 || (nodes.length > 1 && cluster.waits_for.length > 0)) && (
+        <Moves cluster={cluster} />
+      )}
+      <Card title="Nodes" aside={changes}>
+        <Nodes nodes={nodes} leader={cluster.leader} own={node} onChange={setChange} />
+      </Card>
+      <ShardGrid nodes={nodes} />
+      <Healing cluster={cluster} />
+      {change && <PlanDialog change={change} cluster={cluster} onClose={() => setChange(undefined)} />}
+    </>
+  );
+}

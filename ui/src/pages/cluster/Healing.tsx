@@ -1,0 +1,59 @@
+import type { ClusterStatus } from "../../api/types";
+import { bytes, count, elapsed, shortIds } from "../../lib/format";
+import { Card, Figures } from "../../parts/Card";
+import { Table } from "../../parts/Table";
+
+/** Repair, hints and damage. A node knows the details only of its own. */
+export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster: ClusterStatus }) {
+  const scope = <small>On this node</small>;
+  return (
+    <div class="columns">
+      <Card title="Repair" aside={scope}>
+        <Figures
+          of={{
+            "Checks due": count(repair.running + repair.waiting),
+            "Ranges differing": count(repair.divergent_now),
+            "Samples added": count(repair.rows_appended),
+          }}
+        />
+        <small>
+          Copies are compared all the time.
+          {repair.eta_ms > 0 && ` This round ends in about ${elapsed(repair.eta_ms / 1000)}.`}
+        </small>
+      </Card>
+      <Card title="Hints" aside={scope}>
+        <Figures
+          of={{
+            Waiting: bytes(hints.bytes),
+            Delivered: count(hints.replayed),
+            "Left to repair": count(hints.dropped),
+          }}
+        />
+        <small>
+          Writes kept for nodes that missed them.
+          {hints.nodes.map((node) => ` ${bytes(node.bytes)} for ${shortIds(node.id)}.`)}
+        </small>
+      </Card>
+      <Card title="Damage">
+        <Figures
+          of={{
+            "Places on this node": count(damage.length),
+            "Nodes with damage": nodes.filter((node) => node.damaged).length,
+          }}
+        />
+        <small>Damaged samples are fetched from other copies.</small>
+        {damage.length > 0 && (
+          <Table
+            label="Damage"
+            rows={damage}
+            pageSize={5}
+            columns={[
+              { title: "Shard", cell: (place) => place.shard },
+              { title: "Found", cell: (place) => place.what },
+            ]}
+          />
+        )}
+      </Card>
+    </div>
+  );
+}

@@ -1,0 +1,115 @@
+import { api } from "../../api/client";
+import { useLoad } from "../../api/hooks";
+import { seriesOf } from "../../api/prometheus";
+import type { Member, NodeStatus } from "../../api/types";
+import { bytes, capitalize, count, elapsed, percent, several, shortIds } from "../../lib/format";
+import { Badge, Bar } from "../../parts/Card";
+import { Prose, type Tone } from "../../parts/Notice";
+import { POLL_MS } from "../../shell/status";
+import { type Change, operationsFor } from "./PlanDialog";
+
+interface Memory {
+  used?: number;
+  limit?: number;
+}
+
+/** Heartbeats do not carry memory, so it is read from the metrics that the nodes store about themselves. */
+function useMemory(own: NodeStatus) {
+  const query = '{__name__=~"sarsen_node_memory_bytes|sarsen_node_memory_limit_bytes"}';
+  const answer = useLoad((signal) => api.query({ query }, signal), [], 5 * POLL_MS).data;
+  const series = answer ? seriesOf(answer.data) : [];
+  return (id: string): Memory => {
+    const find = (name: string) =>
+      Number(series.find(({ metric }) => metric.node === id && metric.__name__ === name)?.value?.[1]) ||
+      undefined;
+    return {
+      used: (id === own.node && own.residentBytes) || find("sarsen_node_memory_bytes"),
+      limit: find("sarsen_node_memory_limit_bytes"),
+    };
+  };
+}
+
+interface Props {
+  nodes: Member[];
+  leader: string | null;
+  own: NodeStatus;
+  onChange: (change: Change) => void;
+}
+
+/** The nodes, grouped by zone. */
+export function Nodes({ nodes, leader, own, onChange }: Props) {
+  const memoryOf = useMemory(own);
+  const zones = [...new Set(nodes.map(({ zone }) => zone))];
+  const tile = (node: Member) => (
+    <article key={node.id} class={`tile ${toneOf(node)}`} aria-label={`Node ${shortIds(node.id)}`}>
+      <div class="row">
+        <strong class="series">{shortIds(node.id)}</strong>
+        <Badge tone={toneOf(node)}>{node.state}</Badge>
+        {node.read_only && <Badge tone="warn">read-only</Badge>}
+        {node.id === leader && <Badge>leader</Badge>}
+        {node.id === own.node && <Badge>this node</Badge>}
+      </div>
+      <small>
+        {node.http_address} · {several(node.shards, "shard")}
+        {node.series != null && ` · ${count(node.series)} series`}
+      </small>
+      {node.health === "up" && <Usage node={node} memory={memoryOf(node.id)} />}
+      {node.why && (
+        <p>
+          It <Prose text={node.why} />.
+        </p>
+      )}
+      {node.filling && (
+        <p>
+          Receiving {several(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}
+          {node.filling.eta_s ? `, ${elapsed(node.filling.eta_s)} left` : ""}.
+        </p>
+      )}
+      {nodes.length > 1 && (
+        <div class="row">
+          {operationsFor(node).map((operation) => (
+            <button key={operation} onClick={() => onChange({ operation, node })}>
+              {capitalize(operation)}…
+            </button>
+          ))}
+        </div>
+      )}
+    </article>
+  );
+  return (
+    <div class="columns">
+      {zones.map((zone) => (
+        <div key={zone} class="stack tight">
+          <h3>{zone ? `Zone ${zone}` : "No zone"}</h3>
+          <div class="columns fill">{nodes.filter((node) => node.zone === zone).map(tile)}</div>
+        </div>
+      ))}
+    </div>
+  );
+}
+
+function toneOf({ health, state }: Member): Tone {
+  if (health !== "up") return health === "suspect" ? "warn" : "bad";
+  return state === "up" ? "good" : "info";
+}
+
+function Usage({ node: { disk, load }, memory: { used, limit } }: { node: Member; memory: Memory }) {
+  const line = (name: string, share: number, text: string) => (
+    <>
+      <small>{name}</small>
+      <Bar share={share} tone={share > 0.9 ? "warn" : "info"} />
+      <span class="number">{text}</span>
+    </>
+  );
+  return (
+    <div class="usage">
+      {line(
+        "Disk",
+        disk ? 1 - disk.free_bytes / disk.total_bytes : 0,
+        disk ? `${bytes(disk.free_bytes)} free` : "–",
+      )}
+      {line("Memory", used && limit ? used / limit : 0, used ? bytes(used) : "–")}
+      {line("Load", load ?? 0, load == null ? "–" : percent(load))}
+    </div>
+  );
+}

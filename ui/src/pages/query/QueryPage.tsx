@@ -1,0 +1,130 @@
+import { useLayoutEffect, useState } from "preact/hooks";
+import { useLoad } from "../../api/hooks";
+import { Graph } from "../../charts/Graph";
+import { HeatMap } from "../../charts/HeatMap";
+import { count } from "../../lib/format";
+import { link, type RouteParams, setParams } from "../../lib/route";
+import { CopyButton, Tabs } from "../../parts/controls";
+import { Failure, Notice, Pending, Warnings } from "../../parts/Notice";
+import type { PageProps } from "../../shell/status";
+import { Cost } from "./Cost";
+import { Editor } from "./Editor";
+import { evaluate, letter, readSettings, VIEWS } from "./evaluate";
+import { History } from "./History";
+import { ResultTable } from "./ResultTable";
+import { TimePicker, zoom } from "./TimePicker";
+
+const EXAMPLES = [
+  { title: "Targets that are up", expr: "up", view: "table" },
+  { title: "Samples written a second", expr: "sum(rate(sarsen_ingest_samples_total[5m]))" },
+  {
+    title: "How long requests take",
+    expr: "sum by (le) (rate(sarsen_http_request_duration_seconds_bucket[5m]))",
+    view: "heatmap",
+  },
+];
+
+const RESULTS = { graph: Graph, table: ResultTable, heatmap: HeatMap };
+
+export function QueryPage({ params, node }: PageProps) {
+  const settings = readSettings(params);
+  const { expressions, view, limit, refresh } = settings;
+  const result = useLoad((signal) => evaluate(settings, signal), [settings], refresh && refresh * 1000);
+  // What is typed reaches the address only when it is run.
+  const [drafts, setDrafts] = useState(expressions);
+  useLayoutEffect(() => setDrafts(expressions), [JSON.stringify(expressions)]);
+
+  function run(expr = drafts, more: RouteParams = {}) {
+    setDrafts(expr);
+    if (!setParams({ expr, ...more })) result.reload();
+  }
+
+  function expression(draft: string, index: number) {
+    const { answer, error, isCut } = result.data?.outcomes[index] ?? {};
+    const label = `Expression ${letter(index)}`;
+    return (
+      <div class="stack tight">
+        <div class="expression">
+          {drafts.length > 1 && <b>{letter(index)}</b>}
+          <Editor
+            label={label}
+            value={draft}
+            error={draft === expressions[index] ? error?.message : undefined}
+            onInput={(text) => setDrafts((all) => all.with(index, text))}
+            onRun={() => run()}
+          />
+          {drafts.length > 1 && (
+            <button
+              class="quiet"
+              aria-label={`Remove ${label}`}
+              onClick={() => run(drafts.toSpliced(index, 1))}
+            >
+              ×
+            </button>
+          )}
+        </div>
+        <Failure error={error} />
+        <Warnings of={answer} />
+        {isCut && (
+          <Notice tone="info">
+            Only the first {count(limit)} series are shown.{" "}
+            <button onClick={() => setParams({ limit: String(limit * 10) })}>
+              Show up to {count(limit * 10)}
+            </button>
+          </Notice>
+        )}
+        {answer && <Cost data={answer.data} />}
+      </div>
+    );
+  }
+
+  const Result = RESULTS[view];
+  return (
+    <>
+      <section class="card" aria-label="Expressions">
+        {drafts.map(expression)}
+        <div class="row">
+          <button class="primary" onClick={() => run()}>
+            Run
+          </button>
+          <button onClick={() => setDrafts([...drafts, ""])}>Add expression</button>
+          <History current={expressions} onChoose={(entry) => run(drafts.with(-1, entry))} />
+          <CopyButton label="Copy link" text={location.href} />
+        </div>
+      </section>
+      <section class="card" aria-label="Answer" aria-busy={result.loading}>
+        <header>
+          <Tabs
+            label="View"
+            value={view}
+            options={VIEWS}
+            onChange={(view) => run(drafts, { view, limit: undefined })}
+          />
+          <TimePicker settings={settings} now={Date.parse(node.clock.now) / 1000} />
+        </header>
+        {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
+        {result.data?.outcomes.some(({ answer }) => answer) && (
+          <Result series={result.data.series} grid={result.data.grid} onZoom={zoom} />
+        )}
+      </section>
+    </>
+  );
+}
+
+function Examples() {
+  return (
+    <>
+      <p class="empty">
+        Type an expression, <a href={link("explore")}>browse your metrics</a>, or try one of these.
+      </p>
+      <div class="columns">
+        {EXAMPLES.map(({ title, ...params }) => (
+          <a class="tile" href={link("query", params)}>
+            <strong>{title}</strong>
+            <small class="series">{params.expr}</small>
+          </a>
+        ))}
+      </div>
+    </>
+  );
+}

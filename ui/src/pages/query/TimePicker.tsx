@@ -1,0 +1,85 @@
+import { useLayoutEffect, useState } from "preact/hooks";
+import { localTime } from "../../lib/format";
+import { parseDuration, printDuration } from "../../lib/promql";
+import { setParams } from "../../lib/route";
+import { Select } from "../../parts/controls";
+import type { Settings } from "./evaluate";
+
+const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "1d", "2d", "7d", "30d", "90d", "365d"];
+const STEPS = ["", "1s", "15s", "1m", "5m", "1h", "1d"];
+const REFRESHES = ["", "5s", "30s", "5m"];
+
+const toParam = (seconds: number) => new Date(Math.round(seconds) * 1000).toJSON() ?? undefined;
+
+export function zoom(start: number, end: number) {
+  setParams({ range: printDuration(end - start), end: toParam(end) });
+}
+
+/** Chooses the duration in one parameter of the address. `none` names the choice of no duration. */
+function Duration(props: { label: string; seconds?: number; choices: string[]; none?: string }) {
+  const value = props.seconds ? printDuration(props.seconds) : "";
+  const choices = [...props.choices, value].sort((a, b) => (parseDuration(a) ?? 0) - (parseDuration(b) ?? 0));
+  const options = Object.fromEntries(choices.map((choice) => [choice, choice || props.none || ""]));
+  return (
+    <Select
+      label={props.label}
+      value={value}
+      options={options}
+      onChange={(choice) => setParams({ [props.label.toLowerCase()]: choice })}
+    />
+  );
+}
+
+function End({ label, seconds }: { label: string; seconds?: number }) {
+  const [draft, setDraft] = useState("");
+  useLayoutEffect(() => setDraft(seconds ? localTime(seconds * 1000) : ""), [seconds]);
+  function commit(input: HTMLInputElement) {
+    const end = toParam(Date.parse(draft) / 1000);
+    input.setCustomValidity(
+      end || ["", "now"].includes(draft) ? "" : `Write a time such as ${localTime(Date.now())}`,
+    );
+    if (input.reportValidity()) setParams({ end });
+  }
+  return (
+    <label>
+      {label}
+      <input
+        size={17}
+        placeholder="now"
+        value={draft}
+        onInput={(event) => setDraft(event.currentTarget.value)}
+        onChange={(event) => commit(event.currentTarget)}
+      />
+    </label>
+  );
+}
+
+export function TimePicker({
+  settings: { view, range, end, step, refresh },
+  now,
+}: {
+  settings: Settings;
+  now: number;
+}) {
+  function shift(direction: number) {
+    const next = (end ?? now) + (direction * range) / 2;
+    setParams({ end: next < now ? toParam(next) : undefined });
+  }
+  return (
+    <div class="row">
+      {view !== "table" && <Duration label="Range" seconds={range} choices={RANGES} />}
+      <End label={view === "table" ? "At" : "Until"} seconds={end} />
+      <button aria-label="Earlier" onClick={() => shift(-1)}>
+        ←
+      </button>
+      <button aria-label="Later" disabled={!end} onClick={() => shift(1)}>
+        →
+      </button>
+      <button disabled={!end} onClick={() => setParams({ end: undefined })}>
+        Now
+      </button>
+      {view !== "table" && <Duration label="Step" seconds={step} choices={STEPS} none="auto" />}
+      <Duration label="Refresh" seconds={refresh} choices={REFRESHES} none="off" />
+    </div>
+  );
+}

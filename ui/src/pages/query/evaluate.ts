@@ -1,0 +1,69 @@
+// From the page's address to the answers of the node.
+
+import { type Answer, api } from "../../api/client";
+import { type QueryData, seriesOf } from "../../api/prometheus";
+import type { TaggedSeries } from "../../charts/Graph";
+import { makeGrid } from "../../charts/grid";
+import { parseDuration } from "../../lib/promql";
+
+export const VIEWS = { graph: "Graph", table: "Table", heatmap: "Heat map" };
+
+/** Series of one expression that are fetched at first. */
+const LIMITS = { graph: 100, table: 50_000, heatmap: 2000 };
+
+export type Settings = ReturnType<typeof readSettings>;
+
+/** Values that make no sense are replaced by the default. */
+export function readSettings(params: URLSearchParams) {
+  const text = (name: string) => params.get(name) ?? "";
+  const view = Object.hasOwn(VIEWS, text("view")) ? (text("view") as keyof typeof VIEWS) : "graph";
+  return {
+    view,
+    expressions: params.has("expr") ? params.getAll("expr") : [""],
+    range: parseDuration(text("range")) ?? 3600,
+    end: Date.parse(text("end")) / 1000 || undefined,
+    step: parseDuration(text("step")),
+    refresh: parseDuration(text("refresh")),
+    limit: Number(text("limit")) || LIMITS[view],
+  };
+}
+
+export interface Outcome {
+  answer?: Answer<QueryData>;
+  error?: Error;
+  /** Whether the answer has only the first `limit` series. */
+  isCut?: boolean;
+}
+
+/** The name of the expression at `index`: A, B, … */
+export const letter = (index: number) => (index + 10).toString(36).toUpperCase();
+
+/** The node's time in seconds. The browser's clock may be wrong, and would then hide the newest samples. */
+export const nodeTime = async () => Math.ceil(Date.parse((await api.node()).clock.now) / 1000);
+
+/** Evaluates all expressions at the same times. One that fails does not hide the others. */
+export async function evaluate(
+  { expressions, view, range, end, step, limit }: Settings,
+  signal: AbortSignal,
+) {
+  const grid = makeGrid(end ?? (await nodeTime()), range, step);
+  async function run(query: string): Promise<Outcome> {
+    if (!query.trim()) return {};
+    const params = { query, limit, stats: true, explain: true };
+    try {
+      const answer = await (view === "table"
+        ? api.query({ ...params, time: grid.end }, signal)
+        : api.queryRange({ ...params, ...grid }, signal));
+      const warnings = answer.warnings?.filter((text) => text !== "results truncated due to limit");
+      return { answer: { ...answer, warnings }, isCut: warnings?.length !== answer.warnings?.length };
+    } catch (error) {
+      return { error: error as Error };
+    }
+  }
+  const outcomes = await Promise.all(expressions.map(run));
+  const series = outcomes.flatMap(({ answer }, index): TaggedSeries[] => {
+    const tag = expressions.length > 1 ? letter(index) : undefined;
+    return answer ? seriesOf(answer.data).map((one) => ({ ...one, tag })) : [];
+  });
+  return { grid, outcomes, series };
+}

@@ -1,0 +1,57 @@
+// Messages: the node's sentences, errors and warnings.
+
+import type { ComponentChildren } from "preact";
+import { type Answer, ApiError } from "../api/client";
+import type { Loaded } from "../api/hooks";
+import { shortIds } from "../lib/format";
+
+export type Tone = "good" | "warn" | "bad" | "info" | "plain";
+
+export function Notice(props: { tone: Tone; title?: string; children?: ComponentChildren }) {
+  return (
+    <div class={`notice ${props.tone}`} role={props.tone === "bad" ? "alert" : "status"}>
+      {props.title && <strong>{props.title} </strong>}
+      {props.children}
+    </div>
+  );
+}
+
+/** A sentence from the node, with short ids, and its `commands` set as code. */
+export function Prose({ text }: { text: string }) {
+  const pieces = shortIds(text).split("`");
+  return <>{pieces.map((piece, index) => (index % 2 ? <code>{piece}</code> : piece))}</>;
+}
+
+const REFUSALS: Record<number, string> = {
+  401: "You are not signed in (401). Reload the page to sign in.",
+  403: "You are not allowed to do this (403).",
+};
+
+export function Failure({ error }: { error?: Error }) {
+  if (!error) return null;
+  return (
+    <Notice tone="bad" title={error instanceof ApiError ? REFUSALS[error.status] : undefined}>
+      {error.message}
+    </Notice>
+  );
+}
+
+/** The error of a request, or that its first answer is on its way. */
+export function Pending({ of }: { of: Loaded<unknown> }) {
+  return of.loading && !of.data ? <p class="empty">Loading…</p> : <Failure error={of.error} />;
+}
+
+export function Warnings({ of }: { of?: Answer<unknown> }) {
+  return (
+    <>
+      {of?.warnings?.map((text) => (
+        <Notice tone="warn" title="This answer may be incomplete.">
+          <Prose text={text} />
+        </Notice>
+      ))}
+      {of?.infos?.map((text) => (
+        <Notice tone="info">{text}</Notice>
+      ))}
+    </>
+  );
+}

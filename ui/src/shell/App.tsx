@@ -1,0 +1,71 @@
+import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
+import { BASE } from "../api/client";
+import { elapsed, shortIds } from "../lib/format";
+import { link, useRoute } from "../lib/route";
+import { Dark, useTheme } from "../lib/theme";
+import { Failure } from "../parts/Notice";
+import { NodeNotices, NotOpen } from "./NodeNotices";
+import { PAGES } from "./pages";
+import { Shortcuts } from "./Shortcuts";
+import { judge, useStatus } from "./status";
+
+export function App() {
+  const { page, params } = useRoute();
+  const theme = useTheme();
+  const status = useStatus();
+  const [crash, clearCrash] = useErrorBoundary();
+  const { node, cluster } = status.data ?? {};
+  const verdict = judge(status);
+  const current = PAGES.find(({ path }) => path === page);
+
+  useEffect(clearCrash, [page]);
+  useLayoutEffect(() => {
+    if (cluster && !current) location.replace(link(cluster.has_data ? "query" : "start"));
+  }, [cluster, current]);
+  // The verdict comes first, so that it can be read on a tab in the background.
+  useLayoutEffect(() => {
+    document.title = [verdict.title, current?.title, "Sarsen"].filter(Boolean).join(" · ");
+  }, [verdict.title, current]);
+
+  return (
+    <Dark.Provider value={theme.dark}>
+      <header class="top">
+        <a class="brand" href="#/">
+          <img src={`${BASE}/ui/icon.svg`} alt="" width="24" height="24" />
+          Sarsen
+        </a>
+        <nav aria-label="Pages">
+          {PAGES.map(({ path, title }) => (
+            <a href={link(path)} aria-current={path === page ? "page" : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
+        <div class="row">
+          <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
+            {verdict.title}
+          </a>
+          <button class="quiet" onClick={theme.toggle}>
+            {theme.dark ? "Light" : "Dark"}
+          </button>
+          <Shortcuts />
+        </div>
+      </header>
+      <main class={status.error ? "stack stale" : "stack"}>
+        <h1 class="unseen">{current?.title ?? "Sarsen"}</h1>
+        <NodeNotices status={status} />
+        <Failure error={crash} />
+        {node && !cluster && <NotOpen node={node} />}
+        {node && cluster && current && !crash && (
+          <current.Page node={node} cluster={cluster} verdict={verdict} params={params} />
+        )}
+      </main>
+      {node && (
+        <footer>
+          Sarsen {node.version} · node {shortIds(node.node ?? "–")} · up for{" "}
+          {elapsed(node.uptimeSeconds || 1)} · <a href={`${BASE}/ui/licenses.txt`}>Licences</a>
+        </footer>
+      )}
+    </Dark.Provider>
+  );
+}

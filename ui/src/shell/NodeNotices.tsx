@@ -1,0 +1,71 @@
+// What every page says about the node that serves it.
+
+import { BASE } from "../api/client";
+import type { Loaded } from "../api/hooks";
+import type { NodeStatus } from "../api/types";
+import { bytes, capitalize, localTime } from "../lib/format";
+import { Card } from "../parts/Card";
+import { Failure, Notice, Prose } from "../parts/Notice";
+import { isRefusal, type Status } from "./status";
+
+export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
+  if (error) return isRefusal(error) ? <Failure error={error} /> : <Gone last={data} />;
+  if (!data) return null;
+  const { state, reason, conditions } = data.node;
+  return (
+    <>
+      {data.cluster && state !== "ready" && (
+        <Notice tone="bad" title="This node is not ready.">
+          <Prose text={capitalize(reason)} />
+        </Notice>
+      )}
+      {conditions.map(({ condition, text }) => (
+        <Notice tone="warn" title={`${capitalize(condition.replaceAll("_", " "))}:`}>
+          <Prose text={text} />.
+        </Notice>
+      ))}
+    </>
+  );
+}
+
+function Gone({ last }: { last?: Status }) {
+  const others = last?.cluster?.nodes.filter(({ id, health }) => id !== last.node.node && health === "up");
+  return (
+    <Notice tone="bad" title="This node does not answer.">
+      {last && `What you see is from ${localTime(last.receivedMs)}. `}The page keeps trying.
+      {others?.slice(0, 3).map(({ http_address }) => (
+        <>
+          {" "}
+          <a href={`//${http_address}/${location.hash}`}>Try {http_address}</a>
+        </>
+      ))}
+    </Notice>
+  );
+}
+
+/** Stands in for every page until the node's data is open. */
+export function NotOpen({ node: { state, reason, progress } }: { node: NodeStatus }) {
+  return (
+    <div class="narrow">
+      <Card title={state === "waiting" ? "This node waits for a cluster" : `This node is ${state}`}>
+        <p>
+          <Prose text={capitalize(progress?.step ?? reason)} />
+        </p>
+        {progress && progress.total_bytes > 0 && (
+          <>
+            <progress aria-label="Start" value={progress.done_bytes} max={progress.total_bytes} />
+            <small>
+              {bytes(progress.done_bytes)} of {bytes(progress.total_bytes)}
+            </small>
+          </>
+        )}
+        {state === "waiting" && (
+          <p>
+            If there is no cluster yet, make one with <code>sarsen cluster create --url {BASE}</code>.
+          </p>
+        )}
+        <small>The page goes on by itself when the node is ready.</small>
+      </Card>
+    </div>
+  );
+}

@@ -1,0 +1,58 @@
+import { useLayoutEffect, useState } from "preact/hooks";
+import { link } from "../lib/route";
+import { Dialog } from "../parts/Dialog";
+import { PAGES } from "./pages";
+
+const KEYS = [
+  ["/", "Go to the expression or the search field"],
+  ["Enter", "Run the query"],
+  ["Shift Enter", "Start a new line"],
+  ["Ctrl Space", "Show completions"],
+  ["Tab", "Take the completion"],
+  ["Esc", "Leave the expression"],
+  ...PAGES.map(({ key, title }) => [`g ${key}`, title]),
+];
+
+/** Handles the keys that work on every page, and lists all keys. */
+export function Shortcuts() {
+  const [open, setOpen] = useState(false);
+  useLayoutEffect(() => {
+    let previous = "";
+    function onKey(event: KeyboardEvent) {
+      const isTyping = (event.target as Element).closest("input, select, dialog, .editor");
+      if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+      const page = previous === "g" && PAGES.find(({ key }) => key === event.key);
+      previous = event.key;
+      if (page) location.hash = link(page.path);
+      else if (event.key === "?") setOpen(true);
+      else if (event.key === "/") {
+        const field = document.querySelector<HTMLElement>(".editor, [type=search]");
+        (field?.shadowRoot?.querySelector<HTMLElement>("[role=textbox]") ?? field)?.focus();
+      } else return;
+      event.preventDefault();
+    }
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, []);
+  return (
+    <>
+      <button class="quiet" aria-label="Keyboard shortcuts" onClick={() => setOpen(true)}>
+        ?
+      </button>
+      {open && (
+        <Dialog title="Keyboard shortcuts" onClose={() => setOpen(false)}>
+          <dl class="keys">
+            {KEYS.map(([keys, effect]) => (
+              <>
+                <dt>
+                  <kbd>{keys}</kbd>
+                </dt>
+                <dd>{effect}</dd>
+              </>
+            ))}
+          </dl>
+        </Dialog>
+      )}
+    </>
+  );
+}

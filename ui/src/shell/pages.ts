@@ -1,0 +1,20 @@
+import { ActivityPage } from "../pages/ActivityPage";
+import { CardinalityPage } from "../pages/CardinalityPage";
+import { ClusterPage } from "../pages/cluster/ClusterPage";
+import { ExplorePage } from "../pages/explore/ExplorePage";
+import { JobsPage } from "../pages/cluster/JobsPage";
+import { NamespacesPage } from "../pages/NamespacesPage";
+import { QueryPage } from "../pages/query/QueryPage";
+import { StartPage } from "../pages/StartPage";
+
+/** All pages, in the order of the menu. `g` and then `key` opens one. */
+export const PAGES = [
+  { path: "query", title: "Query", key: "q", Page: QueryPage },
+  { path: "explore", title: "Explore", key: "e", Page: ExplorePage },
+  { path: "cardinality", title: "Cardinality", key: "y", Page: CardinalityPage },
+  { path: "cluster", title: "Cluster", key: "c", Page: ClusterPage },
+  { path: "jobs", title: "Jobs", key: "j", Page: JobsPage },
+  { path: "activity", title: "Activity", key: "a", Page: ActivityPage },
+  { path: "namespaces", title: "Namespaces", key: "n", Page: NamespacesPage },
+  { path: "start", title: "Send data", key: "s", Page: StartPage },
+];

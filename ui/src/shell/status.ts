@@ -1,0 +1,57 @@
+// The status that every page sees, and the verdict that follows from it.
+
+import { api, ApiError } from "../api/client";
+import { type Loaded, useLoad } from "../api/hooks";
+import type { ClusterStatus, NodeStatus } from "../api/types";
+import { capitalize } from "../lib/format";
+import type { Tone } from "../parts/Notice";
+
+export const POLL_MS = 1000;
+
+export interface Status {
+  node: NodeStatus;
+  /** Missing while the node starts or waits for a cluster. */
+  cluster?: ClusterStatus;
+  receivedMs: number;
+}
+
+export interface Verdict {
+  tone: Tone;
+  title: string;
+  text: string;
+}
+
+export interface PageProps {
+  node: NodeStatus;
+  cluster: ClusterStatus;
+  verdict: Verdict;
+  params: URLSearchParams;
+}
+
+export function useStatus() {
+  async function load(): Promise<Status> {
+    const node = await api.node();
+    return { node, cluster: node.storage ? await api.cluster() : undefined, receivedMs: Date.now() };
+  }
+  return useLoad(load, [], POLL_MS);
+}
+
+export const isRefusal = (error: Error) => error instanceof ApiError && [401, 403].includes(error.status);
+
+/** An old answer never counts: without a current one, the page does not say that data is safe. */
+export function judge({ data, error }: Loaded<Status>): Verdict {
+  if (error) {
+    const text = "The state of the cluster is unknown. Other nodes may be working";
+    return { tone: "bad", title: isRefusal(error) ? "No access" : "No answer", text };
+  }
+  if (!data) return { tone: "plain", title: "Connecting", text: "" };
+  const { node, cluster } = data;
+  if (!cluster) return { tone: "info", title: capitalize(node.state), text: node.reason };
+  const tones = { safe: "good", degraded: "warn", unavailable: "bad", unknown: "warn" } as const;
+  return {
+    // A single node is a choice, not an incident.
+    tone: cluster.title === "ONE NODE" ? "info" : tones[cluster.safety],
+    title: capitalize(cluster.title.toLowerCase()),
+    text: capitalize(cluster.summary),
+  };
+}
