@@ -4,6 +4,7 @@ mod bench;
 mod deny;
 mod fuzz;
 mod manifests;
+mod monitoring;
 mod peers;
 mod process;
 mod promqltest;
@@ -11,6 +12,7 @@ mod sim;
 mod tally;
 mod test;
 mod tidy;
+mod ui;
 mod workspace;
 
 use anyhow::Result;
@@ -38,6 +40,10 @@ enum Command {
     Bench(bench::Options),
     /// Writes the files in operator/deploy that are printed: kinds, roles, Helm chart
     Manifests,
+    /// Writes the Grafana dashboards and alert rules in docs/monitoring
+    Monitoring,
+    /// Builds the web page into ui/dist, which the server embeds (needs Node.js)
+    Ui(ui::Options),
     /// Checks the house rules: layers, purity, file sizes, documents
     Tidy,
     /// Checks licences, sources and bans of all dependencies with cargo-deny
@@ -62,6 +68,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),
         Command::Manifests => manifests::run(),
+        Command::Monitoring => monitoring::run(),
+        Command::Ui(options) => ui::run(&options),
         Command::Tidy => tidy::run(),
         Command::Deny(options) => deny::run(&options),
     }

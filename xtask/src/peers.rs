@@ -1,5 +1,5 @@
 //! The programs that Sarsen is tested with: Debian's Prometheus, its node exporter, VictoriaMetrics' agent, and faketime, which sets clocks;
-//! and Kubernetes' own, for the operator.
+//! Chromium, for the web page; and Kubernetes' own, for the operator.
 //!
 //! What is not on the `PATH` is fetched and unpacked below the target directory: Debian packages, and for Kubernetes, which Debian does not have,
 //! those of conda-forge. Nothing is installed: no root is needed, no service is started, and `cargo clean` takes it all away again.
@@ -9,6 +9,7 @@ use crate::workspace;
 use anyhow::{Context, Result, bail};
 use std::ffi::OsString;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,7 +37,7 @@ pub fn ensure() -> Result<OsString> {
         .collect();
     if !missing.is_empty() {
         let packages: Vec<&str> = missing.iter().flat_map(|peer| peer.packages.split(' ')).collect();
-        fetch(&packages, &home).with_context(|| {
+        fetch(&["download"], &packages, &home).with_context(|| {
             format!(
                 "the tests need {names}, and fetching the packages failed; `apt-get install {names}` as root, \
                  or run `cargo xtask test --without-peers` to skip the tests that need them",
@@ -52,6 +53,43 @@ pub fn ensure() -> Result<OsString> {
         works(peer.program, &path)?;
     }
     Ok(path)
+}
+
+/// Starts the unpacked Chromium with the libraries and fonts that were unpacked beside it.
+const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
+home=$(dirname "$0")
+lib="lib/$(uname -m)-linux-gnu"
+export LD_LIBRARY_PATH="$home/root/usr/$lib:$home/root/usr/$lib/pulseaudio:$home/root/$lib"
+export FONTCONFIG_FILE="$home/fonts.conf"
+exec "$home/root/usr/lib/chromium/chromium-headless-shell" "$@"
+"#;
+const CHROMIUM_FONTS: &str = r#"<fontconfig>
+  <dir>/usr/share/fonts</dir>
+  <dir prefix="relative">root/usr/share/fonts</dir>
+  <cachedir prefix="xdg">fontconfig</cachedir>
+</fontconfig>
+"#;
+
+/// A Chromium: the one in `CHROMIUM`, the one on the `PATH`, or Debian's with the libraries that this machine lacks. `None` on other systems.
+pub fn chromium() -> Result<Option<PathBuf>> {
+    let installed = std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| which("chromium"));
+    let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
+    if installed.is_some() || !system.lines().any(|line| line == "ID=debian") {
+        return Ok(installed);
+    }
+    let home = workspace::target_dir()?.join("peers/chromium");
+    let script = home.join("chromium");
+    // A target directory from another machine may lack libraries that were installed there.
+    if !Command::new(&script).arg("--version").output().is_ok_and(|output| output.status.success()) {
+        let how = ["install", "--download-only", "--reinstall", "--no-install-recommends"];
+        fetch(&how, &["chromium-headless-shell", "chromium-common", "fonts-dejavu-core"], &home)
+            .context("fetching Chromium")?;
+        fs::write(home.join("fonts.conf"), CHROMIUM_FONTS)?;
+        fs::write(&script, CHROMIUM_SCRIPT)?;
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+        must(Command::new(&script).arg("--version"))?;
+    }
+    Ok(Some(script))
 }
 
 /// What the operator is tested on.
@@ -110,8 +148,8 @@ fn is_new(version: &str) -> bool {
     (numbers.next(), numbers.next()) >= (Some(1), Some(25))
 }
 
-/// Fetches Debian packages with a package list of our own and unpacks them.
-fn fetch(packages: &[&str], home: &Path) -> Result<()> {
+/// Fetches Debian packages with a package list of our own and unpacks them. `how` is the command of `apt-get` that downloads.
+fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
     for tool in ["apt-get", "dpkg-deb"] {
         if which(tool).is_none() {
             bail!("there is no `{tool}` here; this is not a Debian");
@@ -132,6 +170,8 @@ fn fetch(packages: &[&str], home: &Path) -> Result<()> {
             "APT::Sandbox::User=root".into(),
             // Hooks of the system's configuration clean its cache, which is not ours to clean.
             "APT::Update::Post-Invoke::=true".into(),
+            // Nothing of the system is changed, and only root could take its lock.
+            "Debug::NoLocking=true".into(),
             "Acquire::Retries=3".into(),
         ] {
             command.args(["-o", &option]);
@@ -139,8 +179,9 @@ fn fetch(packages: &[&str], home: &Path) -> Result<()> {
         command
     };
     must(apt().arg("update"))?;
-    must(apt().arg("download").args(packages))?;
-    for entry in fs::read_dir(home).context("looking for the packages")? {
+    must(apt().args(how).args(packages))?;
+    let list = |dir: &Path| fs::read_dir(dir).context("looking for the packages");
+    for entry in list(home)?.chain(list(&cache.join("archives"))?) {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {
             must(Command::new("dpkg-deb").arg("-x").arg(&path).arg(&root))?;

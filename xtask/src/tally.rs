@@ -32,9 +32,14 @@ impl Tally {
     /// whose worst binary was killed would look green.
     pub fn exited(&mut self, success: bool) {
         if !success && self.failed == 0 {
-            self.failed = 1;
-            self.failures.push("cargo test: a crate did not compile, or a test binary died".into());
+            self.fail("cargo test: a crate did not compile, or a test binary died".into());
         }
+    }
+
+    /// Counts a failure that no test reported.
+    pub fn fail(&mut self, what: String) {
+        self.failed += 1;
+        self.failures.push(what);
     }
 
     /// The line that a run ends with.

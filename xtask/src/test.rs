@@ -5,7 +5,7 @@
 
 use crate::process::must;
 use crate::tally::Tally;
-use crate::{peers, workspace};
+use crate::{peers, ui, workspace};
 use anyhow::{Context, Result};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, ExitCode, Stdio};
@@ -14,18 +14,18 @@ use std::thread;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Skip, loudly, the tests that need Debian's prometheus, prometheus-node-exporter and victoria-metrics
+    /// Skip, loudly, the tests that need Debian's prometheus, prometheus-node-exporter, victoria-metrics and chromium
     #[arg(long)]
     without_peers: bool,
     /// Start real processes from the release build, which takes minutes more to make; for figures
     #[arg(long)]
     release: bool,
-    /// Only tests whose name contains this
+    /// Only tests whose name contains this; `ui::` or `ui::WORDS` for those of the web page
     filter: Option<String>,
 }
 
 /// All packages, with the mistakes that the simulator can make on purpose. The programs have them too and never make one.
-const EVERYTHING: [&str; 3] = ["--workspace", "--features", "tests/planted-bugs"];
+pub const EVERYTHING: [&str; 3] = ["--workspace", "--features", "tests/planted-bugs"];
 
 /// The modules of the tests that need Kubernetes.
 const KUBERNETES_TESTS: [&str; 2] = ["kubernetes::operator::", "kubernetes::machines::"];
@@ -72,6 +72,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         let runs: Vec<_> = runs.iter_mut().map(|run| scope.spawn(|| follow(run, &tally))).collect();
         runs.into_iter().try_for_each(|run| run.join().expect("BUG: a run panicked"))
     })?;
+    test_page(options, &tally)?;
     let tally = tally.into_inner().expect("BUG: a run panicked");
 
     println!();
@@ -83,6 +84,26 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     println!("{}", tally.summary());
     Ok(if tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs the tests of the web page. They come after all others, since some of them measure time.
+fn test_page(options: &Options, tally: &Mutex<Tally>) -> Result<()> {
+    let filter = options.filter.as_deref();
+    if filter.is_some_and(|filter| !filter.starts_with(ui::PREFIX)) {
+        return Ok(());
+    }
+    let command = match options.without_peers {
+        true => Ok(Err("needs chromium and Node.js".to_owned())),
+        false => ui::tests(filter, options.release),
+    };
+    let lock = || tally.lock().expect("BUG: a run panicked");
+    match command {
+        Ok(Ok(mut command)) => follow(command.stdout(Stdio::piped()), tally)?,
+        Ok(Err(missing)) => lock().ignored.push(format!("{}*: {missing}", ui::PREFIX)),
+        // A download that fails must not cost the results of the other tests.
+        Err(error) => lock().fail(format!("{}*: {error:#}", ui::PREFIX)),
+    }
+    Ok(())
 }
 
 fn tests(which: &[&str]) -> Command {

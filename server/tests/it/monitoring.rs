@@ -1,0 +1,69 @@
+//! The dashboards and alert rules of `docs/monitoring`, on the metrics of real nodes.
+
+use crate::node::{Node, until};
+use serde_json::Value;
+
+const DASHBOARDS: [&str; 2] = [
+    include_str!("../../../docs/monitoring/nodes.json"),
+    include_str!("../../../docs/monitoring/cluster.json"),
+];
+
+/// Name and expression of each alert.
+fn alerts() -> Vec<(String, String)> {
+    let file: Value = serde_saphyr::from_str(include_str!("../../../docs/monitoring/alerts.yaml")).unwrap();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let rules = file["groups"][0]["rules"].as_array().unwrap();
+    rules.iter().map(|rule| (text(&rule["alert"]), text(&rule["expr"]))).collect()
+}
+
+/// `None` while the cluster cannot answer.
+fn has_result(node: &Node, expr: &str) -> Option<bool> {
+    let encoded: String = form_urlencoded::byte_serialize(expr.as_bytes()).collect();
+    let answer = node.get(&format!("/api/v1/query?query={encoded}"));
+    assert!(matches!(answer.status, 200 | 503), "{expr}: {}", answer.text());
+    Some(!answer.json()["data"]["result"].as_array()?.is_empty())
+}
+
+#[test]
+fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
+    let shared = [("SARSEN_SELF_SCRAPE_INTERVAL", "1s"), ("SARSEN_JOIN_TOKEN", "a-token-for-this-test-only")];
+    let first = Node::with(&shared);
+    let status = first.get("/api/v1/status/cluster").json();
+    let join = ("SARSEN_JOIN", status["data"]["nodes"][0]["address"].as_str().unwrap());
+    let [_second, third] = [(); 2].map(|()| Node::with(&[shared[0], shared[1], join]));
+    until("a write is taken", || {
+        (first.post("/api/v1/import/prometheus", &[], b"a 1\n").status == 204).then_some(())
+    });
+    let await_result = |expr: &str, wanted: bool| {
+        until(&format!("it is {wanted} that {expr} has a result"), || {
+            (has_result(&first, expr)? == wanted).then_some(())
+        });
+    };
+
+    for dashboard in DASHBOARDS {
+        let text =
+            dashboard.replace("$job", "sarsen").replace("$instance", ".+").replace("$__rate_interval", "5m");
+        for panel in serde_json::from_str::<Value>(&text).unwrap()["panels"].as_array().unwrap() {
+            await_result(panel["targets"][0]["expr"].as_str().unwrap(), true);
+        }
+    }
+
+    let alerts = alerts();
+    for (_, expr) in &alerts {
+        for matchers in query::parser::parse(expr).unwrap().selectors() {
+            // A healthy node has no series for failed requests, so only equalities are checked by value.
+            let matchers = matchers.iter().map(|matcher| match matcher.op {
+                model::MatchOp::Equal => format!("{}={:?}", matcher.name, matcher.value),
+                _ => format!("{}!=\"\"", matcher.name),
+            });
+            await_result(&format!("{{{}}}", matchers.collect::<Vec<_>>().join(",")), true);
+        }
+    }
+
+    let of_a_loss = ["SarsenNodeDown", "SarsenCopiesMissing"]
+        .map(|name| &alerts.iter().find(|alert| alert.0 == name).unwrap().1);
+    of_a_loss.iter().for_each(|expr| await_result(expr, false));
+    await_result("min(sarsen_cluster_voters) == 3", true);
+    drop(third);
+    of_a_loss.iter().for_each(|expr| await_result(expr, true));
+}

@@ -1,0 +1,99 @@
+// A real cluster of three.
+
+import { range, shop } from "./support/data";
+import type { Flags, Node } from "./support/node";
+import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+
+async function threeNodes(newNode: (flags: Flags) => Promise<Node>, copies: number) {
+  const start = async (flags: Flags) => (await newNode({ "self-scrape-interval": "2s", ...flags })).start();
+  const a = await start({ zone: "a", "replication-factor": String(copies) });
+  const b = await start({ zone: "b", join: a.address });
+  const c = await start({ zone: "c", join: a.address });
+  await expect
+    .poll(async () => (await a.cluster()).nodes.filter((node) => node.voter && node.shards).length)
+    .toBe(3);
+  await a.write([...shop(), ...range(500).map((n) => `spread{n="${n}"} 1`)]);
+  return [a, b, c] as const;
+}
+
+test("a killed node shows within 10 s, and partial answers warn", async ({ page, newNode }) => {
+  const [a, b, c] = await threeNodes(newNode, 3);
+  await open(page, a, "cardinality", { match: "spread" });
+  await expect(page.getByRole("status")).toHaveText("Without label n: 1 series instead of 500.");
+  for (const [name, text] of Object.entries({
+    Explore: "shop_requests_total",
+    Activity: "Running queries",
+    Namespaces: "Namespace default",
+    "Send data": "Your data has arrived",
+  })) {
+    await go(page, name);
+    await expect(page.getByRole("main")).toContainText(text);
+  }
+
+  await go(page, "Cluster");
+  const verdict = region(page, "Safety").getByRole("heading");
+  const name = await c.name();
+  await expect(page.getByRole("heading", { level: 3 })).toHaveText(["Zone a", "Zone b", "Zone c"]);
+  await expect(page.getByRole("article", { name })).toContainText(/Disk.*free.*Memory[\d.]+ MiB.*Load\d+ %/);
+  await expect(page.getByRole("img", { name: `${name}: 64 complete` })).toBeVisible();
+  await inspect(page, "cluster");
+  await expect(verdict).toHaveText("Safe");
+
+  await c.kill();
+  const killed = Date.now();
+  await expect(region(page, "Safety")).toContainText(name, { timeout: 10_000 });
+  console.log(`the page named the killed node after ${Date.now() - killed} ms`);
+  await expect(verdict).toHaveText("Degraded");
+  await expect(page.getByRole("img", { name: `${name}: 64 unavailable` })).toBeVisible();
+  await expect(region(page, "Hints")).toContainText(`for ${name}`);
+  await inspect(page, "cluster-degraded");
+
+  await b.kill();
+  await expect(verdict).toHaveText("Unavailable");
+  await open(page, a, "query", { expr: "count(spread)", view: "table" });
+  await expect(page.getByText("This answer may be incomplete.").first()).toBeVisible();
+  await expect(rows(page, "Result")).toHaveCount(1);
+});
+
+test("a drain shows its plan and progress, and is cancelled, paused and throttled", async ({
+  page,
+  newNode,
+}) => {
+  // With two copies on three nodes there is room to drain one.
+  const [a, b, c] = await threeNodes(newNode, 2);
+  const name = await b.name();
+  const job = region(page, `drain ${name}`);
+  async function showPlan() {
+    await open(page, a, "cluster");
+    await button(page.getByRole("article", { name }), "Drain…").click();
+    await expect(rows(page, "Planned moves").first()).toContainText(name);
+  }
+
+  await showPlan();
+  await expect(page.getByRole("dialog")).toContainText(/Copies to make4[23]/);
+  await inspect(page, "plan");
+  expect((await a.cluster()).jobs).toEqual([]);
+
+  // Without its destination the job cannot end, however slowly the browser clicks.
+  await c.kill();
+  await expect(page).toHaveTitle(/^Unavailable/);
+  await button(page, "Start").click();
+  await button(job, "Cancel…").click();
+  await button(page, "Cancel the job").click();
+  await expect(rows(page, "Finished jobs")).toContainText(["cancelled"]);
+
+  await showPlan();
+  await button(page, "Start").click();
+  await button(job, "Pause").click();
+  await expect(job.locator(".badge")).toHaveText("paused");
+  await page.getByLabel("Throttle").selectOption("16.0 MiB/s a node");
+  await expect.poll(async () => (await a.cluster()).moves.limit_bytes_per_second).toBe(16 << 20);
+  await c.start();
+  await expect(page).toHaveTitle(/^As configured/);
+  await button(job, "Resume").click();
+  await expect(job).toContainText(/Done[1-9]\d* %Copies[1-9]\d* of 4[23]/);
+  await inspect(page, "jobs");
+  await expect(rows(page, "Finished jobs")).toContainText(["done", "cancelled"]);
+  await go(page, "Cluster");
+  await expect(page.getByRole("img", { name: `${name}: 64 no copy` })).toBeVisible();
+});

@@ -1,0 +1,67 @@
+// The pages about the data of a node: Explore, Cardinality, Namespaces, Activity.
+
+import { shop } from "./support/data";
+import { button, expect, inspect, open, region, rows, test } from "./support/test";
+
+test("a metric is found by its help, and its costliest label is named", async ({ page, node }) => {
+  await node.write(shop());
+  await open(page, node, "explore");
+  await page.getByRole("searchbox").fill("answered");
+  await page.getByRole("link", { name: "shop_requests_total" }).click();
+  await expect(region(page, "shop_requests_total")).toContainText(
+    "counterRequests that the shop has answered.",
+  );
+  await expect(page.getByRole("img", { name: "Graph of 12 series" })).toBeVisible();
+  await expect(rows(page, "Labels")).toContainText(["web-3", "/search", "shop"]);
+  await inspect(page, "explore");
+
+  await page.getByRole("link", { name: "12 series" }).click();
+  await expect(page.getByRole("status")).toHaveText("Without label pod: 3 series instead of 12.");
+  await expect(rows(page, "Growing since yesterday")).toHaveText(["shop_requests_total12+6"]);
+  await page.getByRole("link", { name: "route", exact: true }).click();
+  await expect(page.getByRole("status")).toHaveText("Without label route: 4 series instead of 12.");
+  await expect(rows(page, "By value of route")).toHaveCount(3);
+  await page.getByRole("link", { name: "Show all series" }).click();
+  await expect(rows(page, "By pair")).toHaveCount(10);
+  await inspect(page, "cardinality");
+
+  await open(page, node, "explore", { metric: "sarsen_query_queue_seconds_total" });
+  await expect(region(page, "sarsen_query_queue").locator(".badge")).toHaveText(["counter", "seconds"]);
+});
+
+test("a shorter retention shows what it hides before it is applied", async ({ page, node }) => {
+  await node.write(shop());
+  await open(page, node, "namespaces");
+  await expect(region(page, "Limits")).toContainText("limits.query_series_max500,000");
+  await inspect(page, "namespaces");
+  const retention = async () =>
+    (await (await fetch(`${node.url}/api/v1/admin/namespaces`)).json()).data[0].retention;
+  await page.getByLabel("Retention").fill("12h");
+  await button(page, "Review changes").click();
+  await expect(page.getByRole("dialog")).toContainText("This node has 6 such samples.");
+  expect(await retention()).toBe("forever");
+  await button(page, "Apply").click();
+  await expect.poll(retention).toBe("12h");
+});
+
+test("a running query is stopped, and is then among the slow ones", async ({ page, node }) => {
+  await open(page, node, "activity");
+  await expect(page.getByText("No query is running.")).toBeVisible();
+  // Minutes of work, in many small parts.
+  const query = "sum(mad_over_time(sin(vector(time()))[1d:1s]))";
+  const body = new URLSearchParams({
+    query: Array(40).fill(query).join(" + "),
+    start: "0",
+    end: "200",
+    step: "1",
+  });
+  const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body });
+  await expect(rows(page, "Running queries")).toContainText([query]);
+  await button(page, "Stop").click();
+  expect((await answer).status).toBe(499);
+  await expect(rows(page, "Slow queries")).toContainText(["stopped by an administrator"]);
+  await expect
+    .poll(async () => (await fetch(`${node.url}/metrics`)).text())
+    .toMatch(/^sarsen_queries_running 0/m);
+  await inspect(page, "activity");
+});

@@ -1,0 +1,149 @@
+// The page as a whole: first start, states of the node, proxies, keyboard.
+
+import { execFileSync, execSync } from "node:child_process";
+import { once } from "node:events";
+import { rmSync } from "node:fs";
+import { createServer, request } from "node:http";
+import type { AddressInfo } from "node:net";
+import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+
+test("an empty node shows how to send data, and turns green at the first sample", async ({ page, node }) => {
+  await page.goto(node.url);
+  const snippet = region(page, "Send data").locator("pre");
+  await expect(snippet).toContainText(`url: ${node.url}/api/v1/write`);
+  await inspect(page, "start");
+  await button(page, "OpenTelemetry").click();
+  await expect(snippet).toContainText(`endpoint: ${node.url}/api/v1/write`);
+  await button(page, "Shell").click();
+  await expect(page.getByRole("status")).toContainText("Waiting for the first sample");
+  execSync(await snippet.innerText(), { stdio: "pipe" });
+  await expect(page.locator(".verdict.good")).toContainText("Your data has arrived");
+  await page.getByRole("link", { name: "hello_sarsen" }).click();
+  await expect(rows(page, "Legend")).toContainText(['hello_sarsen{from="shell"}']);
+  await page.goto(node.url);
+  await expect(page).toHaveTitle("One node · Query · Sarsen");
+  await inspect(page, "query-empty");
+});
+
+test("the first page is usable within a second", async ({ page, node }) => {
+  const browser = await page.context().newCDPSession(page);
+  await browser.send("Performance.enable", { timeDomain: "threadTicks" });
+  await open(page, node, "query");
+  const usable = await page.waitForFunction(
+    () => document.querySelector(".editor")?.shadowRoot && performance.now(),
+  );
+  const { metrics } = await browser.send("Performance.getMetrics");
+  const cpu = metrics.find(({ name }) => name === "TaskDuration")!.value * 1000;
+  console.log(
+    `usable after ${Math.round(Number(await usable.jsonValue()))} ms, with ${Math.round(cpu)} ms of CPU time`,
+  );
+  // The time on the clock depends on what else the machine does, so the bound is on CPU time.
+  expect(cpu).toBeGreaterThan(0);
+  expect(cpu).toBeLessThan(1000);
+});
+
+test("the keyboard reaches every page of a node without data", async ({ page, newNode }) => {
+  await page.goto((await (await newNode({ "self-scrape-interval": "0" })).start()).url);
+  await expect(region(page, "Send data")).toBeVisible();
+  const texts = {
+    e: "There are no metrics yet",
+    y: "Series in the last hour0",
+    c: "One node",
+    j: "No job is running",
+    a: "No query is running",
+    n: "Namespace default",
+    q: "Type an expression",
+  };
+  for (const [key, text] of Object.entries(texts)) {
+    await page.keyboard.type(`g${key}`);
+    await expect(page.getByRole("main")).toContainText(text);
+    await expect(page.getByRole("alert")).toHaveCount(0);
+  }
+  await page.keyboard.press("Escape");
+  await page.keyboard.press("?");
+  await expect(page.getByRole("dialog")).toContainText("Run the query");
+  await page.keyboard.press("Escape");
+  await expect(page.locator("dialog")).toHaveCount(0);
+  await page.keyboard.type("/6*7\n");
+  await expect(rows(page, "Legend")).toContainText(["42"]);
+  await button(page, "Dark").press("Enter");
+  await page.reload();
+  await expect(page.locator("html")).toHaveCSS("color-scheme", "dark");
+});
+
+test("the page follows a node that waits for a cluster, is gone, returns and starts", async ({
+  page,
+  newNode,
+}) => {
+  const seed = await newNode();
+  const node = await newNode({ join: seed.address });
+  node.spawn();
+  await node.answers("/-/healthy");
+  await open(page, node, "cluster");
+  await expect(region(page, "This node waits for a cluster")).toBeVisible();
+  await inspect(page, "waiting");
+  await seed.start();
+  await expect(region(page, "Safety")).toContainText("2 of 2");
+
+  await node.kill();
+  await expect(page.getByRole("alert").first()).toContainText("This node does not answer.");
+  await expect(region(page, "Safety").getByRole("heading")).toHaveText("No answer");
+  await inspect(page, "gone");
+  await node.start();
+  await expect(page.getByRole("alert")).toHaveCount(0);
+
+  // Opening a pipe blocks, as on a disk that hangs. That keeps the node in its start.
+  await node.kill();
+  rmSync(`${node.dir}/identity`);
+  execFileSync("mkfifo", [`${node.dir}/identity`]);
+  node.spawn();
+  await expect(region(page, "This node is starting")).toBeVisible();
+});
+
+test("the conditions of the node are on every page", async ({ page, newNode }) => {
+  await open(page, await (await newNode({ "limits-disk-free-min": "1000000GiB" })).start(), "query");
+  await expect(page.getByRole("status")).toContainText(/Read only: .*limits.disk_free_min/);
+  await expect(page).toHaveTitle(/^Read-only/);
+});
+
+for (const keepsPath of [true, false]) {
+  test(`the page works behind a proxy that ${keepsPath ? "keeps" : "removes"} its path`, async ({
+    page,
+    newNode,
+  }) => {
+    const node = await (await newNode(keepsPath ? { "http-path-prefix": "/db/one" } : {})).start();
+    const outside: string[] = [];
+    const proxy = createServer((incoming, outgoing) => {
+      const { url = "", method, headers } = incoming;
+      if (!url.startsWith("/db/one")) outside.push(url);
+      const passed = request(node.url + (keepsPath ? url : url.replace("/db/one", "")), { method, headers });
+      passed.on("response", (answer) => answer.pipe(outgoing.writeHead(answer.statusCode!, answer.headers)));
+      incoming.pipe(passed).on("error", () => outgoing.destroy());
+    });
+    await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
+    const base = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/db/one`;
+    await page.goto(keepsPath ? base : `${base}/`);
+    await expect(region(page, "Send data")).toContainText(`${base}/api/v1/write`);
+    await node.write(["proxied_metric 1"]);
+    await go(page, "Query");
+    await page.getByRole("textbox", { name: "Expression A" }).pressSequentially("prox");
+    await expect(page.getByRole("option", { name: "proxied_metric" })).toBeVisible();
+    expect(outside).toEqual([]);
+    proxy.close();
+  });
+}
+
+test("answers of 401 and 403 are shown plainly", async ({ page, node }) => {
+  await page.route("**/admin/cluster/*", (route) =>
+    route.fulfill({ status: 403, json: { error: "this needs the role admin" } }),
+  );
+  await open(page, node, "cluster");
+  await button(page, "Rebalance…").click();
+  await expect(page.getByRole("alert")).toHaveText(
+    "You are not allowed to do this (403). this needs the role admin",
+  );
+  await expect(button(page, "Start")).toBeDisabled();
+  await button(page, "Close").click();
+  await page.route("**/status/node", (route) => route.fulfill({ status: 401, body: "Unauthorized" }));
+  await expect(page.getByRole("alert")).toContainText("You are not signed in (401).");
+});

@@ -1,0 +1,37 @@
+// Metrics for the tests.
+
+export const range = (length: number) => [...Array(length).keys()];
+
+/** The last hour of a small shop: 12 series of requests, of which 6 were there yesterday, and a histogram. */
+export function shop(now = Date.now()) {
+  const lines: string[] = [];
+  function counter(series: string, rate: (minute: number) => number) {
+    let total = 0;
+    for (const tick of range(140)) {
+      total += Math.round(30 * rate(tick / 2));
+      lines.push(`${series} ${total} ${now - (139 - tick) * 30_000}`);
+    }
+  }
+  lines.push(
+    "# HELP shop_requests_total Requests that the shop has answered.",
+    "# TYPE shop_requests_total counter",
+  );
+  for (const [index, route] of ["cart", "pay", "search"].entries()) {
+    for (const pod of range(4)) {
+      const series = `shop_requests_total{job="shop",route="/${route}",pod="web-${pod}"}`;
+      if (pod < 2) lines.push(`${series} 0 ${now - 24.2 * 3_600_000}`);
+      counter(series, (minute) => 8 + 6 * index + pod + 5 * Math.sin(minute / (3 + 2 * index) + pod / 3));
+    }
+  }
+  lines.push(
+    "# HELP shop_latency_seconds Time to answer a customer.",
+    "# TYPE shop_latency_seconds histogram",
+  );
+  for (const [index, le] of ["0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "+Inf"].entries()) {
+    counter(
+      `shop_latency_seconds_bucket{job="shop",le="${le}"}`,
+      (minute) => 100 / (1 + Math.exp(2 * (3 + 1.5 * Math.sin(minute / 7) - index))),
+    );
+  }
+  return lines;
+}

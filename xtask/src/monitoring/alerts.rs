@@ -1,0 +1,209 @@
+//! The alert rules, each with an example on which it must fire.
+
+struct Alert {
+    name: &'static str,
+    severity: &'static str,
+    /// How long `expr` must hold.
+    minutes: u32,
+    expr: &'static str,
+    /// What is wrong, and what to do.
+    summary: &'static str,
+    /// Series and their values: a constant, or a start and what is added each minute.
+    example: &'static [(&'static str, &'static str)],
+}
+
+const HEADER: &str = "# Written by `cargo xtask monitoring`.";
+
+const ALERTS: &[Alert] = &[
+    Alert {
+        name: "SarsenUnreachable",
+        severity: "critical",
+        minutes: 5,
+        expr: "up == 0 and on (job, instance) last_over_time(sarsen_ready[1d])",
+        summary: "The node cannot be scraped. Check its process and the network.",
+        example: &[("up", "0"), ("sarsen_ready", "1")],
+    },
+    Alert {
+        name: "SarsenNotReady",
+        severity: "warning",
+        minutes: 15,
+        expr: "sarsen_ready == 0",
+        summary: "The node is not ready. /-/ready says why.",
+        example: &[("sarsen_ready", "0")],
+    },
+    Alert {
+        name: "SarsenShardsUnavailable",
+        severity: "critical",
+        minutes: 1,
+        expr: "max by (job) (sarsen_cluster_shards_unavailable) > 0",
+        summary: "Shards lack a majority, so reads and writes fail. Bring the missing nodes back.",
+        example: &[("sarsen_cluster_shards_unavailable", "3")],
+    },
+    Alert {
+        name: "SarsenCopiesMissing",
+        severity: "warning",
+        minutes: 15,
+        expr: "max by (job) (sarsen_cluster_shards_under_replicated) > 0 and max by (job) (sum without (state) (sarsen_cluster_nodes)) > 1",
+        summary: "Shards have fewer copies than wanted. One more loss can lose data or stop writes.",
+        example: &[("sarsen_cluster_shards_under_replicated", "3"), ("sarsen_cluster_nodes", "3")],
+    },
+    Alert {
+        name: "SarsenNodeDown",
+        severity: "warning",
+        minutes: 5,
+        expr: r#"max by (job) (sarsen_cluster_nodes{state=~"suspect|down|lost"}) > 0"#,
+        summary: "A node does not answer the others. `sarsen status` names it.",
+        example: &[(r#"sarsen_cluster_nodes{state="down"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenNoLeader",
+        severity: "warning",
+        minutes: 5,
+        expr: "sarsen_cluster_has_leader == 0",
+        summary: "The control plane has no leader, so lost nodes are not healed. Bring voters back.",
+        example: &[("sarsen_cluster_has_leader", "0")],
+    },
+    Alert {
+        name: "SarsenReadOnly",
+        severity: "critical",
+        minutes: 1,
+        expr: r#"sarsen_condition{condition="read_only"} > 0"#,
+        summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention.",
+        example: &[(r#"sarsen_condition{condition="read_only"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenCondition",
+        severity: "warning",
+        minutes: 5,
+        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened"} > 0"#,
+        summary: "The node reports {{ $labels.condition }}. `sarsen status` says what ends it.",
+        example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenDamage",
+        severity: "critical",
+        minutes: 60,
+        expr: "sarsen_storage_damage > 0",
+        summary: "Damaged samples could not be fetched from other copies. Check the disk.",
+        example: &[("sarsen_storage_damage", "1")],
+    },
+    Alert {
+        name: "SarsenDiskFilling",
+        severity: "warning",
+        minutes: 30,
+        expr: "sarsen_node_disk_free_bytes / sarsen_node_disk_bytes < 0.1",
+        summary: "Less than a tenth of the disk is free. Add space or nodes, or shorten the retention.",
+        example: &[("sarsen_node_disk_free_bytes", "5"), ("sarsen_node_disk_bytes", "100")],
+    },
+    Alert {
+        name: "SarsenMemoryHigh",
+        severity: "warning",
+        minutes: 15,
+        expr: "sarsen_node_memory_bytes / sarsen_node_memory_limit_bytes > 0.9",
+        summary: "The node uses nine tenths of its memory. The Cardinality page shows where series come from.",
+        example: &[("sarsen_node_memory_bytes", "95"), ("sarsen_node_memory_limit_bytes", "100")],
+    },
+    Alert {
+        name: "SarsenRequestsFailing",
+        severity: "critical",
+        minutes: 10,
+        expr: r#"sum by (job, handler) (rate(sarsen_http_requests_total{code=~"5..", handler!="/-/ready"}[5m])) / sum by (job, handler) (rate(sarsen_http_requests_total[5m])) > 0.05"#,
+        summary: "More than 5 % of the requests to {{ $labels.handler }} fail. sarsen_requests_rejected_total has the reasons.",
+        example: &[(r#"sarsen_http_requests_total{code="503"}"#, "0+9")],
+    },
+    Alert {
+        name: "SarsenSamplesRefused",
+        severity: "warning",
+        minutes: 15,
+        expr: "sum by (job, reason) (rate(sarsen_ingest_rejected_samples_total[5m])) > 0",
+        summary: "Samples are refused for good: {{ $labels.reason }}. The log of the sender names the series.",
+        example: &[("sarsen_ingest_rejected_samples_total", "0+9")],
+    },
+    Alert {
+        name: "SarsenMovesStuck",
+        severity: "warning",
+        minutes: 30,
+        expr: "max by (job) (sarsen_moves_copies_remaining > 0 and changes(sarsen_moves_bytes_remaining[30m]) == 0)",
+        summary: "Copies are not being made. The Jobs page says what they wait for.",
+        example: &[("sarsen_moves_copies_remaining", "4"), ("sarsen_moves_bytes_remaining", "900")],
+    },
+    Alert {
+        name: "SarsenAutopilotHeld",
+        severity: "warning",
+        minutes: 5,
+        expr: "max by (job) (sarsen_autopilot_held) > 0",
+        summary: "The copies of a lost node are not made anew. `sarsen status` says why.",
+        example: &[("sarsen_autopilot_held", "1")],
+    },
+    Alert {
+        name: "SarsenAutopilotPaused",
+        severity: "warning",
+        minutes: 1440,
+        expr: "max by (job) (sarsen_autopilot_paused) > 0",
+        summary: "The autopilot has been paused for a day. Run `sarsen cluster autopilot resume`.",
+        example: &[("sarsen_autopilot_paused", "1")],
+    },
+    Alert {
+        name: "SarsenRepairBehind",
+        severity: "warning",
+        minutes: 60,
+        expr: "sarsen_cluster_repair_divergent > 0",
+        summary: "Copies differ, and repair does not catch up. Check disks and network.",
+        example: &[("sarsen_cluster_repair_divergent", "2")],
+    },
+    Alert {
+        name: "SarsenHintsDropped",
+        severity: "warning",
+        minutes: 15,
+        expr: "rate(sarsen_cluster_hints_dropped_total[5m]) > 0",
+        summary: "Writes that a node missed are left to repair: {{ $labels.reason }}.",
+        example: &[("sarsen_cluster_hints_dropped_total", "0+9")],
+    },
+    Alert {
+        name: "SarsenConnectionsRefused",
+        severity: "warning",
+        minutes: 15,
+        expr: "rate(sarsen_cluster_connections_refused_total[5m]) > 0",
+        summary: "Connections to the cluster port are refused: {{ $labels.reason }}.",
+        example: &[("sarsen_cluster_connections_refused_total", "0+9")],
+    },
+];
+
+/// A rule file of Prometheus.
+pub fn rules() -> String {
+    let mut text = format!("{HEADER}\ngroups:\n  - name: sarsen\n    rules:");
+    for Alert { name, severity, minutes, expr, summary, .. } in ALERTS {
+        text += &format!(
+            "
+      - alert: {name}
+        expr: '{expr}'
+        for: {minutes}m
+        labels:
+          severity: {severity}
+        annotations:
+          summary: {summary:?}"
+        );
+    }
+    text + "\n"
+}
+
+/// A file for `promtool test rules`: on each example its alert fires, and no other.
+pub fn examples() -> String {
+    let mut text = format!("{HEADER}\nrule_files: [alerts.yaml]\ntests:");
+    for Alert { name, minutes, example, .. } in ALERTS {
+        let end = minutes + 2;
+        text += "\n  - interval: 1m\n    input_series:";
+        for (series, values) in *example {
+            text += &format!("\n      - {{ series: '{series}', values: '{values}x{end}' }}");
+        }
+        text += &format!(
+            r#"
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: {end}m
+        exp_samples:
+          - {{ labels: '{{alertname="{name}", alertstate="firing"}}', value: 1 }}"#
+        );
+    }
+    text + "\n"
+}
