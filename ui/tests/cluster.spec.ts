@@ -63,6 +63,13 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   const [a, b, c] = await threeNodes(newNode, 2);
   const name = await b.name();
   const job = region(page, `drain ${name}`);
+  /** If the placement has changed since the plan was made, the page shows the new plan and asks again. */
+  async function start() {
+    await expect(async () => {
+      if (await button(page, "Start").isVisible()) await button(page, "Start").click({ timeout: 5000 });
+      await expect(job).toBeVisible({ timeout: 5000 });
+    }).toPass();
+  }
   async function showPlan() {
     await open(page, a, "cluster");
     await button(page.getByRole("article", { name }), "Drain…").click();
@@ -77,13 +84,14 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   // Without its destination the job cannot end, however slowly the browser clicks.
   await c.kill();
   await expect(page).toHaveTitle(/^Unavailable/);
-  await button(page, "Start").click();
+  await start();
   await button(job, "Cancel…").click();
   await button(page, "Cancel the job").click();
   await expect(rows(page, "Finished jobs")).toContainText(["cancelled"]);
+  await expect(job).toBeHidden();
 
   await showPlan();
-  await button(page, "Start").click();
+  await start();
   await button(job, "Pause").click();
   await expect(job.locator(".badge")).toHaveText("paused");
   await page.getByLabel("Throttle").selectOption("16.0 MiB/s a node");

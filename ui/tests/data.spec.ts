@@ -52,7 +52,7 @@ test("a running query is stopped, and is then among the slow ones", async ({ pag
   const body = new URLSearchParams({
     query: Array(40).fill(query).join(" + "),
     start: "0",
-    end: "200",
+    end: "500",
     step: "1",
   });
   const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body });

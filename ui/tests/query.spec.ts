@@ -1,5 +1,5 @@
 import { range, shop } from "./support/data";
-import { button, expect, inspect, open, rows, test } from "./support/test";
+import { button, expect, go, inspect, open, rows, test } from "./support/test";
 
 test("a query is typed with completion, explained, shared and found again", async ({ page, node }) => {
   await node.write(shop());
@@ -18,6 +18,8 @@ test("a query is typed with completion, explained, shared and found again", asyn
   await button(page, "Add expression").click();
   await page.keyboard.type("vector(50)\n");
   await expect(rows(page, "Legend")).toHaveCount(4);
+  await go(page, "Jobs");
+  await go(page, "Query");
   await page.reload();
   await page.getByText("3 series ·").click();
   await page.getByRole("img", { name: "Graph of 4 series" }).hover();

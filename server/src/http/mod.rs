@@ -127,10 +127,10 @@ pub fn router(app: Arc<App>) -> Router {
         ("/api/v1/status/digests", read_only(cluster::digests)),
         ("/api/v1/status/cardinality", read(cardinality::cardinality)),
         ("/api/v1/status/queries", get(queries::list)),
-        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/namespaces", get(cluster::namespaces).post(cluster::apply_namespaces)),
         ("/api/v1/admin/namespaces/{name}", delete(cluster::delete_namespace)),
         ("/api/v1/admin/purge", post(retention::purge)),
+        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
         (
             "/api/v1/admin/tsdb/clean_tombstones",

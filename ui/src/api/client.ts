@@ -4,7 +4,7 @@ import type { Metadata, QueryData } from "./prometheus";
 import type * as Api from "./types";
 
 /** The node's address with any path prefix, without a slash at its end. This script is at `ui/app.js` below it. */
-export const BASE = new URL("..", import.meta.url).href.slice(0, -1);
+export const BASE = location.origin + new URL("..", import.meta.url).pathname.slice(0, -1);
 
 /** A node has its status in memory. If it takes longer than this, it is frozen or cut off. */
 const STATUS_TIMEOUT_MS = 6000;

@@ -72,8 +72,15 @@ function statistic(title: string, of: (values: number[]) => number): Column<Line
   };
 }
 
+interface Props {
+  series: TaggedSeries[];
+  grid: Grid;
+  onZoom?: OnZoom;
+  legendRows?: number;
+}
+
 /** Lines with their legend. A click in the legend shows one line alone. */
-export function Graph({ series, grid, onZoom }: { series: TaggedSeries[]; grid: Grid; onZoom?: OnZoom }) {
+export function Graph({ series, grid, onZoom, legendRows = 10 }: Props) {
   const [chosenId, setChosenId] = useState<string>();
   const lines = useMemo(() => series.map((one, index) => toLine(one, index, grid)), [series]);
   const chosen = lines.find(({ id }) => id === chosenId);
@@ -115,7 +122,7 @@ export function Graph({ series, grid, onZoom }: { series: TaggedSeries[]; grid: 
       <Table
         label="Legend"
         rows={lines}
-        pageSize={10}
+        pageSize={legendRows}
         columns={[
           { title: "Series", cell: entry },
           statistic("Min", (values) => Math.min(...values)),

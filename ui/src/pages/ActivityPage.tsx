@@ -13,7 +13,9 @@ const COLUMNS: Column<QueryRecord>[] = [
     title: "Query",
     cell: ({ query, path, client }) => (
       <>
-        <div class="series">{query}</div>
+        <div class="series query-text" tabIndex={0}>
+          {query}
+        </div>
         <small>
           {path} · {client}
         </small>
@@ -66,7 +68,7 @@ export function ActivityPage() {
             ...COLUMNS,
             {
               title: "Outcome",
-              cell: ({ error }) => (error ? <span class="toned bad">{error}</span> : "answered"),
+              cell: ({ error }) => (error ? <div class="outcome toned bad">{error}</div> : "answered"),
             },
           ]}
         />

@@ -1,4 +1,4 @@
-import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
 import { BASE } from "../api/client";
 import { elapsed, shortIds } from "../lib/format";
 import { link, useRoute } from "../lib/route";
@@ -18,6 +18,11 @@ export function App() {
   const verdict = judge(status);
   const current = PAGES.find(({ path }) => path === page);
 
+  // The menu leads back to a page as it was left, so a look at the cluster does not lose a query.
+  const visited = useRef(new Map<string, string>()).current;
+  visited.set(page, link(page, {}, params));
+  const addressOf = (path: string) => visited.get(path) ?? link(path);
+
   useEffect(clearCrash, [page]);
   useLayoutEffect(() => {
     if (cluster && !current) location.replace(link(cluster.has_data ? "query" : "start"));
@@ -36,7 +41,7 @@ export function App() {
         </a>
         <nav aria-label="Pages">
           {PAGES.map(({ path, title }) => (
-            <a href={link(path)} aria-current={path === page ? "page" : undefined}>
+            <a href={addressOf(path)} aria-current={path === page ? "page" : undefined}>
               {title}
             </a>
           ))}
@@ -48,7 +53,7 @@ export function App() {
           <button class="quiet" onClick={theme.toggle}>
             {theme.dark ? "Light" : "Dark"}
           </button>
-          <Shortcuts />
+          <Shortcuts addressOf={addressOf} />
         </div>
       </header>
       <main class={status.error ? "stack stale" : "stack"}>

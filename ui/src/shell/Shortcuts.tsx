@@ -1,5 +1,4 @@
 import { useLayoutEffect, useState } from "preact/hooks";
-import { link } from "../lib/route";
 import { Dialog } from "../parts/Dialog";
 import { PAGES } from "./pages";
 
@@ -14,7 +13,7 @@ const KEYS = [
 ];
 
 /** Handles the keys that work on every page, and lists all keys. */
-export function Shortcuts() {
+export function Shortcuts({ addressOf }: { addressOf: (path: string) => string }) {
   const [open, setOpen] = useState(false);
   useLayoutEffect(() => {
     let previous = "";
@@ -23,7 +22,7 @@ export function Shortcuts() {
       if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
       const page = previous === "g" && PAGES.find(({ key }) => key === event.key);
       previous = event.key;
-      if (page) location.hash = link(page.path);
+      if (page) location.hash = addressOf(page.path);
       else if (event.key === "?") setOpen(true);
       else if (event.key === "/") {
         const field = document.querySelector<HTMLElement>(".editor, [type=search]");

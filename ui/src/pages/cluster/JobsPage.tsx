@@ -25,12 +25,13 @@ const isActive = ({ state }: Job) => state === "running" || state === "paused";
 export function JobsPage({ cluster }: PageProps) {
   const jobs = useLoad(api.jobs, [], POLL_MS);
   if (!jobs.data) return <Pending of={jobs} />;
-  const active = jobs.data.filter(isActive);
+  // From the same answer as the moves below, so that their numbers agree.
+  const active = cluster.jobs.filter(isActive);
   return (
     <>
       <Failure error={jobs.error} />
       {active.map((job) => (
-        <ActiveJob key={job.id} job={job} onChanged={jobs.reload} />
+        <ActiveJob key={job.id} job={job} />
       ))}
       {active.length === 0 && (
         <Notice tone="plain">
@@ -69,9 +70,9 @@ export function JobsPage({ cluster }: PageProps) {
   );
 }
 
-function ActiveJob({ job, onChanged }: { job: Job; onChanged: () => void }) {
+function ActiveJob({ job }: { job: Job }) {
   const [cancelling, setCancelling] = useState(false);
-  const action = useAction(onChanged);
+  const action = useAction();
   const isPaused = job.state === "paused";
   function change(step: "pause" | "resume" | "cancel") {
     setCancelling(false);

@@ -31,7 +31,6 @@ function Glance({ metric }: { metric: Metric }) {
   const settings = readSettings(new URLSearchParams(query));
   const result = useLoad((signal) => evaluate(settings, signal), [settings]);
   const { answer, error, isCut } = result.data?.outcomes[0] ?? {};
-  const Chart = query.view === "heatmap" ? HeatMap : Graph;
   return (
     <Card title={metric.name} aside={<a href={link("query", query)}>Open in Query</a>}>
       <p class="row">
@@ -45,7 +44,9 @@ function Glance({ metric }: { metric: Metric }) {
       <Pending of={result} />
       <Failure error={error} />
       <Warnings of={answer} />
-      {result.data && answer && <Chart series={result.data.series} grid={result.data.grid} />}
+      {result.data &&
+        answer &&
+        (query.view === "heatmap" ? <HeatMap {...result.data} /> : <Graph {...result.data} legendRows={3} />)}
     </Card>
   );
 }
