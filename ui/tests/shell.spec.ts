@@ -144,6 +144,6 @@ test("answers of 401 and 403 are shown plainly", async ({ page, node }) => {
   );
   await expect(button(page, "Start")).toBeDisabled();
   await button(page, "Close").click();
-  await page.route("**/status/node", (route) => route.fulfill({ status: 401, body: "Unauthorized" }));
+  await page.route("**/status/node*", (route) => route.fulfill({ status: 401, body: "Unauthorized" }));
   await expect(page.getByRole("alert")).toContainText("You are not signed in (401).");
 });

@@ -14,7 +14,7 @@ use crate::metrics::plain::plain;
 use crate::namespaces;
 use crate::safety;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
@@ -169,12 +169,15 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
 }
 
 /// `/api/v1/status/node`: Sarsen's own, for `sarsen status`.
-pub async fn node(State(app): State<Arc<App>>) -> Response {
-    let stats = app.opened().map(|db| db.engine.stats());
+///
+/// `brief=true` leaves out `storage`, which visits every series under the lock of its shard. The web page asks every second.
+pub async fn node(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let is_brief = Params::new(uri.query().unwrap_or_default(), b"").flag("brief")?;
+    let stats = app.opened().filter(|_| !is_brief).map(|db| db.engine.stats());
     let usage = crate::process::Usage::read();
     let (phase, conditions) = (app.phase(), conditions::now(&app));
     let facts = app.node().map(|node| node.facts());
-    answer(&api::NodeStatus {
+    Ok(answer(&api::NodeStatus {
         version: VERSION.to_owned(),
         state: api::Phase::from_word(phase.word()),
         reason: conditions::reason(&phase, &conditions),
@@ -202,7 +205,7 @@ pub async fn node(State(app): State<Arc<App>>) -> Response {
         }),
         progress: start_progress(&phase),
         clock: retention::describe_clock(&app.clock),
-    })
+    }))
 }
 
 /// The conditions that are so, as a list.

@@ -51,3 +51,12 @@ fn cardinality_counts_more_series_than_one_query_may_hold() {
         json!(["only 10 series of huge are counted (`limits.query_series_max`)"])
     );
 }
+
+#[test]
+fn a_brief_status_leaves_out_the_storage() {
+    let node = Node::start();
+    let [full, brief] =
+        ["", "?brief=true"].map(|query| node.get(&format!("/api/v1/status/node{query}")).json());
+    assert!(full["data"]["storage"].is_object() && brief["data"]["storage"].is_null());
+    assert_eq!(brief["data"]["state"], "ready");
+}

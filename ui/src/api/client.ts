@@ -58,7 +58,8 @@ async function change<T>(path: string, body?: object) {
 }
 
 export const api = {
-  node: () => status<Api.NodeStatus>("status/node"),
+  node: () => status<Api.NodeStatus>("status/node?brief=true"),
+  storage: async () => (await status<Api.NodeStatus>("status/node")).storage,
   cluster: () => status<Api.ClusterStatus>("status/cluster"),
   placement: () => status<Api.Placement>("status/placement"),
   queries: () => status<Api.Queries>("status/queries"),

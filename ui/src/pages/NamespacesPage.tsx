@@ -8,12 +8,13 @@ import { matches, Search, Select } from "../parts/controls";
 import { Dialog } from "../parts/Dialog";
 import { Failure, Notice, Pending } from "../parts/Notice";
 import { Table } from "../parts/Table";
-import { type PageProps, POLL_MS } from "../shell/status";
+import { POLL_MS } from "../shell/status";
 
 const CONSISTENCIES = { one: "one copy", majority: "a majority", all: "all copies" };
 const DURABILITIES = { fsync: "after fsync", interval: "at once; a power cut can lose 200 ms" };
 
-export function NamespacesPage({ node: { storage } }: PageProps) {
+export function NamespacesPage() {
+  const storage = useLoad(api.storage, [], 30 * POLL_MS).data;
   const namespaces = useLoad(api.namespaces, [], 5 * POLL_MS);
   return (
     <>

@@ -31,7 +31,8 @@ export interface PageProps {
 export function useStatus() {
   async function load(): Promise<Status> {
     const node = await api.node();
-    return { node, cluster: node.storage ? await api.cluster() : undefined, receivedMs: Date.now() };
+    const isOpen = node.state !== "starting" && node.state !== "waiting";
+    return { node, cluster: isOpen ? await api.cluster() : undefined, receivedMs: Date.now() };
   }
   return useLoad(load, [], POLL_MS);
 }

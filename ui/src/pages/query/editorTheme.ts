@@ -23,7 +23,11 @@ const frame = EditorView.theme({
     borderRadius: "6px",
     boxShadow: "var(--shadow)",
   },
-  ".cm-tooltip.cm-tooltip-autocomplete > ul": { fontFamily: "var(--mono)", maxHeight: "18em" },
+  ".cm-tooltip.cm-tooltip-autocomplete > ul": {
+    fontFamily: "var(--mono)",
+    maxHeight: "18em",
+    maxWidth: "min(36em, 90vw)",
+  },
   ".cm-tooltip.cm-tooltip-autocomplete > ul > li": { padding: "4px 10px" },
   ".cm-tooltip-autocomplete ul li[aria-selected]": { background: "var(--selected)", color: "var(--text)" },
   ".cm-completionMatchedText": { textDecoration: "none", fontWeight: "bold", color: "var(--info)" },
