@@ -12,6 +12,7 @@ use crate::pool::Pool;
 use crate::process;
 use crate::query_log::QueryLog;
 use crate::reload::InForce;
+use crate::security::Security;
 use ingest::remote_write::Seen;
 use model::Batch;
 use parking_lot::RwLock;
@@ -94,6 +95,8 @@ impl Phase {
 pub struct App {
     /// As configured, now.
     pub config: InForce,
+    /// Certificates and credentials.
+    pub security: Arc<Security>,
     /// This machine's clock.
     pub clock: model::Clock,
     /// Places for evaluations and lookups.
@@ -179,6 +182,7 @@ impl App {
             }),
             seen: Seen::default(),
             query_log: QueryLog::default(),
+            security: Arc::default(),
             noticed: Noticed::default(),
             metrics: Metrics::new(),
             latency: Writes::default(),

@@ -21,6 +21,7 @@ pub mod process;
 pub mod query_log;
 pub mod reload;
 pub mod safety;
+pub mod security;
 pub mod self_scrape;
 pub mod stderr;
 pub mod surroundings;

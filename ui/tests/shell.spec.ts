@@ -2,7 +2,7 @@
 
 import { execFileSync, execSync } from "node:child_process";
 import { once } from "node:events";
-import { rmSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import type { AddressInfo } from "node:net";
 import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
@@ -133,17 +133,25 @@ for (const keepsPath of [true, false]) {
   });
 }
 
-test("answers of 401 and 403 are shown plainly", async ({ page, node }) => {
-  await page.route("**/admin/cluster/*", (route) =>
-    route.fulfill({ status: 403, json: { error: "this needs the role admin" } }),
-  );
-  await open(page, node, "cluster");
-  await button(page, "Rebalance…").click();
-  await expect(page.getByRole("alert")).toHaveText(
-    "You are not allowed to do this (403). this needs the role admin",
-  );
-  await expect(button(page, "Start")).toBeDisabled();
-  await button(page, "Close").click();
-  await page.route("**/status/node*", (route) => route.fulfill({ status: 401, body: "Unauthorized" }));
-  await expect(page.getByRole("alert")).toContainText("You are not signed in (401).");
+test.describe(() => {
+  const token = "a-token-that-may-only-read";
+  test.use({ httpCredentials: { username: "ada", password: token } });
+
+  test("a reader is told plainly of 403, and of 401 when the token is withdrawn", async ({
+    page,
+    newNode,
+  }) => {
+    const file = test.info().outputPath("web.yml");
+    const allow = (token: string) =>
+      writeFileSync(file, `bearer_tokens: {ada: {token: ${token}, roles: [read]}}`);
+    allow(token);
+    await open(page, await (await newNode({ "web-config-file": file })).start(), "cluster");
+    await button(page, "Rebalance…").click();
+    await expect(page.getByRole("alert")).toContainText(/You are not allowed to do this \(403\).*admin/);
+    await expect(button(page, "Start")).toBeDisabled();
+    await button(page, "Close").click();
+    allow("another-token-that-may-only-read");
+    await expect(page).toHaveTitle(/^No access/);
+    await expect(page.getByRole("alert").first()).toContainText("You are not signed in (401).");
+  });
 });

@@ -132,10 +132,11 @@ fn amount(of: &api::Amount) -> String {
 
 /// Asks all nodes before any removes something.
 fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
+    let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
     let api::ClusterStatus { me, nodes, .. } = cluster::fetch(remote)?;
     let url = |node: &api::Member| match node.id == me {
         true => remote.url.clone(),
-        false => format!("http://{}", node.http_address),
+        false => format!("{scheme}://{}", node.http_address),
     };
     let ask = |dry_run: bool| {
         let body = serde_json::json!(api::PurgeRequest { dry_run, trust_clock });

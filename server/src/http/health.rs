@@ -42,14 +42,10 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     app.drain();
     db.cluster.leave().await;
     let engine = db.engine.clone();
-    let flushed = tokio::task::spawn_blocking(move || engine.flush_all()).await;
+    let flushed = tokio::task::spawn_blocking(move || crate::node::flush_for_stop(&engine)).await;
     let flushed = flushed.map_err(|_| ApiError::new(Kind::Internal, "the flush was stopped by a bug"))?;
-    // Only the next start is slower for it.
-    if let Err(error) = &flushed {
-        tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
-    }
     let leader = db.cluster.view().leader.map(|leader| leader.to_string());
-    let warning = flushed.err().map(|error| error.to_string());
+    let warning = flushed.map(|error| error.to_string());
     Ok(json_line(&api::Drained { drained: true, leader, warning }))
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 const OTHERS: [(&str, &[&str]); 9] = [
     ("vmctl", &["prom-snapshot", "vm-addr"]),
     ("cargo", &["release", "bin", "features", "locked", "path"]),
-    ("cargo xtask", &["without-peers", "seconds", "list", "tsbench"]),
+    ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots"]),
     ("curl", &["data-binary"]),
     (
         "kubectl",
