@@ -9,7 +9,8 @@ export const Dark = createContext(false);
 
 /** The theme follows the system, unless the other one was chosen. */
 export function useTheme() {
-  const [systemDark, setSystemDark] = useState(system.matches);
+  // Not on every render: Chromium drops the change event if `matches` is read before the event is due.
+  const [systemDark, setSystemDark] = useState(() => system.matches);
   const [chosen, choose] = useStored<boolean | null>("dark", null);
   const dark = chosen ?? systemDark;
   useEffect(() => {

@@ -109,7 +109,7 @@ function Usage({ node: { disk, load }, memory: { used, limit } }: { node: Member
         disk ? `${bytes(disk.free_bytes)} free` : "–",
       )}
       {line("Memory", used && limit ? used / limit : 0, used ? bytes(used) : "–")}
-      {line("Load", load ?? 0, load == null ? "–" : percent(load))}
+      {line("Load", load ?? 0, load == null ? "–" : percent(Math.min(load, 1)))}
     </div>
   );
 }
