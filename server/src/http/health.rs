@@ -2,11 +2,12 @@
 
 use super::error::{ApiError, Kind};
 use super::json::Json;
-use super::status::write_conditions;
+use super::json_response;
+use super::status::{list_conditions, start_progress};
 use crate::app::{App, Phase};
 use crate::conditions;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
@@ -21,21 +22,16 @@ pub async fn healthy() -> &'static str {
 /// queries to it otherwise, and none at all when every disk is full. That it is read-only stands in the answer.
 pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let (phase, conditions) = (app.phase(), conditions::now(&app));
-    let (status, ready) = match phase {
-        Phase::Ready => (StatusCode::OK, "true"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "false"),
+    let ready = phase == Phase::Ready;
+    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let readiness = api::Readiness {
+        ready,
+        state: api::Phase::from_word(phase.word()),
+        reason: conditions::reason(&phase, &conditions),
+        conditions: list_conditions(&conditions),
+        progress: start_progress(&phase),
     };
-    let mut json = Json::default();
-    json.raw("{\"ready\":").raw(ready).raw(",\"state\":").string(phase.word());
-    json.raw(",\"reason\":").string(&conditions::reason(&phase, &conditions));
-    json.raw(",\"conditions\":");
-    write_conditions(&mut json, &conditions);
-    if let Phase::Starting { step, done_bytes, total_bytes } = &phase {
-        json.raw(",\"progress\":{\"step\":").string(step);
-        json.raw(&format!(",\"done_bytes\":{done_bytes},\"total_bytes\":{total_bytes}}}"));
-    }
-    json.raw("}\n");
-    (status, [(header::CONTENT_TYPE, "application/json")], json.0).into_response()
+    (status, json_line(&readiness)).into_response()
 }
 
 /// Prepares the process to end without clients noticing. The node is no longer ready, and other nodes ask it last. Another node leads the control
@@ -48,15 +44,14 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let engine = db.engine.clone();
     let flushed = tokio::task::spawn_blocking(move || crate::node::flush_for_stop(&engine)).await;
     let flushed = flushed.map_err(|_| ApiError::new(Kind::Internal, "the flush was stopped by a bug"))?;
+    let leader = db.cluster.view().leader.map(|leader| leader.to_string());
+    let warning = flushed.map(|error| error.to_string());
+    Ok(json_line(&api::Drained { drained: true, leader, warning }))
+}
+
+/// An answer without the API's envelope.
+fn json_line(value: &impl serde::Serialize) -> Response {
     let mut json = Json::default();
-    json.raw("{\"drained\":true,\"leader\":");
-    match db.cluster.view().leader {
-        Some(leader) => json.string(&leader.to_string()),
-        None => json.raw("null"),
-    };
-    if let Some(error) = flushed {
-        json.raw(",\"warning\":").string(&error.to_string());
-    }
-    json.raw("}\n");
-    Ok(([(header::CONTENT_TYPE, "application/json")], json.0).into_response())
+    json.value(value).raw("\n");
+    json_response(json.0)
 }

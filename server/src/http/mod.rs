@@ -9,6 +9,7 @@
 pub mod access;
 mod autopilot;
 pub mod body;
+mod cardinality;
 mod cluster;
 mod create;
 mod deletion;
@@ -28,9 +29,12 @@ pub mod json;
 mod linger;
 mod lookup;
 mod operations;
+mod overview;
+mod page;
 pub mod params;
 mod pieces;
 mod push;
+mod queries;
 mod query;
 mod read;
 mod reload;
@@ -124,9 +128,12 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/cluster", get(cluster::status)),
         ("/api/v1/status/placement", get(cluster::placement)),
         ("/api/v1/status/digests", read_only(cluster::digests)),
+        ("/api/v1/status/cardinality", read(cardinality::cardinality)),
+        ("/api/v1/status/queries", get(queries::list)),
         ("/api/v1/admin/jobs", get(operations::jobs)),
         ("/api/v1/admin/jobs/{id}", get(operations::job)),
         ("/", get(status::index)),
+        ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
         ("/federate", get(|app, request| endpoint::run_as(federate::TEXT, app, request, federate::federate))),
     ];
@@ -138,6 +145,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let administration = vec![
         ("/api/v1/admin/namespaces/{name}", delete(cluster::delete_namespace)),
         ("/api/v1/admin/purge", post(retention::purge)),
+        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
         (
             "/api/v1/admin/tsdb/clean_tombstones",
