@@ -10,7 +10,7 @@ const LINES_MAX: usize = 1000;
 const SHELLS: [&str; 2] = ["cluster/src/transport/", "cluster/src/node/"];
 
 /// The page of which every sentence is held by a test.
-const GUARANTEES: &str = "docs/guarantees.md";
+const GUARANTEES: &str = "docs/design/guarantees.md";
 
 /// What is found there only.
 const RUNTIME: [&str; 5] = ["tokio", "tokio_stream", "tonic", "hyper", "hyper_util"];
@@ -138,18 +138,23 @@ fn named_tests(file: &File, files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Promises that name no test. Each is a point of a list; what is not promised needs none.
+/// Promises that have no test. Each is a point of a list and begins with a number of its own, which a row of the table of tests must name.
 fn promises(page: &str) -> Vec<String> {
+    let rows = page.lines().filter(|line| line.contains("`](") && line.ends_with(".rs) |"));
+    let mut tested: Vec<&str> =
+        rows.filter_map(|row| row.split('|').nth(1)).flat_map(str::split_whitespace).collect();
     let promised = page.split("\n## ").filter(|section| !section.starts_with("What is not promised"));
-    let points = promised.flat_map(|section| section.split("\n* ").skip(1));
-    // A point ends where an empty line is.
-    let points = points.map(|point| point.split("\n\n").next().unwrap_or_default().trim_end());
-    let bare = points.filter(|point| !(point.contains("`](") && point.ends_with(".rs))")));
-    bare.map(|point| {
+    let mut problems = vec![];
+    for point in promised.flat_map(|section| section.split("\n* ").skip(1)) {
         let begin = point.lines().next().unwrap_or_default();
-        format!("{GUARANTEES}: the promise \"{begin}\" does not end with the test that holds it")
-    })
-    .collect()
+        let number = begin.split(' ').next().unwrap_or_default();
+        if !tested.contains(&number) {
+            problems.push(format!("{GUARANTEES}: the promise \"{begin}\" has no row in the table of tests"));
+        }
+        // A second promise with this number must not pass on the tests of the first.
+        tested.retain(|other| *other != number);
+    }
+    problems
 }
 
 /// The path without `.` and `..`.
@@ -257,10 +262,12 @@ mod tests {
     }
 
     #[test]
-    fn every_promise_ends_with_its_test() {
-        let held = "# G\n\nWords.\n\n## A\n\n* so\n  it is ([`a`](../a.rs))\n* and so ([`b`](../b.rs), [`c`](../c.rs))\n\nWords.\n\n## What is not promised\n\n* this\n";
+    fn every_promise_has_a_row_with_its_test() {
+        let held = "# G\n\n## A\n\n* A1 so\n  it is\n* A2 and so\n\n## What is not promised\n\n* this\n\n## Tests\n\n| A1 A2 | [`a`](../a.rs) |\n";
         assert!(promises(held).is_empty(), "{:?}", promises(held));
-        assert_eq!(promises("## A\n\n* so it is\n* so ([`a`](../a.rs)) and more\n").len(), 2);
+        assert_eq!(promises(&held.replace("| A1 A2", "| A1 A22")).len(), 1);
+        assert_eq!(promises(&held.replace("* A2", "* A1")).len(), 1);
+        assert_eq!(promises(&held.replace("[`a`](../a.rs)", "none")).len(), 2);
     }
 
     #[test]
