@@ -13,7 +13,7 @@ fn read(path: &str) -> String {
 }
 
 fn page() -> String {
-    read("../docs/operations/kubernetes.md")
+    ["../docs/reference/operator-status.md", "../docs/operate/operator-losses.md"].map(read).concat()
 }
 
 /// What is found in all files of a folder, without their tests.

@@ -36,7 +36,7 @@ pub enum Command {
     /// Look at namespaces and change how they keep samples.
     #[command(subcommand)]
     Ns(NsCommand),
-    /// Copy all data of a running node, within seconds: files are shared with it. docs/operations/backup.md tells more.
+    /// Copy all data of a running node, within seconds: files are shared with it. docs/operate/backup.md tells more.
     Snapshot {
         /// A folder that does not exist yet, on the node's machine [default: below snapshots/ in its data directory]
         #[arg(value_name = "DIR")]
@@ -77,7 +77,7 @@ pub enum Command {
     "Every other setting, with its default:\n{}\n\
      Every flag is also a key of the YAML file (http_listen) and an environment variable (SARSEN_HTTP_LISTEN).\n\
      Flags win over the environment, the environment over the file. `--print-config` shows what is in force, and \
-     docs/configuration.md explains each.\n\n\
+     docs/reference/configuration.md explains each.\n\n\
      Exit codes: 0 told to stop, 2 usage, 10 wiped (an empty directory at a known address), 11 foreign (another's directory), \
      12 stale (an old copy), 13 copied (in use twice), 14 removed (from the cluster, for ever), 15 token (not the cluster's), \
      16 disk (failed or read-only), 1 other. The last line on standard error is the reason and the way out.",

@@ -64,7 +64,7 @@ mod tests {
         let help = cli.find_subcommand_mut("server").unwrap().render_long_help().to_string();
         // Wherever its lines are broken.
         let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-        let page = include_str!("../../docs/operations/cluster.md");
+        let page = include_str!("../../docs/reference/errors.md");
         for reason in Reason::ALL {
             let code = code(reason);
             assert!(

@@ -51,7 +51,7 @@ pub fn log(app: &App) {
         );
     }
     if let Some(why) = forgets(&config.data_dir) {
-        tracing::warn!(data_dir = %config.data_dir.display(), "{why}; docs/operations/machine.md says which file systems are fit");
+        tracing::warn!(data_dir = %config.data_dir.display(), "{why}; docs/operate/disks.md says which file systems are fit");
     }
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: a cluster in simulated time, by seeds (docs/simulation.md).
+//! `cargo xtask sim`: a cluster in simulated time, by seeds (docs/design/simulation.md).
 
 use crate::{process, workspace};
 use anyhow::Result;

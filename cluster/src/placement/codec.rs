@@ -1,4 +1,4 @@
-//! The bytes of a placement, in the Raft log, in snapshots and in every node's cache. `docs/placement.md` draws them.
+//! The bytes of a placement, in the Raft log, in snapshots and in every node's cache. `docs/design/placement.md` draws them.
 //!
 //! Canonical: equal placements have equal bytes, and bytes that an encoder would not write are refused. They carry no checksum of their own:
 //! what they are kept in does.

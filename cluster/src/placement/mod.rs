@@ -7,7 +7,7 @@
 //!       └──────── begin, cut over, finish (or cancel): `Placement::change` ─┘
 //! ```
 //!
-//! [`compute`] promises, in this order, and `docs/placement.md` says in full:
+//! [`compute`] promises, in this order, and `docs/design/placement.md` says in full:
 //!
 //! 1. every shard has its replication factor in copies, or as many as there are nodes;
 //! 2. the copies of a shard are as spread over the failure domains as they can be, the highest level first ([`spread`]);

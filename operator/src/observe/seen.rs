@@ -148,7 +148,7 @@ fn trouble(status: &core::PodStatus) -> Option<Trouble> {
     Some(Trouble { kind, message })
 }
 
-/// What the exit codes of `sarsen server` mean (docs/operations/cluster.md).
+/// What the exit codes of `sarsen server` mean (docs/reference/errors.md).
 fn exit(code: i32) -> TroubleKind {
     match code {
         10 => TroubleKind::Wiped,

@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn every_reason_of_the_manual_has_a_way_out() {
-        let manual = include_str!("../../../docs/operations/kubernetes.md");
+        let manual = include_str!("../../../docs/reference/operator-status.md");
         let table = manual.split("### Reasons to wait").nth(1).expect("the table of reasons");
         let rows =
             table.split("\n\n").find(|part| part.starts_with("| reason")).expect("rows").lines().skip(2);

@@ -63,10 +63,10 @@ fn page() -> String {
 
 #[test]
 fn the_page_in_the_docs_is_the_table() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/functions.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/functions.md");
     if std::fs::read_to_string(&path).unwrap_or_default() != page() {
         let wanted = std::env::temp_dir().join("sarsen-functions.md");
         std::fs::write(&wanted, page()).unwrap();
-        panic!("docs/functions.md is not what the table says; copy {} over it", wanted.display());
+        panic!("docs/reference/functions.md is not what the table says; copy {} over it", wanted.display());
     }
 }

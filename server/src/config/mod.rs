@@ -3,7 +3,7 @@
 //! Every setting has one key (`limits.query_timeout`). It is set by the flag of that name (`--limits-query-timeout`), by the
 //! environment (`SARSEN_LIMITS_QUERY_TIMEOUT`), by the YAML file, or stays at its default; the first of these that
 //! speaks wins. All of them give text to the same parser, so a value means the same wherever it stands.
-//! `docs/configuration.md` is printed from the table and a test keeps the two equal.
+//! `docs/reference/configuration.md` is printed from the table and a test keeps the two equal.
 
 mod file;
 mod flags;
@@ -159,33 +159,30 @@ settings! {
         data_dir: PathBuf = "./sarsen-data",
         /// Address of the HTTP API. Reachable only from this machine by default; set `web_config_file` before you change that.
         http_listen: Listen = "127.0.0.1:7420",
-        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes of the file need no restart. See [security](security.md).
+        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes of the file need no restart. See [security](../security.md).
         web_config_file: FilePath = "none",
         /// Web pages whose scripts may use the API from a browser: `none`, origins separated by commas such as
         /// `https://grafana.example`, or `*` for all. Grafana's server needs no entry.
         http_cors_origins: Origins = "none",
-        /// Path under which a proxy shows this node and which it leaves in requests, such as `/sarsen`. Requests without it are served too.
+        /// Path prefix that a proxy leaves in requests, such as `/sarsen`. Requests without it are served too.
         http_path_prefix: PathPrefix = "none",
         /// Whether series can be deleted over the API.
         http_delete_series: bool = "no",
-        /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: as the namespace `default` says, which is
-        /// `forever` until somebody changes it. A node that is alone in its cluster tells the namespace; with more nodes the
-        /// namespace counts (`sarsen ns apply`), and a node that says otherwise warns.
+        /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: follow the namespace `default`, initially
+        /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
         retention: Auto<Retention> = "auto",
-        /// What the blocks of this node may take, such as `200GiB`: the oldest go when they take more, whatever the retention. `0`: as much as there
-        /// is. It counts only while the node is alone in its cluster, and has no other copy that would bring back what goes.
+        /// Disk space for blocks, such as `200GiB`. Above it the oldest are deleted, regardless of the retention. `0`: no limit. Applies
+        /// only to a single node, because other copies would restore the data.
         retention_bytes: Bytes = "0",
-        /// Samples past the retention are hidden at once, and removed when they were past it for so long while the node ran. Until then a longer
-        /// retention, or a clock that is set right, brings them back; `sarsen ns purge` does not wait.
+        /// Running time between hiding expired samples and deleting them. Until then a longer retention or a corrected clock brings them
+        /// back; `sarsen ns purge` does not wait.
         retention_grace: Duration = "1d",
-        /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; the log is
-        /// fsynced every 200 ms and a power cut can lose that much). `auto`: as the namespace `default` says, which is `fsync` until
-        /// somebody changes it; as with `retention`.
+        /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; a power cut can lose 200 ms).
+        /// `auto`: follow the namespace `default`, initially `fsync`. Applies only to a single node.
         durability: Auto<Durability> = "auto",
         /// Address on which other nodes of the cluster reach this one. Nodes on one machine need different ones.
         cluster_listen: Listen = "127.0.0.1:7421",
-        /// The same address as other nodes see it, where that is another (containers, NAT, `0.0.0.0`). `auto`: what
-        /// `cluster_listen` says.
+        /// The address that other nodes use, if it differs (containers, NAT, `0.0.0.0`). `auto`: the same as `cluster_listen`.
         cluster_advertise: Auto<Listen> = "auto",
         /// Nodes of the cluster to join, by their `cluster_listen`, separated by commas; one that answers is enough. `none`: an empty
         /// data directory becomes a cluster of its own. A node that is a member already does not join again.
@@ -193,12 +190,12 @@ settings! {
         /// Whether a node that lost its part of the control plane (`cluster/raft` in the data directory), and nothing else, may join
         /// again as a new member. `no` keeps a half restored directory out.
         rejoin: bool = "no",
-        /// What a node must know to talk to this cluster: the same for all its nodes. `auto`: the one in the data directory; a new
-        /// cluster draws one and prints it. Better given by the environment than by a flag, which every user of the machine can see.
+        /// The secret that all nodes of a cluster share. `auto`: the one in the data directory; a new cluster generates one. Prefer the
+        /// environment to a flag, which every user of the machine can see.
         join_token: Auto<Secret> = "auto",
-        /// The token before `join_token`, while [the token is changed](security.md#change-the-join-token).
+        /// The token before `join_token`, while [the token is changed](../security.md#change-the-join-token).
         join_token_previous: Option<Secret> = "none",
-        /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](security.md#nodes-without-tls).
+        /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](../security.md#nodes-without-tls).
         cluster_tls: ClusterTls = "auto",
         /// Authorities, in PEM, whose certificates admit a node.
         cluster_tls_ca_file: FilePath = "none",
@@ -210,18 +207,17 @@ settings! {
         cluster_tls_name: ServerName<'static> = "node.sarsen.internal",
         /// Whether the join token still admits a node when `cluster_tls_cert_file` is set.
         cluster_tls_trust_token: bool = "no",
-        /// Where this node stands, from the widest to the narrowest, such as `eu/zone-a/rack-3`. Copies of a shard go to different
-        /// places as far as there are such. `none`: nothing is known.
+        /// This node's failure domains, widest first, such as `eu/zone-a/rack-3`. Copies of a shard go to different domains where
+        /// possible.
         zone: Zone = "none",
         /// This node's share of the data in proportion to the others', in any unit common to all.
         capacity: NonZeroU32 = "100",
         /// Whether this node joins without taking copies, until `sarsen cluster add` or `sarsen cluster replace` names it.
         standby: bool = "no",
-        /// When a node has not been heard of for so long, its copies are made on others, and moved back when it returns. A restart
-        /// within this time moves nothing. What the leader of the control plane is configured with counts.
+        /// How long a node may be silent before its copies are rebuilt on others. They move back when it returns. The leader's value
+        /// applies.
         node_loss_grace: Duration = "15m",
-        /// As long as more than this share of the nodes seems dead, in percent, none is taken for lost: it is more likely that the
-        /// network between them is.
+        /// No node is declared lost while more than this percentage of the nodes seems dead, because a network failure is more likely.
         node_loss_percent_max: NonZeroU8 = "40",
         /// Copies of each shard that a new cluster keeps, each on another node. With fewer nodes there are fewer copies, and the
         /// status says so.
@@ -230,7 +226,7 @@ settings! {
         repair_interval: Duration = "10m",
         /// Within this time every byte on the disk is read and its checksum compared.
         scrub_period: Duration = "7d",
-        /// How long writes that a node missed are kept for it. What it misses after that, repair brings.
+        /// How long missed writes are kept for an absent node. Repair fetches older ones.
         hints_expire: Duration = "3h",
         /// Form of the log lines on standard error: `logfmt` or `json`.
         log_format: LogFormat = "logfmt",
@@ -259,7 +255,7 @@ settings! {
         idle_timeout: Duration = "60s",
         /// Slowest sending of a body, averaged over the request after 10 s of grace, in bytes a second.
         body_rate_min: Bytes = "1KiB",
-        /// Slowest reading of an answer, averaged over it after 10 s of grace, in bytes a second. What the network holds does not count.
+        /// Slowest reading of an answer, averaged over it after 10 s of grace, in bytes a second. Bytes in network buffers do not count.
         response_rate_min: Bytes = "16KiB",
 
         /// Compressed size of one write.
@@ -293,21 +289,21 @@ settings! {
         future_max: Duration = "10m",
         /// Active series of this node. `auto`: what fits into half of the memory, at 2 KiB each.
         series_max: Auto<u64> = "auto",
-        /// Exemplars that this node keeps, in memory. The oldest go first; of one series a hundredth of them stay. `0` keeps none.
+        /// Exemplars that this node keeps in memory, and at most a hundredth of that per series. The oldest are dropped first. `0` keeps none.
         exemplars_max: u64 = "100000",
-        /// New series a second, averaged over the burst below. Over it writes are put off with 503 and `Retry-After`.
+        /// New series a second, averaged over the burst below. Above it, writes get 503 with `Retry-After`.
         series_created_rate_max: u64 = "50000",
         /// New series that may come at once.
         series_created_burst_max: u64 = "2000000",
         /// Size of the write-ahead log from which memory is flushed to blocks. A restart reads all of it.
         wal_bytes_max: Bytes = "4GiB",
-        /// Memory for what was read of blocks lately, a quarter of it for what they said to lookups and selectors. What is not in it is read from the file
-        /// again. `auto`: a thirty-second of the memory, at least 16 MiB.
+        /// Cache for data read from blocks; a quarter of it holds results of lookups and selectors. `auto`: a thirty-second of the
+        /// memory, at least 16 MiB.
         block_cache_bytes_max: Auto<Bytes> = "auto",
         /// Free space on the disk below which the node takes no more writes. `auto`: 2 % of the disk, at least 2 GiB,
         /// at most 20 GiB.
         disk_free_min: Auto<Bytes> = "auto",
-        /// Writes on this node's disk for nodes that missed them. Over it the oldest go, and repair brings what was in them.
+        /// Disk space for writes that other nodes missed. Above it, the oldest are dropped and left to repair.
         hint_bytes_max: Bytes = "1GiB",
 
         /// Longest evaluation of a query; a request may ask for less with `timeout`.
@@ -320,7 +316,7 @@ settings! {
         query_samples_max: u64 = "50000000",
         /// Series one selector may fetch.
         query_series_max: u64 = "500000",
-        /// Memory of what one query fetches from other nodes.
+        /// Memory for the data that one query fetches from other nodes.
         query_fetch_bytes_max: Bytes = "256MiB",
         /// Points of each series of a range query.
         query_steps_max: u64 = "11000",
@@ -496,7 +492,7 @@ fn edit_distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// `docs/configuration.md`.
+/// `docs/reference/configuration.md`.
 pub fn to_markdown() -> String {
     let mut text = String::from(include_str!("preamble.md"));
     let mut group = None;
@@ -637,12 +633,15 @@ mod tests {
 
     #[test]
     fn the_page_in_the_docs_is_the_table() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
         let page = std::fs::read_to_string(&path).unwrap_or_default();
         if page != to_markdown() {
             let wanted = std::env::temp_dir().join("sarsen-configuration.md");
             std::fs::write(&wanted, to_markdown()).unwrap();
-            panic!("docs/configuration.md is not what the settings say; copy {} over it", wanted.display());
+            panic!(
+                "docs/reference/configuration.md is not what the settings say; copy {} over it",
+                wanted.display()
+            );
         }
     }
 }

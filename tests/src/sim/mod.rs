@@ -13,7 +13,7 @@
 //! nothing. Files lie on disks that lose power ([`disk::CrashVfs`]) and fail ([`disk::FaultVfs`]).
 //!
 //! A run first lets everything go wrong and looks for what must never happen, then heals everything and waits, within bounds, for what
-//! must happen: clients are answered, replicas become equal, views too. `docs/simulation.md` says what is checked and how to replay.
+//! must happen: clients are answered, replicas become equal, views too. `docs/design/simulation.md` says what is checked and how to replay.
 //!
 //! The same seed gives the same run, event by event: no threads, no clock, no other randomness, no order of hash maps.
 

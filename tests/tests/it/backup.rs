@@ -1,4 +1,4 @@
-//! The commands of `docs/operations/backup.md`, as they stand there.
+//! The commands of `docs/operate/backup.md`, as they stand there.
 
 use disk::{RealVfs, Vfs};
 use std::path::Path;
@@ -10,7 +10,7 @@ use tests::random::now;
 
 /// The commands of a section of the page.
 fn commands(section: &str) -> Vec<&'static str> {
-    let page = include_str!("../../../docs/operations/backup.md");
+    let page = include_str!("../../../docs/operate/backup.md");
     let (_, rest) = page.split_once(&format!("\n## {section}\n")).expect("the page has the section");
     let section = rest.split("\n## ").next().unwrap_or(rest);
     section.lines().filter_map(|line| line.strip_prefix("$ ")).collect()

@@ -1,4 +1,4 @@
-//! The simulator (docs/simulation.md): seeds, each as often as it takes, and what it must have found before it can be believed.
+//! The simulator (docs/design/simulation.md): seeds, each as often as it takes, and what it must have found before it can be believed.
 
 use tests::sim::operator::Operated;
 use tests::sim::regressions;

@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 
-const PAGE: &str = include_str!("../../../../docs/placement.md");
+const PAGE: &str = include_str!("../../../../docs/design/placement.md");
 
 fn replica(id: u128, state: ReplicaState) -> Replica {
     Replica { node: NodeId(id), state }
@@ -85,7 +85,7 @@ fn the_page_shows_the_bytes() {
         .filter_map(|line| line.split_once("= "))
         .flat_map(|(_, bytes)| bytes.split_whitespace())
         .collect();
-    assert_eq!(hex, example, "docs/placement.md and the encoder differ");
+    assert_eq!(hex, example, "docs/design/placement.md and the encoder differ");
 }
 
 #[test]

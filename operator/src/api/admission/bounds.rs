@@ -191,7 +191,7 @@ fn rows(schema: &Value, path: &str, rows: &mut Vec<String>) {
 
 #[test]
 fn every_field_and_its_default_is_on_the_page() {
-    let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/kubernetes.md");
+    let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/operator-fields.md");
     let page = std::fs::read_to_string(page).unwrap();
     let mut rows = vec![];
     for kind in ["SarsenCluster", "SarsenNamespace", "SarsenDrill"] {

@@ -1,4 +1,4 @@
-//! The page `docs/operations/cluster.md`: its commands, run as they stand there.
+//! Runs the commands of `docs/start/cluster.md`, and those of the pages on monitoring and consistency.
 
 use super::*;
 use std::fs;
@@ -9,8 +9,9 @@ use tests::process::{BOUND, Process, binary, free_port};
 use tests::until::until;
 
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/cluster.md");
-    fs::read_to_string(path).expect("the page is there")
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let pages = ["start/cluster.md", "operate/monitoring.md", "use/consistency.md"];
+    pages.map(|page| fs::read_to_string(docs.join(page)).expect("the page is there")).concat()
 }
 
 /// The commands of the block below the line `<!-- run: name -->`, with this test's ports instead of the page's.
