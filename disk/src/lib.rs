@@ -11,6 +11,7 @@ pub mod log;
 mod lots;
 pub mod read_only;
 pub mod real;
+mod replace;
 mod reserve;
 pub mod vfs;
 
@@ -19,5 +20,6 @@ pub use error::Error;
 pub use fault::FaultVfs;
 pub use read_only::ReadOnlyVfs;
 pub use real::RealVfs;
+pub use replace::replace_file;
 pub use reserve::ReserveVfs;
 pub use vfs::{Entry, File, OpenMode, Space, Vfs};

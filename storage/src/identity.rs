@@ -23,7 +23,6 @@ use std::path::Path;
 pub const FORMAT: u32 = 1;
 
 const FILE: &str = "identity";
-const TEMPORARY: &str = "identity.tmp";
 const TITLE: &str = "sarsen data directory";
 /// No identity is longer; a longer file is damaged.
 const BYTES_MAX: u64 = 4096;
@@ -192,19 +191,7 @@ fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
 }
 
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, identity: &Identity) -> Result<()> {
-    let temporary = dir.join(TEMPORARY);
-    // What a crash left of an earlier attempt.
-    match vfs.remove(&temporary) {
-        Err(e) if !e.is_not_found() => return Err(e.into()),
-        _ => {}
-    }
-    let file = vfs.open(&temporary, OpenMode::Create)?;
-    file.write_all_at(identity.render().as_bytes(), 0)?;
-    // The content before the name, the name before anything that relies on it.
-    file.sync_data()?;
-    vfs.rename(&temporary, &dir.join(FILE))?;
-    vfs.sync_dir(dir)?;
-    Ok(())
+    Ok(disk::replace_file(vfs, dir, FILE, identity.render().as_bytes())?)
 }
 
 #[cfg(test)]

@@ -47,18 +47,7 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str) -> Result
 
 /// Replaces the note `name` in `dir`, durably: after a crash there is the old one or the new one.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str, body: &str) -> Result<()> {
-    let temporary = dir.join(format!("{name}.tmp"));
-    match vfs.remove(&temporary) {
-        Err(e) if !e.is_not_found() => return Err(e.into()),
-        _ => {}
-    }
-    let file = vfs.open(&temporary, OpenMode::Create)?;
-    file.write_all_at(render(title, body).as_bytes(), 0)?;
-    // The content before the name.
-    file.sync_data()?;
-    vfs.rename(&temporary, &dir.join(name))?;
-    vfs.sync_dir(dir)?;
-    Ok(())
+    Ok(disk::replace_file(vfs, dir, name, render(title, body).as_bytes())?)
 }
 
 #[cfg(test)]

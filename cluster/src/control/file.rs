@@ -201,18 +201,6 @@ impl NodeFile {
     pub fn write(&self, vfs: &dyn Vfs, data_dir: &Path) -> Result<(), Error> {
         let dir = data_dir.join("cluster");
         vfs.create_dir_all(&dir)?;
-        let temporary = dir.join("node.tmp");
-        // What a crash left of an earlier attempt.
-        match vfs.remove(&temporary) {
-            Err(e) if !e.is_not_found() => return Err(e.into()),
-            _ => {}
-        }
-        let file = vfs.open(&temporary, OpenMode::Create)?;
-        file.write_all_at(self.render().as_bytes(), 0)?;
-        // The content before the name.
-        file.sync_data()?;
-        vfs.rename(&temporary, &dir.join("node"))?;
-        vfs.sync_dir(&dir)?;
-        Ok(())
+        Ok(disk::replace_file(vfs, &dir, "node", self.render().as_bytes())?)
     }
 }
