@@ -88,11 +88,10 @@ pub async fn namespaces(State(app): State<Arc<App>>) -> Response {
 
 /// `POST /api/v1/admin/namespaces`: `{"default":{"retention":"30d"}}`; what is not named stays. With `dry_run=true` nothing is
 /// changed. The answer is the difference.
-pub async fn apply_namespaces(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    applied(&app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn applied(app: &App, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn apply_namespaces(
+    State(app): State<Arc<App>>,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
     let db = app.database()?;
     let (parts, body) = request.into_parts();
     let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
@@ -111,7 +110,7 @@ async fn applied(app: &App, request: Request<Body>) -> Result<Response, ApiError
     let shorter =
         changes.iter().find(|change| change.removes).and_then(|change| changed.get(&change.namespace));
     let hides = match shorter {
-        Some(namespace) => Some(retention::hidden_by(app, &db, namespace).await),
+        Some(namespace) => Some(retention::hidden_by(&app, &db, namespace).await),
         None => None,
     };
     if !dry_run {
@@ -123,11 +122,10 @@ async fn applied(app: &App, request: Request<Body>) -> Result<Response, ApiError
 }
 
 /// `DELETE /api/v1/admin/namespaces/{name}`
-pub async fn delete_namespace(State(app): State<Arc<App>>, Path(name): Path<String>) -> Response {
-    deleted(&app, name).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn deleted(app: &App, name: String) -> Result<Response, ApiError> {
+pub async fn delete_namespace(
+    State(app): State<Arc<App>>,
+    Path(name): Path<String>,
+) -> Result<Response, ApiError> {
     let db = app.database()?;
     if let Some(why) = namespaces::refuse_deletion(&db.cluster.view().namespaces, &name) {
         let status = (name != namespaces::DEFAULT).then_some(StatusCode::NOT_FOUND);

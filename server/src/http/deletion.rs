@@ -15,14 +15,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Deletes the samples that there are now of the series that match, on all nodes. With `dry_run=true` they are only counted.
-pub async fn delete_series(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    deleted(&app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn deleted(app: &App, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn delete_series(
+    State(app): State<Arc<App>>,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
     let db = app.database()?;
     let (parts, body) = request.into_parts();
-    let params = form::params(app, &parts, body).await?;
+    let params = form::params(&app, &parts, body).await?;
     let selectors = params.selectors()?;
     if selectors.is_empty() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
@@ -41,7 +40,7 @@ async fn deleted(app: &App, request: Request<Body>) -> Result<Response, ApiError
         let found = run_blocking(move || Ok(count(&*source, &selectors, range))).await??;
         return Ok(answer(&found));
     }
-    refuse_unless_allowed(app)?;
+    refuse_unless_allowed(&app)?;
     db.cluster.delete(selectors, range).await.map_err(failed)?;
     // Not which: a label may be deleted because it has a secret.
     tracing::info!(start = %range.min, end = %range.max, "deleted series on request");
@@ -49,13 +48,9 @@ async fn deleted(app: &App, request: Request<Body>) -> Result<Response, ApiError
 }
 
 /// Frees the disk of this node of what was deleted, now. Otherwise that happens when no new blocks have come for a while.
-pub async fn clean_tombstones(State(app): State<Arc<App>>) -> Response {
-    cleaned(&app).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn cleaned(app: &App) -> Result<Response, ApiError> {
+pub async fn clean_tombstones(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let engine = app.database()?.engine.clone();
-    refuse_unless_allowed(app)?;
+    refuse_unless_allowed(&app)?;
     run_blocking(move || {
         engine.clean(&mut || true)?;
         engine.maintain()

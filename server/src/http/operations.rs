@@ -30,13 +30,10 @@ pub async fn start(
     State(app): State<Arc<App>>,
     Path(operation): Path<String>,
     request: Request<Body>,
-) -> Response {
-    started(&app, &operation, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn started(app: &App, operation: &str, request: Request<Body>) -> Result<Response, ApiError> {
+) -> Result<Response, ApiError> {
+    let operation = operation.as_str();
     let db = app.database()?;
-    let ask: OperationRequest = asked(app, request, form(operation)).await?;
+    let ask: OperationRequest = asked(&app, request, form(operation)).await?;
     if !ask.dry_run {
         // What this node does not know yet must not make a difference.
         db.cluster.catch_up().await.map_err(super::cluster::failed)?;
@@ -78,14 +75,10 @@ pub(super) async fn asked<T: serde::de::DeserializeOwned>(
 }
 
 /// `POST /api/v1/admin/cluster/throttle`
-pub async fn throttle(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    throttled(&app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn throttled(app: &App, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn throttle(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
     let form = r#"{"bytes_per_second":16777216}, or null for what each node is configured with"#;
-    let Throttle { bytes_per_second } = asked(app, request, form).await?;
+    let Throttle { bytes_per_second } = asked(&app, request, form).await?;
     if bytes_per_second == Some(0) {
         return Err(ApiError::bad_data(
             "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)",
@@ -207,11 +200,11 @@ pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Respons
 }
 
 /// `POST /api/v1/admin/jobs/{id}/{step}`: pause, resume, cancel.
-pub async fn step(State(app): State<Arc<App>>, Path((id, step)): Path<(String, String)>) -> Response {
-    stepped(&app, &id, &step).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn stepped(app: &App, id: &str, step: &str) -> Result<Response, ApiError> {
+pub async fn step(
+    State(app): State<Arc<App>>,
+    Path((id, step)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    let (id, step) = (id.as_str(), step.as_str());
     let db = app.database()?;
     let step = match step {
         "pause" => Step::Pause,

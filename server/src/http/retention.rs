@@ -8,7 +8,7 @@ use crate::time::{print_duration_ms, print_rfc3339};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use cluster::view::Namespace;
 use model::clock::{Clock, Standing};
 use std::sync::Arc;
@@ -16,14 +16,10 @@ use std::time::Duration;
 use storage::{Amount, Engine, Shortened};
 
 /// `POST /api/v1/admin/purge`: removes from this node at once what is past the retention.
-pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    purged(&app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn purged(app: &App, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
     let api::PurgeRequest { dry_run, trust_clock } =
-        asked(app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
+        asked(&app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
     if trust_clock {
         db.engine.clock().confirm();
     }
