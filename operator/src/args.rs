@@ -4,7 +4,7 @@ use crate::manifests::Part;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
-/// Runs Sarsen databases on Kubernetes: a lost node or volume heals with nobody called.
+/// Runs Sarsen databases on Kubernetes: a lost node or volume heals by itself.
 #[derive(Debug, Parser)]
 #[command(name = "sarsen-operator", version, about, arg_required_else_help = true, max_term_width = 100)]
 pub struct Cli {

@@ -191,7 +191,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         how: Operation,
     },
-    /// See whether lost nodes are healed without anybody being asked; stop that for a while.
+    /// See whether lost nodes are healed automatically; stop that for a while.
     #[command(subcommand)]
     Autopilot(AutopilotCommand),
     /// Keep another number of copies of everything.

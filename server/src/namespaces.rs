@@ -1,6 +1,6 @@
 //! The settings of namespaces as people write them, and what applying them would change.
 //!
-//! A namespace is changed by naming what shall be different; what is not named stays. Whoever applies sees the difference first, and
+//! A namespace is changed by naming what shall be different; what is not named stays. The user sees the difference first, and
 //! a change that removes samples must be confirmed.
 
 use crate::config::{Durability, Retention, Setting};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The namespace that all series belong to.
 pub const DEFAULT: &str = "default";
 
-/// By name of the namespace, then by setting: what somebody wrote.
+/// By name of the namespace, then by setting: what the user wrote.
 pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The settings in the order in which they are shown.

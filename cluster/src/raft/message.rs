@@ -1,4 +1,4 @@
-//! Messages between members: who to whom, and the library's bytes. `docs/format/raft.md` draws them.
+//! Messages between members: sender and receiver, and the library's bytes. `docs/format/raft.md` draws them.
 //!
 //! The library takes it for a bug, and panics, when a message says what cannot be. What is opened here has been looked at:
 //! whatever a peer sends, a message is refused or harmless.

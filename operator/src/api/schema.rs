@@ -37,7 +37,7 @@ fn clean(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// The size of a volume. No bare number: that would be bytes, which nobody means.
+/// The size of a volume. No bare number: that would be bytes, which is a mistake.
 pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "maxLength": 32, "pattern": r"^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$" })
 }

@@ -1,4 +1,4 @@
-//! `sarsen cluster autopilot …`: whether lost nodes are healed without anybody being asked.
+//! `sarsen cluster autopilot …`: whether lost nodes are healed automatically.
 
 use super::{Output, cluster, http, operation, query, read};
 use crate::args::{AutopilotCommand, Remote};
@@ -46,7 +46,7 @@ pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
                 .to_owned(),
         );
     }
-    // A pause is told before the lease where both hold somebody back.
+    // A pause is told before the lease where both hold a healing back.
     if let Some(lease) = autopilot.lease.as_ref().filter(|_| held.is_none() || paused) {
         let api::Lease { holder, ttl_s } = lease;
         reasons.push(format!(

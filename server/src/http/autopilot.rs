@@ -1,4 +1,4 @@
-//! Who makes the copies of lost nodes anew: the autopilot, unless it is paused or somebody outside holds the lease.
+//! The autopilot makes the copies of lost nodes anew, unless it is paused or an operator holds the lease.
 
 use super::cluster::propose;
 use super::error::ApiError;

@@ -11,7 +11,7 @@ use cluster::node::{Error, Facts};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Whoever asks and does not know whether it was heard asks again: 409 with a cluster is "done already", or "it joined that one".
+/// A client that got no answer asks again: 409 with a cluster is "done already", or "it joined that one".
 pub async fn create(State(app): State<Arc<App>>) -> Response {
     let Some(node) = app.node() else {
         return ApiError::busy(app.phase().reason(), 1).into_response();

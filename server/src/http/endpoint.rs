@@ -36,7 +36,7 @@ pub struct Context {
     pub now: Timestamp,
     /// How long it waited for its turn.
     pub queued: Duration,
-    /// Becomes true when nobody waits for the answer any more.
+    /// Becomes true when the client has stopped waiting.
     pub cancel: Arc<AtomicBool>,
 }
 

@@ -1,6 +1,6 @@
 //! Operations on the cluster: what an administrator, or an operator, asks for, and how far that is.
 //!
-//! Every operation is a job ([`cluster::jobs`]): it is agreed on before it is answered, and goes on whoever asked.
+//! Every operation is a job ([`cluster::jobs`]): it is agreed on before it is answered, and goes on without its client.
 
 use super::body::{self, Bounds};
 use super::cluster::{BODY_BYTES_MAX, propose};
@@ -464,7 +464,7 @@ mod tests {
             (&json!("copying"), &json!(75.0), &json!(20))
         );
         assert_eq!(job_json(7, &job, &outlook("node 3"))["phase"], "waiting");
-        // Nobody knows how far it is: no leader has said so yet.
+        // No leader has reported its progress yet.
         assert_eq!(job_json(8, &job, &outlook(""))["percent"], Value::Null);
         let paused = job_json(7, &Job { stage: Stage::Paused, ..job.clone() }, &outlook(""));
         assert_eq!((&paused["phase"], &paused["eta_s"]), (&json!("paused"), &Value::Null));

@@ -1,4 +1,4 @@
-//! The node's part in its cluster, read when somebody asks.
+//! The node's part in its cluster, read at each scrape.
 
 use crate::app::Database;
 use crate::{process, safety};

@@ -15,6 +15,9 @@ const GUARANTEES: &str = "docs/design/guarantees.md";
 /// What is found there only.
 const RUNTIME: [&str; 5] = ["tokio", "tokio_stream", "tonic", "hyper", "hyper_util"];
 
+/// Words that make the reader of a comment guess which component is meant.
+const VAGUE: [&str; 6] = ["whoever", "somebody", "nobody", "anybody", "everybody", "whom"];
+
 /// Every rule over every file.
 pub fn check(files: &[File], crates: &[String]) -> Vec<String> {
     let mut problems = vec![];
@@ -42,7 +45,7 @@ fn text_of<'a>(files: &'a [File], path: &str) -> &'a str {
     files.iter().find(|file| file.path == path).map_or("", |file| &file.text)
 }
 
-/// Size, waiting for time, and tests that are switched off.
+/// Size, waiting for time, vague comments, and tests that are switched off.
 fn rust(file: &File) -> Vec<String> {
     let mut problems = vec![];
     let count = file.text.lines().count();
@@ -62,6 +65,10 @@ fn rust(file: &File) -> Vec<String> {
             problems.extend(used.map(|name| {
                 format!("{at}: uses {name}; of the cluster only transport and node do, the rest decides without it")
             }));
+        }
+        if let Some(comment) = line.trim_start().strip_prefix("//").map(str::to_lowercase) {
+            let vague = VAGUE.iter().filter(|word| has_word(&comment, word));
+            problems.extend(vague.map(|word| format!("{at}: \"{word}\" in a comment; name the component")));
         }
         if line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ") {
             problems
@@ -211,6 +218,12 @@ mod tests {
     fn a_file_of_more_than_a_thousand_lines_is_refused() {
         assert!(rust(&file("a.rs", &"\n".repeat(1000))).is_empty());
         assert_eq!(rust(&file("a.rs", &"\n".repeat(1001))).len(), 1);
+    }
+
+    #[test]
+    fn a_comment_names_its_subject() {
+        assert_eq!(rust(&file("a.rs", "    /// Whoever asks.")).len(), 1);
+        assert!(rust(&file("a.rs", "// The caller asks.\nlet user = \"nobody\";")).is_empty());
     }
 
     #[test]

@@ -147,7 +147,7 @@ fn what_was_mistyped_can_be_corrected_until_something_was_made() {
     check_change(&old, "/spec/groups/3/topology", topology.clone(), "");
     check_change(&old, "/spec/groups/3/storage", json!({ "size": "100Gi", "storageClassName": "other" }), "");
     check_change(&old, "/spec/groups/2/topology", topology.clone(), "topology of a group cannot");
-    // Nobody has looked at it yet.
+    // The operator has not looked at it yet.
     let new = with(&old, "/status", Value::Null);
     check_change(&new, "/spec/groups/1/topology", topology, "");
     check_change(&new, "/spec/storage/storageClassName", json!("other"), "");
@@ -189,7 +189,7 @@ fn the_storage_of_a_group_counts_and_else_that_of_the_cluster() {
     check_change(&own, "/spec/storage/size", json!("150Gi"), "");
     check_change(&own, "/spec/storage/size", json!("50Gi"), "cannot shrink");
     check_change(&with(&own, "/spec/storage/size", json!("200Gi")), at, Value::Null, "");
-    // Nobody has the cluster's.
+    // No group has the cluster's.
     let mut all = old.clone();
     for index in 0..4 {
         all = with(&all, &format!("/spec/groups/{index}/storage"), storage("200Gi"));
