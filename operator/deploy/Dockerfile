@@ -14,7 +14,7 @@ COPY . .
 # Built on the kind of machine that it is for.
 RUN target="$(uname -m)-unknown-linux-musl" \
  && rustup target add "$target" \
- && cargo build --release --locked --target "$target" --package server --package operator \
+ && cargo build --release --locked --target "$target" --package sarsen --package operator \
  && mkdir /programs /empty \
  && cp "target/$target/release/sarsen" "target/$target/release/sarsen-operator" "target/$target/release/kubectl-sarsen" /programs/
 

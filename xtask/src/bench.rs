@@ -74,7 +74,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         options.tsbench.display()
     );
     let path = peers::ensure()?;
-    must(workspace::cargo().args(["build", "--release", "--package", "server"]))?;
+    must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
     let home = workspace::target_dir()?.join("bench");
     let mut measured = vec![];
     for round in 0..options.rounds {

@@ -40,7 +40,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
     let mut everything = tests(&[]);
     if options.release {
-        must(workspace::cargo().args(["build", "--release", "--package", "server"]))?;
+        must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
         everything.env("SARSEN_BIN", workspace::sarsen()?);
     }
     everything.args(&options.filter).arg("--");

@@ -9,7 +9,7 @@ const LAYERS: [&[&str]; 5] = [
     &["model", "api"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
-    &["server", "operator", "xtask"],
+    &["sarsen", "operator", "xtask"],
     &["tests"],
 ];
 
@@ -20,9 +20,12 @@ const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
 const IMPURE: [&str; 11] =
     ["tokio", "async-std", "smol", "mio", "socket2", "axum", "hyper", "ureq", "reqwest", "chrono", "time"];
 
-/// The workspace's crates.
+/// The folders of the workspace's crates.
 pub fn members(metadata: &Value) -> Vec<String> {
-    packages(metadata).filter_map(|package| package["name"].as_str()).map(String::from).collect()
+    packages(metadata)
+        .filter_map(|package| package["manifest_path"].as_str()?.rsplit('/').nth(1))
+        .map(String::from)
+        .collect()
 }
 
 fn packages(metadata: &Value) -> impl Iterator<Item = &Value> {
@@ -100,7 +103,7 @@ mod tests {
     #[test]
     fn imports_point_downwards_only() {
         assert!(imports("storage", "disk").is_empty());
-        assert!(imports("server", "query").is_empty());
+        assert!(imports("sarsen", "query").is_empty());
         assert_eq!(imports("query", "storage").len(), 1, "siblings");
         assert_eq!(imports("model", "disk").len(), 1, "upwards");
         assert_eq!(imports("operator", "xtask").len(), 1, "beside");
