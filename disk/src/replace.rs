@@ -1,6 +1,6 @@
 //! Replaces a small file as a whole.
 
-use crate::error::Result;
+use crate::vfs::Result;
 use crate::{OpenMode, Vfs};
 use std::path::Path;
 

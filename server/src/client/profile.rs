@@ -18,7 +18,7 @@ const URL: &str = "http://127.0.0.1:7420";
 /// A process of the command line has one.
 static CHOSEN: OnceLock<Profile> = OnceLock::new();
 
-/// How a database is reached. Without a named profile, each key is read from `SARSEN_` and its name in capitals.
+/// How a database is reached. Without a named profile, each key is read from a variable such as `SARSEN_CA_FILE`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
@@ -95,7 +95,7 @@ impl Profile {
                 Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
             }
             _ => bail!(
-                "credentials are either a bearer token, or a username with a password; check the profile, or the variables SARSEN_…"
+                "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
             ),
         })
     }

@@ -17,5 +17,6 @@ mod node;
 mod page;
 mod panics;
 mod read;
+mod reference;
 mod search;
 mod write;

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that texts name, by the program.
-const OTHERS: [(&str, &[&str]); 9] = [
+const OTHERS: [(&str, &[&str]); 10] = [
+    ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr"]),
     ("cargo", &["release", "bin", "features", "locked", "path"]),
     ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots"]),
@@ -38,7 +39,19 @@ const OTHERS: [(&str, &[&str]); 9] = [
 ];
 
 /// Variables that no configuration key stands behind.
-const VARIABLES: [&str; 3] = ["SARSEN_CONFIG", "SARSEN_URL", "SARSEN_TEST_SERIES"];
+const VARIABLES: [&str; 11] = [
+    "SARSEN_PROFILE",
+    "SARSEN_BEARER_TOKEN",
+    "SARSEN_USERNAME",
+    "SARSEN_PASSWORD",
+    "SARSEN_CA_FILE",
+    "SARSEN_CERT_FILE",
+    "SARSEN_KEY_FILE",
+    "SARSEN_OLD_BIN",
+    "SARSEN_CONFIG",
+    "SARSEN_URL",
+    "SARSEN_TEST_SERIES",
+];
 
 /// What a dotted name begins with that is meant as a key.
 const GROUPS: [&str; 6] = ["limits", "storage", "query", "cluster", "http", "log"];

@@ -1,0 +1,45 @@
+//! The reference pages of the command line and of the metrics say what the program says.
+
+use crate::node::Node;
+use clap::{Command, CommandFactory};
+use server::args::Cli;
+
+fn page(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+/// A row for each command below this one.
+fn rows(command: &Command, name: &str) -> String {
+    if command.has_subcommands() {
+        return command
+            .get_subcommands()
+            .map(|sub| rows(sub, &format!("{name} {}", sub.get_name())))
+            .collect();
+    }
+    let mut command = command.clone();
+    command.build();
+    let values: String = command.get_positionals().map(|value| format!(" {value}")).collect();
+    let is_setting =
+        |flag: &str| name == "sarsen server" && server::config::entries().any(|line| line.flag == flag);
+    let flags = command.get_arguments().filter_map(|flag| flag.get_long());
+    let flags = flags.filter(|flag| !["url", "help"].contains(flag) && !is_setting(flag));
+    let flags: String = flags.map(|flag| format!("`--{flag}` ")).collect();
+    format!("| `{name}{values}` | {flags}| {} |\n", command.get_about().unwrap_or_default())
+}
+
+#[test]
+fn the_page_of_the_command_line_is_its_help() {
+    let table = format!("|---|\n{}", rows(&Cli::command(), "sarsen"));
+    assert!(page("cli.md").ends_with(&table), "the table of docs/reference/cli.md must be:\n{table}");
+}
+
+#[test]
+fn every_metric_is_on_its_page_with_its_help() {
+    let (page, metrics) = (page("metrics.md"), Node::start().get("/metrics").text());
+    let helps = metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
+    let rows: Vec<_> =
+        helps.map(|(name, help)| format!("| `{name}` | {} |\n", help.trim_end_matches('.'))).collect();
+    assert!(rows.len() > 50, "{metrics}");
+    let missing: String = rows.into_iter().filter(|row| !page.contains(row)).collect();
+    assert!(missing.is_empty(), "docs/reference/metrics.md lacks:\n{missing}");
+}
