@@ -104,8 +104,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     let (all, own) = ("nodes.test", [("n1.test", 11), ("n2.test", 12), ("n3.test", 13)]);
     resolve(&hosts, &[&own[..], &[(all, 11), (all, 12), (all, 13)]].concat());
     // It is one of them itself.
-    let told = await_waiting(&nodes[0], &["this node itself", "waits for a cluster, too"]);
-    assert!(told["reason"].as_str().is_some_and(|why| why.contains("(2 of 3 addresses)")), "{told}");
+    await_waiting(&nodes[0], &["this node itself", "waits for a cluster, too (2 of 3 addresses)"]);
     assert_eq!(create(&nodes[2]).status, 200);
     nodes.iter_mut().for_each(Member::await_ready);
     let mut cluster = Cluster { nodes, token: TOKEN.into() };
