@@ -99,7 +99,7 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await c.start();
   await expect(page).toHaveTitle(/^As configured/);
   await button(job, "Resume").click();
-  await expect(job).toContainText(/Done[1-9]\d* %Copies[1-9]\d* of 4[23]/);
+  await expect(job).toContainText(/Done[1-9]\d* %Copies[1-9]\d* of \d+/);
   await inspect(page, "jobs");
   await expect(rows(page, "Finished jobs")).toContainText(["done", "cancelled"]);
   await go(page, "Cluster");

@@ -96,7 +96,7 @@ function ActiveJob({ job }: { job: Job }) {
           Copies: `${job.copies - (job.copies_left ?? job.copies)} of ${job.copies}`,
           Data: `${bytes(job.bytes - (job.bytes_left ?? job.bytes))} of ${bytes(job.bytes)}`,
           Rate: job.bytes_per_second && `${bytes(job.bytes_per_second)}/s`,
-          "Time left": job.eta_s && elapsed(job.eta_s),
+          "Time left": job.eta_s ? elapsed(job.eta_s) : null,
         }}
       />
       <small>

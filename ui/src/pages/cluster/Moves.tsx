@@ -28,7 +28,7 @@ export function Moves({ cluster: { moves, shards, waits_for } }: { cluster: Clus
           "Copies left": count(moves.copies),
           "Data left": bytes(moves.bytes),
           Rate: moves.bytes_per_second && `${bytes(moves.bytes_per_second)}/s`,
-          "Time left": moves.eta_s && elapsed(moves.eta_s),
+          "Time left": moves.eta_s ? elapsed(moves.eta_s) : null,
         }}
       />
       {waits_for.map((text) => (
