@@ -7,11 +7,10 @@ use crate::time;
 use ingest::exposition;
 use model::{Batch, Sink};
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Stores at once, then at every interval, until `stopped` resolves.
-pub async fn run(app: Arc<App>, address: SocketAddr, stopped: impl Future<Output = ()>) {
+/// Stores at once, then at every interval, until `stopped` resolves. `instance` must differ between nodes, which `0.0.0.0:7420` does not.
+pub async fn run(app: Arc<App>, instance: String, stopped: impl Future<Output = ()>) {
     let interval = app.config.self_scrape_interval;
     if interval.is_zero() {
         return;
@@ -28,7 +27,7 @@ pub async fn run(app: Arc<App>, address: SocketAddr, stopped: impl Future<Output
         if app.clock.doubt().is_some() {
             continue;
         }
-        if let Err(reason) = scrape(&app, db, &address.to_string()).await {
+        if let Err(reason) = scrape(&app, db, &instance).await {
             app.metrics.self_scrape_failures.inc();
             tracing::debug!(reason, "the node's own metrics could not be stored");
         }

@@ -61,7 +61,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         until(stopped.clone()),
     ));
 
-    let Open { cluster, engine, token } = tokio::select! {
+    let Open { cluster, engine, token, http_address } = tokio::select! {
         opened = open(&app, address) => opened?,
         () = signals.next() => {
             // Nothing has been acknowledged yet; what replay was reading is still on the disk.
@@ -81,7 +81,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     );
     banner::print(&app.config, app.security.web().scheme(), address, &cluster.view(), &token);
     let background = [
-        tokio::spawn(self_scrape::run(app.clone(), address, until(stopped.clone()))),
+        tokio::spawn(self_scrape::run(app.clone(), http_address, until(stopped.clone()))),
         tokio::spawn(clock::watch(app.clone(), until(stopped.clone()))),
         tokio::spawn(watch_creation(app.clone(), until(stopped.clone()))),
         tokio::spawn(watch_latency(app.clone(), cluster.clone(), until(stopped.clone()))),

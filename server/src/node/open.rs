@@ -36,6 +36,8 @@ pub struct Open {
     pub engine: Arc<storage::Engine>,
     /// What other nodes need to know to talk to it.
     pub token: Token,
+    /// `host:port` at which clients reach it.
+    pub http_address: String,
 }
 
 /// Opens the data and takes part in the cluster. `address` is where the HTTP API listens.
@@ -49,6 +51,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let existing = storage::identity::peek(&*vfs, dir)?;
     let token = token::choose(config, existing.is_some(), random)?;
     let mut options = cluster_options(app, address, token.secret())?;
+    let http_address = options.http_address.clone();
     let is_new = !token::is_kept(dir, token.secret());
     options.token_is_new = is_new && token::path(dir).exists();
     let reported = Arc::new(OnceLock::new());
@@ -89,7 +92,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     }
     let cluster = boot.serve(engine.clone()).await.map_err(explained)?;
     await_share(app, &cluster).await;
-    Ok(Open { cluster, engine, token })
+    Ok(Open { cluster, engine, token, http_address })
 }
 
 /// Keeps a token that is not in the data directory yet. A node that has just joined or founded a cluster has the right one. A member that comes back may

@@ -128,3 +128,13 @@ fn the_first_query_has_an_answer() {
     });
     assert_eq!(kind, "gauge");
 }
+
+#[test]
+fn a_node_that_listens_everywhere_stores_its_metrics_under_an_address_of_its_own() {
+    let mut node = Node::with(&[("SARSEN_HTTP_LISTEN", "0.0.0.0:0")]);
+    node.url = node.url.replace("0.0.0.0", "127.0.0.1");
+    let instance = until("its metrics are stored", || {
+        node.get("/api/v1/label/instance/values").json()["data"][0].as_str().map(String::from)
+    });
+    assert_eq!(format!("http://{instance}"), node.url);
+}
