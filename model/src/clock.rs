@@ -256,7 +256,7 @@ impl Clock {
     /// By how many milliseconds the clocks of other nodes are ahead of this one, as far as they were heard lately.
     pub fn nodes(&self) -> BTreeMap<u128, i64> {
         let ahead = |evidence: &mut Evidence, now, running| {
-            evidence.heard(now, running).map(|(node, ahead_ms, _)| (node, ahead_ms)).collect()
+            evidence.recent_peers(now, running).map(|(node, ahead_ms, _)| (node, ahead_ms)).collect()
         };
         self.with(ahead).unwrap_or_default()
     }
@@ -318,7 +318,7 @@ impl Evidence {
         self.strange = Some(strange);
         let agrees =
             |(_, ahead_ms, confirmed): (u128, i64, bool)| confirmed && ahead_ms.abs() <= tolerance_ms;
-        let is_answered = strange.present.is_some() || self.heard(now, running).any(agrees);
+        let is_answered = strange.present.is_some() || self.recent_peers(now, running).any(agrees);
         if !is_future || doubted || is_answered || strange.contradicts(running) {
             return Ok(());
         }
@@ -329,7 +329,7 @@ impl Evidence {
     }
 
     /// Other nodes that were heard lately, by how much their clocks are ahead, and whether these are confirmed.
-    fn heard(&self, now: i64, running: u64) -> impl Iterator<Item = (u128, i64, bool)> {
+    fn recent_peers(&self, now: i64, running: u64) -> impl Iterator<Item = (u128, i64, bool)> {
         let lately =
             self.nodes.iter().filter(move |(_, heard)| running.saturating_sub(heard.running) <= HEARD_MS);
         lately.map(move |(node, heard)| {
@@ -340,7 +340,7 @@ impl Evidence {
 
     fn judge(&mut self, now: i64, running: u64, tolerance_ms: i64) -> Standing {
         let (agreeing, mut differing): (Vec<_>, Vec<_>) =
-            self.heard(now, running).partition(|(_, ahead_ms, _)| ahead_ms.abs() <= tolerance_ms);
+            self.recent_peers(now, running).partition(|(_, ahead_ms, _)| ahead_ms.abs() <= tolerance_ms);
         // With this node.
         let agree = agreeing.len() + 1;
         if differing.len() <= agree && !self.confirmed && agreeing.iter().any(|(_, _, confirmed)| *confirmed)

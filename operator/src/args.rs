@@ -1,6 +1,6 @@
 //! The command line.
 
-use crate::manifests::Part;
+use crate::manifests::Component;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -52,7 +52,7 @@ pub struct ManifestsArgs {
     pub image: Option<String>,
     /// Print this part only
     #[arg(long, value_enum)]
-    pub only: Option<Part>,
+    pub only: Option<Component>,
     /// Let the operator see machines and volumes, by a ClusterRole that only reads; without it no node is replaced by itself
     #[arg(long)]
     pub cluster_scoped: bool,

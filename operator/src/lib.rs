@@ -12,6 +12,8 @@ pub mod database;
 pub mod drill;
 pub mod events;
 pub mod manifests;
+#[cfg(test)]
+mod manual_tests;
 pub mod metrics;
 pub mod namespace;
 pub mod observe;
@@ -21,5 +23,3 @@ pub mod refusals;
 pub mod render;
 pub mod run;
 mod secrets;
-#[cfg(test)]
-mod told;

@@ -4,7 +4,7 @@ use crate::annotations::Annotations;
 use crate::ast::{Expr, Kind};
 use crate::eval::budget::Budget;
 use crate::eval::{
-    self, ByStep, Evaluator, Part, Samples, Series, Steps, TotalsOnly, Trace, bare, is_absent,
+    self, ByStep, Evaluator, PlanNode, Samples, Series, Steps, TotalsOnly, Trace, bare, is_absent,
 };
 use crate::parser;
 use model::histogram::FloatHistogram;
@@ -85,7 +85,7 @@ pub struct Answer {
     /// The most samples held at one time.
     pub samples_peak: u64,
     /// What each part cost, if [`Params::explain`] asked for it.
-    pub explained: Option<Part>,
+    pub explained: Option<PlanNode>,
     /// How many samples each step needed that no step before it did, if [`Params::by_step`] asked for it.
     pub by_step: Vec<(i64, u64)>,
 }

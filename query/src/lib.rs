@@ -15,5 +15,5 @@ mod pretty;
 mod print;
 
 pub use engine::{Answer, Engine, Error, Options, Params, Point, Value};
-pub use eval::Part;
+pub use eval::PlanNode;
 pub use functions::{Argument, FUNCTIONS, Function};

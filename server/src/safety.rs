@@ -52,7 +52,7 @@ pub fn state(peer: &Peer) -> &'static str {
         (NodeState::Draining, Health::Up) => "draining",
         (NodeState::Gone, _) => "gone",
         (NodeState::Lost, _) => "lost",
-        (NodeState::Down, _) | (_, Health::Down) => "down",
+        (NodeState::Away, _) | (_, Health::Down) => "down",
         (_, Health::Suspect) => "suspect",
         (NodeState::Up, Health::Up) => "up",
     }
@@ -279,7 +279,7 @@ pub(crate) mod tests {
         View { nodes, ..View::at_rest(1, NodeId(1), &members, factor, empty.adopt(&target)) }
     }
 
-    fn told(view: View) -> String {
+    fn verdict_text(view: View) -> String {
         let (safety, text) = assess(&view);
         format!("{}: {text}", safety.word())
     }
@@ -287,40 +287,41 @@ pub(crate) mod tests {
     #[test]
     fn the_first_line_says_what_is_so_and_what_to_do() {
         assert_eq!(
-            told(view(3, 3, 3, &[])),
+            verdict_text(view(3, 3, 3, &[])),
             "safe: every shard has its 3 copies: any one node can be lost without losing or stopping anything"
         );
         assert_eq!(
-            told(view(2, 2, 3, &[])),
+            verdict_text(view(2, 2, 3, &[])),
             "degraded: 8 of 8 shards have 2 of 3 copies: no single loss loses data. Reads and writes work; \
              2 of 3 nodes are there; add nodes with `sarsen server --join`"
         );
         assert_eq!(
-            told(view(3, 3, 3, &[2])),
+            verdict_text(view(3, 3, 3, &[2])),
             "degraded: 8 of 8 shards have 2 of 3 copies: no single loss loses data. Reads and writes work; \
              node 2 (10.0.0.2:7421) is down; when it is back, it gets what it missed"
         );
         // Two have joined and are about to get their shares.
-        assert!(told(view(3, 1, 3, &[])).ends_with("copies are to be made"));
+        assert!(verdict_text(view(3, 1, 3, &[])).ends_with("copies are to be made"));
         let mut growing = view(3, 1, 3, &[]);
         let begin = [0, 1].map(|n| Change::Begin { shard: Shard(n), from: None, to: Some(NodeId(2)) });
         growing.placement = growing.placement.change(&begin).unwrap();
         assert_eq!(
-            told(growing.clone()),
+            verdict_text(growing.clone()),
             "degraded: 8 of 8 shards have 1 of 3 copies: losing one disk can lose data. Reads and writes work; \
              copies are being made, of 2 shards now"
         );
         // Writes of a shard that gets its second copy need both.
         growing.nodes.get_mut(&NodeId(2)).unwrap().health = Health::Down;
-        assert!(told(growing).starts_with("unavailable: 2 of 8 shards"));
-        let dark = told(view(3, 3, 3, &[2, 3]));
+        assert!(verdict_text(growing).starts_with("unavailable: 2 of 8 shards"));
+        let dark = verdict_text(view(3, 3, 3, &[2, 3]));
         assert!(dark.starts_with("unavailable: 8 of 8 shards lack a majority"), "{dark}");
         assert!(
             dark.contains("10.0.0.2:7421") && dark.contains("10.0.0.3:7421") && dark.contains("503"),
             "{dark}"
         );
         assert!(
-            told(view(5, 5, 5, &[])).ends_with("any 2 nodes can be lost without losing or stopping anything")
+            verdict_text(view(5, 5, 5, &[]))
+                .ends_with("any 2 nodes can be lost without losing or stopping anything")
         );
     }
 

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A shard.
-pub(crate) struct Shard {
+/// The head and the blocks of one shard.
+pub(crate) struct ShardStore {
     /// Its number.
     pub number: model::Shard,
     pub state: Mutex<State>,

@@ -493,7 +493,7 @@ impl Controller {
         }
         match call {
             Call::Whose | Call::Features => self.respond(id, Answer::NotLeader(None)),
-            Call::Heartbeat(beat, tidings) => self.heard(from, id, beat, tidings),
+            Call::Heartbeat(beat, tidings) => self.receive_beat(from, id, beat, tidings),
             Call::Propose(_) if self.waiting.len() >= WAITING_MAX => self.respond(id, Answer::Busy),
             Call::Propose(request) => {
                 let joins =
@@ -506,7 +506,7 @@ impl Controller {
         }
     }
 
-    fn heard(&mut self, from: Option<NodeId>, id: u64, beat: Beat, tidings: Tidings) {
+    fn receive_beat(&mut self, from: Option<NodeId>, id: u64, beat: Beat, tidings: Tidings) {
         let node = from.and_then(|from| Some((from, self.state.as_ref()?.nodes().get(&from)?)));
         // Only a probe.
         let Some((from, node)) = node else {
@@ -542,7 +542,7 @@ impl Controller {
     }
 
     pub(super) fn tell(&mut self, table: Vec<(NodeId, Sighting)>, outlook: Outlook) {
-        self.watch.told(table);
+        self.watch.adopt_table(table);
         self.watching.outlook = Arc::new(outlook);
         self.tell_health();
     }

@@ -131,7 +131,7 @@ impl Watch {
         sees.next().map(|(from, _)| *from)
     }
 
-    pub fn told(&mut self, table: Vec<(NodeId, Sighting)>) {
+    pub fn adopt_table(&mut self, table: Vec<(NodeId, Sighting)>) {
         self.told = table.into_iter().collect();
     }
 

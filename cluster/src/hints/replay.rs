@@ -90,7 +90,7 @@ enum State {
 
 /// Sections that fit into a frame.
 #[derive(Debug)]
-struct Part {
+struct SectionGroup {
     sections: Vec<u8>,
     /// 1: series as the hint names them, 2: by labels, since the node has asked for them.
     round: u8,
@@ -101,7 +101,7 @@ struct Part {
 struct Current {
     missed_at: Option<Timestamp>,
     /// What is left of it, in order.
-    parts: VecDeque<Part>,
+    parts: VecDeque<SectionGroup>,
     /// Whether the node has taken a part.
     taken: bool,
     /// Whether a part was given up.
@@ -305,7 +305,7 @@ impl Replay {
     }
 
     /// The series at these positions of a part are to come next, with their labels.
-    fn by_labels(&mut self, situation: &Situation<'_>, part: &Part, positions: &[u32]) {
+    fn by_labels(&mut self, situation: &Situation<'_>, part: &SectionGroup, positions: &[u32]) {
         let mut sent = Batch::default();
         for section in sections(&part.sections) {
             let decoded = section.and_then(|section| decode(situation, &section, &mut sent));
@@ -330,7 +330,7 @@ impl Replay {
             self.give_up("it lacks series whose labels are not known here any more");
         }
         for sections in encoded(situation, &sent, &only).into_iter().rev() {
-            self.current.parts.push_front(Part { sections, round: 2 });
+            self.current.parts.push_front(SectionGroup { sections, round: 2 });
         }
     }
 }
@@ -356,8 +356,8 @@ fn decode(
 }
 
 /// A hint in parts that fit into frames. One that is too large is from before writes came in pieces.
-fn parts(situation: &Situation<'_>, hint: &[u8]) -> Result<VecDeque<Part>, rows::Error> {
-    let part = |sections: Vec<u8>| Part { sections, round: 1 };
+fn parts(situation: &Situation<'_>, hint: &[u8]) -> Result<VecDeque<SectionGroup>, rows::Error> {
+    let part = |sections: Vec<u8>| SectionGroup { sections, round: 1 };
     let most = situation.most.bytes;
     if hint.len() <= most {
         return Ok(VecDeque::from([part(hint.to_vec())]));

@@ -89,7 +89,7 @@ pub enum NodeState {
     /// Holds copies and takes more.
     Up,
     /// Away, and expected back: keeps its share, so that a restart moves nothing. Its copies do not count as live.
-    Down,
+    Away,
     /// Here, and to be emptied: its copies count as live until others have them.
     Draining,
     /// Away for so long that its copies are made elsewhere, and welcome when it comes back: holds no share until then.
@@ -101,7 +101,7 @@ pub enum NodeState {
 impl NodeState {
     /// Whether a node in this state has a share of the copies.
     pub fn has_share(self) -> bool {
-        matches!(self, Self::Up | Self::Down)
+        matches!(self, Self::Up | Self::Away)
     }
 
     /// Whether copies on a node in this state can be read now.

@@ -294,7 +294,7 @@ impl<'a> Planner<'a> {
             Some(NodeState::Gone) => return Reason::Gone(from),
             Some(NodeState::Lost) => return Reason::Lost(from),
             Some(NodeState::Draining) => return Reason::Draining(from),
-            Some(NodeState::Up | NodeState::Down) => {}
+            Some(NodeState::Up | NodeState::Away) => {}
         }
         let Some(to) = to else { return Reason::TooMany { have: now.len(), want: wanted } };
         let path = |node: NodeId| self.leaf.get(&node).map_or(Vec::new(), |&leaf| self.tree.path(leaf));

@@ -161,7 +161,7 @@ fn assign(
         for replica in replicas {
             if let Some(&node) = index.get(&replica.node) {
                 // Of equals, those stay that are there.
-                let away = holders[node].state == NodeState::Down;
+                let away = holders[node].state == NodeState::Away;
                 costs[node] = u32::from(away || replica.state == ReplicaState::Leaving);
             }
         }

@@ -12,7 +12,7 @@ use super::answer::{Incoming, Received, Rules, Taken};
 use super::coordinator::{self, Answer, Ask, Coordinator, Mode, Outcome, Plan, Why};
 use super::own::{Own, OwnAnswer, OwnAsk, OwnWork};
 use super::packed::Unpacker;
-use super::set::{Part, Set};
+use super::set::{FetchedRows, Set};
 use super::summary::{Compared, Summaries};
 use super::union::{ById, Union, Wanted};
 use super::wire::{Body, Chunk, Group, Request};
@@ -257,18 +257,16 @@ impl Select {
         let mut parts = union.parts;
         for (number, (_, got)) in self.incoming {
             if let Some(rows) = union.whole.remove(&number) {
-                parts.extend(
-                    rows.iter().map(|(series, at)| {
-                        Part::new(*series, &got.rows.sections[*at as usize], chunks.len())
-                    }),
-                );
+                parts.extend(rows.iter().map(|(series, at)| {
+                    FetchedRows::new(*series, &got.rows.sections[*at as usize], chunks.len())
+                }));
                 chunks.extend(got.rows.chunks);
             }
         }
         for fetch in self.fetches.into_values() {
             for packed in &fetch.rows.sections {
                 let series = union.index[&packed.id];
-                parts.push(Part::new(series, packed, chunks.len()));
+                parts.push(FetchedRows::new(series, packed, chunks.len()));
             }
             chunks.extend(fetch.rows.chunks);
         }

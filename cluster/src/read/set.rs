@@ -20,7 +20,7 @@ pub struct Set {
     /// Series that the own replica does not have.
     pub(super) others: Vec<(SeriesId, Labels)>,
     /// By series, then in any order.
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<FetchedRows>,
     pub(super) chunks: Vec<Vec<u8>>,
     pub(super) key: SeriesKey,
     pub(super) shards: u32,
@@ -30,16 +30,16 @@ pub struct Set {
 
 /// Rows that were fetched for a series.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
+pub(super) struct FetchedRows {
     pub series: u32,
     chunk: u32,
     at: u32,
     len: u32,
 }
 
-impl Part {
-    pub fn new(series: u32, packed: &Packed, chunks_before: usize) -> Part {
-        Part { series, chunk: packed.chunk + chunks_before as u32, at: packed.at, len: packed.len }
+impl FetchedRows {
+    pub fn new(series: u32, packed: &Packed, chunks_before: usize) -> FetchedRows {
+        FetchedRows { series, chunk: packed.chunk + chunks_before as u32, at: packed.at, len: packed.len }
     }
 }
 
@@ -65,7 +65,7 @@ impl Set {
         None
     }
 
-    fn unpack(&self, part: Part, range: TimeRange, into: &mut Samples) {
+    fn unpack(&self, part: FetchedRows, range: TimeRange, into: &mut Samples) {
         let bytes = &self.chunks[part.chunk as usize][part.at as usize..][..part.len as usize];
         let section = rows::sections(bytes).next().and_then(Result::ok);
         let section = section.expect("BUG: a section that was read before cannot be cut out");

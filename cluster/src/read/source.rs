@@ -57,17 +57,17 @@ impl Inbox {
             self.fail("more came than could be taken");
             return Err(Stop);
         }
-        self.send(Part::Chunk(chunk))
+        self.send(Content::Chunk(chunk))
     }
 
     /// The answer ends here, as far as the sender knows.
     pub fn fail(&mut self, why: impl Into<String>) {
         if !std::mem::replace(&mut self.ended, true) {
-            let _ = self.send(Part::Failed(why.into()));
+            let _ = self.send(Content::Failed(why.into()));
         }
     }
 
-    fn send(&self, what: Part) -> Result<(), Stop> {
+    fn send(&self, what: Content) -> Result<(), Stop> {
         self.to.send(Arrived { reader: self.reader, number: self.number, what }).map_err(|_| Stop)
     }
 }
@@ -82,10 +82,10 @@ impl Drop for Inbox {
 struct Arrived {
     reader: usize,
     number: u32,
-    what: Part,
+    what: Content,
 }
 
-enum Part {
+enum Content {
     Chunk(Vec<u8>),
     Failed(String),
     Own(OwnAnswer),
@@ -275,7 +275,7 @@ impl<A: Asker> ClusterSource<A> {
             let left = Duration::from_millis(deadline.saturating_sub(self.asker.now_ms()));
             let Ok(Arrived { number, what, .. }) = from.recv_timeout(left) else { break };
             let why = match what {
-                Part::Chunk(bytes) => match Chunk::decode(&bytes) {
+                Content::Chunk(bytes) => match Chunk::decode(&bytes) {
                     Ok(Chunk::End { .. }) => {
                         open.remove(&number);
                         continue;
@@ -287,8 +287,8 @@ impl<A: Asker> ClusterSource<A> {
                     }
                     Err(malformed) => Why::Malformed(malformed.to_string()),
                 },
-                Part::Failed(why) => Why::Failed(why),
-                Part::Own(_) => continue,
+                Content::Failed(why) => Why::Failed(why),
+                Content::Own(_) => continue,
             };
             // A connection that ends behind the end of an answer is no failure.
             silent.extend(open.remove(&number).map(|address| (address.clone(), why)));
@@ -369,12 +369,12 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
             asked.heard_ms = now;
         }
         let event = match what {
-            Part::Chunk(bytes) => {
+            Content::Chunk(bytes) => {
                 self.queued.fetch_sub(bytes.len() as u64, Ordering::Relaxed);
                 Event::Chunk { number, bytes }
             }
-            Part::Failed(why) => Event::Failed { number, why },
-            Part::Own(answer) => Event::Own { number, answer },
+            Content::Failed(why) => Event::Failed { number, why },
+            Content::Own(answer) => Event::Own { number, answer },
         };
         effects.extend(readers[reader].step(now, event).into_iter().map(|effect| (reader, effect)));
     }
@@ -416,7 +416,7 @@ impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
                         let threads = source.options.threads;
                         let answer = ask.perform(view, &*source.replica, threads, &expired);
                         // If the reader has gone, the answer is not needed.
-                        let _ = to.send(Arrived { reader, number: ask.number, what: Part::Own(answer) });
+                        let _ = to.send(Arrived { reader, number: ask.number, what: Content::Own(answer) });
                     }
                     Work::Serve(mut inbox, request) => {
                         let emit = &mut |chunk| inbox.put(chunk);

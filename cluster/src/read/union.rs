@@ -2,7 +2,7 @@
 
 use super::answer::Packed;
 use super::digests::half;
-use super::set::Part;
+use super::set::FetchedRows;
 use super::wire::Group;
 use crate::placement::NodeId;
 use model::{Digest, Labels, SeriesId, Shard, ShardSet, TimeRange, Timestamp};
@@ -19,7 +19,7 @@ pub(super) struct Union {
     /// Of the first copy of each series, over the whole range; 0 if no digest was requested.
     pub digests: Vec<u64>,
     pub others: Vec<(SeriesId, Labels)>,
-    pub parts: Vec<Part>,
+    pub parts: Vec<FetchedRows>,
     /// By ask: series, and which section.
     pub whole: BTreeMap<u32, Vec<(u32, u32)>>,
     pub warnings: Vec<String>,

@@ -440,7 +440,7 @@ fn node_state(state: NodeState) -> u8 {
     match state {
         NodeState::Joining => 0,
         NodeState::Up => 1,
-        NodeState::Down => 2,
+        NodeState::Away => 2,
         NodeState::Draining => 3,
         NodeState::Gone => 4,
         NodeState::Lost => 5,
@@ -451,7 +451,7 @@ fn take_node_state(reader: &mut Reader<'_>) -> Result<NodeState, Malformed> {
     Ok(match reader.u8()? {
         0 => NodeState::Joining,
         1 => NodeState::Up,
-        2 => NodeState::Down,
+        2 => NodeState::Away,
         3 => NodeState::Draining,
         4 => NodeState::Gone,
         5 => NodeState::Lost,

@@ -193,7 +193,7 @@ impl State {
     /// The node shall have a share.
     fn take_in(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
-            NodeState::Up | NodeState::Down => Err(conflict(format!(
+            NodeState::Up | NodeState::Away => Err(conflict(format!(
                 "node {id} takes its share of the copies already; `sarsen cluster rebalance` says whether anything is to be moved"
             ))),
             NodeState::Lost => Err(conflict(format!(
@@ -227,7 +227,7 @@ impl State {
     fn lose(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Lost => Ok(()),
-            NodeState::Up | NodeState::Down => self.set_node_state(id, NodeState::Lost).map(drop),
+            NodeState::Up | NodeState::Away => self.set_node_state(id, NodeState::Lost).map(drop),
             NodeState::Joining => {
                 Err(conflict(format!("node {id} is joining and holds nothing that could be healed")))
             }

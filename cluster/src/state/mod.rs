@@ -307,7 +307,7 @@ impl State {
         let placed = |(id, node): (&NodeId, &Node)| {
             let mut placed = node.placed(*id)?;
             placed.state = match placed.state {
-                NodeState::Up if away.contains(id) => NodeState::Down,
+                NodeState::Up if away.contains(id) => NodeState::Away,
                 // It has no share as it is.
                 NodeState::Draining if away.contains(id) => NodeState::Lost,
                 other => other,

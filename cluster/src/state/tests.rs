@@ -203,7 +203,7 @@ fn start(kind: Kind, lost: bool) -> Command {
 }
 
 /// Starts a job and gives its number.
-fn started(state: &mut State, kind: Kind) -> u64 {
+fn start_job(state: &mut State, kind: Kind) -> u64 {
     match apply(state, start(kind, false)) {
         Ok(Outcome::Record { id, revision: 1 }) => id,
         other => panic!("{kind}: {other:?}"),
@@ -242,7 +242,7 @@ const N: fn(u128) -> NodeId = NodeId;
 #[test]
 fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     let mut state = settled();
-    let add = started(&mut state, Kind::Add(N(4)));
+    let add = start_job(&mut state, Kind::Add(N(4)));
     assert_eq!(node_state(&state, 4), NodeState::Up);
     let job = &state.jobs()[&add];
     assert_eq!((job.created_ms, job.by.as_str(), job.copies, job.bytes), (5, "ada", 7, 900));
@@ -251,10 +251,10 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     assert_eq!(node_state(&state, 4), NodeState::Draining);
     refused(&mut state, cancel, Fault::Conflict, "is cancelled already");
     // The node that was to be emptied takes copies again.
-    started(&mut state, Kind::Add(N(4)));
+    start_job(&mut state, Kind::Add(N(4)));
     assert_eq!(node_state(&state, 4), NodeState::Up);
 
-    let drain = started(&mut state, Kind::Drain(N(2)));
+    let drain = start_job(&mut state, Kind::Drain(N(2)));
     assert_eq!(node_state(&state, 2), NodeState::Draining);
     stepped(&mut state, drain, Step::Pause);
     assert_eq!((&state.jobs()[&drain].stage, state.jobs()[&drain].finished_ms), (&Stage::Paused, 0));
@@ -263,7 +263,7 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     stepped(&mut state, drain, Step::Cancel);
     assert_eq!((node_state(&state, 2), state.jobs()[&drain].finished_ms), (NodeState::Up, 9));
 
-    let factor = started(&mut state, Kind::ReplicationFactor { from: 3, to: 1 });
+    let factor = start_job(&mut state, Kind::ReplicationFactor { from: 3, to: 1 });
     assert_eq!(state.replication_factor(), 1);
     stepped(&mut state, factor, Step::Cancel);
     assert_eq!(state.replication_factor(), 3);
@@ -275,7 +275,7 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
 fn what_was_wanted_of_a_node_before_a_job_empties_it_counts_no_more() {
     let mut state = settled();
     let set = |state| Command::SetNodeState { id: N(2), state };
-    let job = started(&mut state, Kind::Drain(N(2)));
+    let job = start_job(&mut state, Kind::Drain(N(2)));
     refused(&mut state, set(NodeState::Up), Fault::Conflict, "jobs cancel 1");
     refused(&mut state, set(NodeState::Lost), Fault::Conflict, "empties node 2");
     stepped(&mut state, job, Step::Cancel);
@@ -298,7 +298,7 @@ fn a_lost_node_is_nothing_that_copies_are_made_from() {
 #[test]
 fn of_two_jobs_that_contradict_each_other_the_second_is_refused_with_the_number_of_the_first() {
     let mut state = settled();
-    started(&mut state, Kind::Drain(N(2)));
+    start_job(&mut state, Kind::Drain(N(2)));
     for kind in [Kind::Remove(N(2)), Kind::Add(N(2)), Kind::Replace { old: N(2), new: N(4) }] {
         refused(
             &mut state,
@@ -308,12 +308,12 @@ fn of_two_jobs_that_contradict_each_other_the_second_is_refused_with_the_number_
         );
     }
     assert_eq!(node_state(&state, 4), NodeState::Joining, "a refusal brings nobody in");
-    started(&mut state, Kind::Rebalance);
-    started(&mut state, Kind::ReplicationFactor { from: 3, to: 2 });
+    start_job(&mut state, Kind::Rebalance);
+    start_job(&mut state, Kind::ReplicationFactor { from: 3, to: 2 });
     let again = Kind::ReplicationFactor { from: 2, to: 1 };
     refused(&mut state, start(again, false), Fault::Conflict, "does the same");
     // A job for another node conflicts with none of these.
-    started(&mut state, Kind::Drain(N(3)));
+    start_job(&mut state, Kind::Drain(N(3)));
 }
 
 /// The job that a command is answered with.
@@ -373,7 +373,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
     for kind in
         [Kind::Add(N(5)), Kind::Drain(N(3)), Kind::ReplicationFactor { from: 3, to: 2 }, Kind::Rebalance]
     {
-        let id = started(&mut state, kind);
+        let id = start_job(&mut state, kind);
         let again = match kind {
             Kind::ReplicationFactor { to, .. } => Kind::ReplicationFactor { from: to, to },
             kind => kind,
@@ -391,7 +391,7 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
     // As it was begun, for lost.
     let mut state = settled();
     let replace = Kind::Replace { old: N(2), new: N(4) };
-    let id = started(&mut state, replace);
+    let id = start_job(&mut state, replace);
     assert_eq!(answered(&mut state, start(replace, true)), id);
     assert_eq!((node_state(&state, 2), state.jobs()[&id].revision), (NodeState::Gone, 2));
     assert_eq!(state.nodes()[&N(2)].gone, Gone { at_ms: 5, heir: Some(N(4)) });
@@ -399,13 +399,13 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
     assert_eq!(state.jobs()[&id].revision, 2);
     // Removed, while it was being replaced: the replacement stays wanted.
     let mut state = settled();
-    let id = started(&mut state, replace);
+    let id = start_job(&mut state, replace);
     assert_eq!(answered(&mut state, start(Kind::Remove(N(2)), true)), id);
     assert_eq!((node_state(&state, 2), node_state(&state, 4)), (NodeState::Gone, NodeState::Up));
     // A drain ends in the replacement of the node, or in its removal.
     for kind in [replace, Kind::Remove(N(2))] {
         let mut state = settled();
-        let drain = started(&mut state, Kind::Drain(N(2)));
+        let drain = start_job(&mut state, Kind::Drain(N(2)));
         refused(&mut state, start(kind, false), Fault::Conflict, "job 1 (drain 2)");
         let next = answered(&mut state, start(kind, true));
         assert_eq!((&state.jobs()[&drain].stage, state.jobs()[&drain].finished_ms), (&Stage::Cancelled, 5));
@@ -414,7 +414,7 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
     // What cannot be is refused as a whole.
     let mut state = settled();
     apply(&mut state, Command::SetNodeState { id: N(1), state: NodeState::Lost }).unwrap();
-    let drain = started(&mut state, Kind::Drain(N(2)));
+    let drain = start_job(&mut state, Kind::Drain(N(2)));
     let before = (state.nodes().clone(), state.jobs().clone());
     refused(&mut state, start(replace, true), Fault::Conflict, "too few copies");
     assert_eq!((state.nodes(), state.jobs()), (&before.0, &before.1));
@@ -425,9 +425,9 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
 fn who_comes_and_dies_is_replaced_by_another_whether_the_old_node_is_there_or_the_new_one_has_anything() {
     let mut state = settled();
     apply(&mut state, add(5)).unwrap();
-    let first = started(&mut state, Kind::Replace { old: N(2), new: N(4) });
+    let first = start_job(&mut state, Kind::Replace { old: N(2), new: N(4) });
     // Another comes instead; the one that died gets nothing more, and the old one goes as before.
-    let second = started(&mut state, Kind::Replace { old: N(2), new: N(5) });
+    let second = start_job(&mut state, Kind::Replace { old: N(2), new: N(5) });
     assert_eq!(state.jobs()[&first].stage, Stage::Cancelled);
     assert_eq!(
         [2, 4, 5].map(|n| node_state(&state, n)),
@@ -435,7 +435,7 @@ fn who_comes_and_dies_is_replaced_by_another_whether_the_old_node_is_there_or_th
     );
     // A chain: the latest replacement is replaced itself, and has not everything yet.
     apply(&mut state, add(6)).unwrap();
-    let third = started(&mut state, Kind::Replace { old: N(5), new: N(6) });
+    let third = start_job(&mut state, Kind::Replace { old: N(5), new: N(6) });
     assert_eq!([5, 6].map(|n| node_state(&state, n)), [NodeState::Draining, NodeState::Up]);
     assert!([second, third].iter().all(|id| state.jobs()[id].is_active()));
     assert_eq!(answered(&mut state, start(Kind::Replace { old: N(5), new: N(6) }, true)), third);
@@ -460,9 +460,9 @@ fn a_node_is_lost_as_soon_as_somebody_who_knows_says_so() {
     refused(&mut state, start(heal(9), true), Fault::NotFound, "no node 9");
     apply(&mut state, Command::SetNodeState { id: N(3), state: NodeState::Gone }).unwrap();
     refused(&mut state, start(heal(3), true), Fault::Invalid, "gone for ever");
-    started(&mut state, Kind::Add(N(4)));
+    start_job(&mut state, Kind::Add(N(4)));
     stepped(&mut state, id, Step::Finish);
-    started(&mut state, Kind::Drain(N(2)));
+    start_job(&mut state, Kind::Drain(N(2)));
     refused(&mut state, start(heal(2), true), Fault::Conflict, "is at work");
 }
 
@@ -485,7 +485,7 @@ fn requests_that_make_no_sense_are_refused() {
 #[test]
 fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     let mut state = settled();
-    let remove = started(&mut state, Kind::Remove(N(2)));
+    let remove = start_job(&mut state, Kind::Remove(N(2)));
     assert_eq!(node_state(&state, 2), NodeState::Draining);
     let finish = change(&state, remove, Step::Finish);
     refused(&mut state, finish, Fault::Conflict, "node 2 holds copies still");
@@ -509,7 +509,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
 
     // A joining node holds nothing, and is gone when its removal is done.
     apply(&mut state, add(6)).unwrap();
-    let newcomer = started(&mut state, Kind::Remove(N(6)));
+    let newcomer = start_job(&mut state, Kind::Remove(N(6)));
     stepped(&mut state, newcomer, Step::Finish);
     assert_eq!((node_state(&state, 6), &state.jobs()[&newcomer].stage), (NodeState::Gone, &Stage::Done));
 }
@@ -519,7 +519,7 @@ fn the_last_jobs_that_are_over_are_remembered_and_the_numbers_go_on() {
     let mut state = settled();
     let count = OVER_MAX as u64 + 3;
     for _ in 0..count {
-        let id = started(&mut state, Kind::Rebalance);
+        let id = start_job(&mut state, Kind::Rebalance);
         stepped(&mut state, id, Step::Fail("no way".into()));
     }
     let kept: Vec<u64> = state.jobs().keys().copied().collect();
@@ -747,7 +747,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     let state = prop_oneof![
         Just(NodeState::Joining),
         Just(NodeState::Up),
-        Just(NodeState::Down),
+        Just(NodeState::Away),
         Just(NodeState::Lost),
         Just(NodeState::Draining),
         Just(NodeState::Gone)

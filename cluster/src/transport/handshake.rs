@@ -243,7 +243,7 @@ fn put(metadata: &mut MetadataMap, key: &'static str, value: &str) {
 pub(super) fn greet_stranger(token: Option<&Token>, from: NodeId, own: Run, metadata: &mut MetadataMap) {
     put(metadata, PROTOCOL, &VERSION.to_string());
     put(metadata, FROM, &from.to_string());
-    say(own, metadata);
+    write_run(own, metadata);
     if let Some(token) = token {
         put(metadata, TOKEN, &format!("Bearer {}", token.0));
     }
@@ -272,13 +272,13 @@ pub(super) fn claimed(own: &Identity, metadata: &MetadataMap) -> Option<(u128, N
 /// What a member answers to its caller.
 pub(super) fn answer(own: Run, metadata: &mut MetadataMap) {
     put(metadata, PROTOCOL, &VERSION.to_string());
-    say(own, metadata);
+    write_run(own, metadata);
 }
 
 /// What [`answer`] said.
 pub(super) fn answered(metadata: &MetadataMap) -> Result<Run, String> {
     let version = text(metadata, PROTOCOL).and_then(|version| version.parse().ok());
-    let (Some(version), Some(run)) = (version, said(metadata)) else {
+    let (Some(version), Some(run)) = (version, read_run(metadata)) else {
         return Err("it does not say which protocol it speaks and which of its starts this is".to_owned());
     };
     strange(version).map_or(Ok(run), |why| Err(format!("it {why}")))
@@ -293,13 +293,13 @@ fn strange(version: u32) -> Option<String> {
     })
 }
 
-fn say(own: Run, metadata: &mut MetadataMap) {
+fn write_run(own: Run, metadata: &mut MetadataMap) {
     put(metadata, STARTS, &own.starts.to_string());
     put(metadata, BOOT, &format!("{:032x}", own.boot));
 }
 
-/// What [`say`] said.
-fn said(metadata: &MetadataMap) -> Option<Run> {
+/// Reads what [`write_run`] wrote.
+fn read_run(metadata: &MetadataMap) -> Option<Run> {
     let starts = text(metadata, STARTS)?.parse().ok()?;
     let boot = u128::from_str_radix(text(metadata, BOOT)?, 16).ok()?;
     Some(Run { starts, boot })
@@ -329,7 +329,7 @@ pub(super) fn check_stranger(token: Option<&Token>, metadata: &MetadataMap) -> R
 /// Whether a stranger is this very process: its name and those of others may be one.
 pub(super) fn is_self(own: &Identity, metadata: &MetadataMap) -> bool {
     let from = text(metadata, FROM).and_then(|value| u128::from_str_radix(value, 16).ok());
-    from == Some(own.node.0) && said(metadata) == Some(own.run)
+    from == Some(own.node.0) && read_run(metadata) == Some(own.run)
 }
 
 /// What a node that belongs to no cluster yet answers.
@@ -360,7 +360,8 @@ pub(super) fn check(
     let refused = |reason, why: String| Err(Refused { reason, why });
     check_stranger(token, metadata)?;
     let hex = |key| text(metadata, key).and_then(|value| u128::from_str_radix(value, 16).ok());
-    let (Some(cluster), Some(from), Some(to), Some(run)) = (hex(CLUSTER), hex(FROM), hex(TO), said(metadata))
+    let (Some(cluster), Some(from), Some(to), Some(run)) =
+        (hex(CLUSTER), hex(FROM), hex(TO), read_run(metadata))
     else {
         return refused(Refusal::Garbage, "the caller does not say who it is".to_owned());
     };
@@ -483,7 +484,7 @@ mod tests {
         }
     }
 
-    fn told(known: Table, change: impl Fn(&mut MetadataMap)) -> Result<NodeId, Refusal> {
+    fn admit_changed(known: Table, change: impl Fn(&mut MetadataMap)) -> Result<NodeId, Refusal> {
         let mut metadata = MetadataMap::new();
         greet(&identity(1), identity(1).token.as_ref(), NodeId(2), &mut metadata);
         change(&mut metadata);
@@ -495,20 +496,20 @@ mod tests {
     }
 
     fn with(key: &'static str, value: &'static str) -> Result<NodeId, Refusal> {
-        told(Table(None, false), |metadata| {
+        admit_changed(Table(None, false), |metadata| {
             metadata.insert(key, MetadataValue::from_static(value));
         })
     }
 
     #[test]
     fn each_thing_that_is_wrong_is_refused_for_its_own_reason() {
-        assert_eq!(told(Table(None, false), |_| ()), Ok(NodeId(1)));
+        assert_eq!(admit_changed(Table(None, false), |_| ()), Ok(NodeId(1)));
         let known = |starts, boot| Table(Some(Run { starts, boot }), false);
-        assert_eq!(told(known(3, 0xb), |_| ()), Ok(NodeId(1)));
-        assert_eq!(told(known(2, 0xc), |_| ()), Ok(NodeId(1)));
-        assert_eq!(told(known(3, 0xc), |_| ()), Err(Refusal::Copied));
-        assert_eq!(told(known(4, 0xb), |_| ()), Err(Refusal::Stale));
-        assert_eq!(told(Table(None, true), |_| ()), Err(Refusal::Removed));
+        assert_eq!(admit_changed(known(3, 0xb), |_| ()), Ok(NodeId(1)));
+        assert_eq!(admit_changed(known(2, 0xc), |_| ()), Ok(NodeId(1)));
+        assert_eq!(admit_changed(known(3, 0xc), |_| ()), Err(Refusal::Copied));
+        assert_eq!(admit_changed(known(4, 0xb), |_| ()), Err(Refusal::Stale));
+        assert_eq!(admit_changed(Table(None, true), |_| ()), Err(Refusal::Removed));
         assert_eq!(with(PROTOCOL, "3"), Err(Refusal::Version));
         assert_eq!(with(PROTOCOL, "4294967295"), Err(Refusal::Version));
         assert_eq!(with(PROTOCOL, "0"), Ok(NodeId(1)), "the one before");

@@ -1,7 +1,7 @@
 //! One lane to one peer: what waits to be sent, the calls that wait for an answer, and the connection.
 //!
 //! ```text
-//!   Connecting ──► Up ──► Down ──► Up …        at first, frames wait for the connection;
+//!   Connecting ──► Up ──► Broken ──► Up …        at first, frames wait for the connection;
 //!        └─────────────────▲                   once it was found to be away, they fail at once
 //! ```
 
@@ -71,7 +71,7 @@ enum Phase {
     #[default]
     Connecting,
     Up,
-    Down(String),
+    Broken(String),
 }
 
 /// What a link needs to connect.
@@ -157,7 +157,7 @@ impl Link {
             return Err(Error::TooLarge { got, max });
         }
         let mut state = self.state.lock();
-        if let Phase::Down(why) = &state.phase {
+        if let Phase::Broken(why) = &state.phase {
             return Err(Error::Unreachable { node, why: why.clone() });
         }
         let frames = state.queue.len().max(state.waiting.len());
@@ -198,7 +198,7 @@ impl Link {
             {
                 let state = self.state.lock();
                 match (&state.phase, &state.channel) {
-                    (Phase::Down(why), _) => return Err(Error::Unreachable { node, why: why.clone() }),
+                    (Phase::Broken(why), _) => return Err(Error::Unreachable { node, why: why.clone() }),
                     (_, Some(channel)) => break channel.clone(),
                     (_, None) => {}
                 }
@@ -369,7 +369,7 @@ impl Link {
         let (queue, waiting, sender);
         {
             let mut state = self.state.lock();
-            state.phase = Phase::Down(why);
+            state.phase = Phase::Broken(why);
             state.generation += 1;
             state.channel = None;
             state.queue_bytes = 0;

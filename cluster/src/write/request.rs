@@ -123,7 +123,7 @@ pub enum Effect {
 pub struct Request {
     terms: Terms,
     /// More than one if the rows do not fit into a frame.
-    parts: Vec<Part>,
+    parts: Vec<Portion>,
     /// How many of them have come out. They go out one after the other, so that all of them need no more room in the queues to other nodes than one.
     decided: usize,
     /// The worst that came out.
@@ -144,7 +144,7 @@ enum Gate {
     Shut,
 }
 
-struct Part {
+struct Portion {
     batch: Arc<Batch>,
     /// Its series, or all of the batch.
     only: Option<Vec<u32>>,
@@ -220,7 +220,7 @@ impl Request {
         now: &Now<'_>,
         effects: &mut Vec<Effect>,
     ) -> Request {
-        let part = |batch, only, whole| Part {
+        let part = |batch, only, whole| Portion {
             batch,
             only,
             whole,
@@ -532,7 +532,7 @@ impl Request {
 
     /// Whether [`Event::Changed`] may help. It is of no use at other times.
     pub fn awaits_view(&self) -> bool {
-        let awaits = |part: &Part| matches!(part.stage, Stage::Awaiting(_));
+        let awaits = |part: &Portion| matches!(part.stage, Stage::Awaiting(_));
         self.gate == Gate::Noting || self.parts.iter().any(awaits)
     }
 
@@ -548,7 +548,7 @@ impl Request {
 
     /// Under which view a series was written, last.
     pub fn view_of(&self, id: SeriesId) -> Option<&Arc<View>> {
-        let has_it = |part: &&Part| part.batch.series.iter().any(|series| series.id == id);
+        let has_it = |part: &&Portion| part.batch.series.iter().any(|series| series.id == id);
         Some(self.parts.iter().find(has_it)?.copies.view())
     }
 }

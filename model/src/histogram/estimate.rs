@@ -7,7 +7,7 @@ use super::float::{Bucket, FloatHistogram, Scale};
 
 /// Which part of a histogram is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum KeptSide {
     /// What lies at or below a value.
     Below,
     /// What lies above it.
@@ -146,15 +146,15 @@ impl FloatHistogram {
     }
 
     /// Only the observations on one side of a value. If some are left out, the sum is estimated from the buckets.
-    pub fn part(&self, part: Part, value: f64) -> FloatHistogram {
+    pub fn part(&self, part: KeptSide, value: f64) -> FloatHistogram {
         let (mut count, mut sum, mut is_whole) = (0.0, 0.0, true);
         let mut keep = |bucket: Bucket| {
             let below = if bucket.lower < value { bucket.share_below(value) } else { 0.0 };
             let (share, lower, upper) = match part {
-                Part::Below => (below, bucket.lower, bucket.upper.min(value)),
+                KeptSide::Below => (below, bucket.lower, bucket.upper.min(value)),
                 // As in Prometheus, such observations are on neither side.
-                Part::Above if bucket.cannot_tell_above(value) => (0.0, value, value),
-                Part::Above => (1.0 - below, bucket.lower.max(value), bucket.upper),
+                KeptSide::Above if bucket.cannot_tell_above(value) => (0.0, value, value),
+                KeptSide::Above => (1.0 - below, bucket.lower.max(value), bucket.upper),
             };
             is_whole &= share == 1.0 || bucket.count == 0.0;
             let kept = bucket.count * share;

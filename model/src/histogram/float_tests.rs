@@ -84,7 +84,7 @@ proptest! {
 
     #[test]
     fn both_parts_make_the_whole(h in any_histogram(), at in 0.01f64..20.0) {
-        let (below, above) = (h.part(Part::Below, at), h.part(Part::Above, at));
+        let (below, above) = (h.part(KeptSide::Below, at), h.part(KeptSide::Above, at));
         prop_assert!((below.count + above.count - h.count).abs() < 1e-9);
         if h.count > 0.0 {
             prop_assert!((h.fraction(f64::NEG_INFINITY, at) * h.count - below.count).abs() < 1e-9);

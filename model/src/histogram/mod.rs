@@ -19,7 +19,7 @@ mod tests;
 
 pub use arithmetic::{Combined, Incompatible};
 pub use buckets::{Amount, Buckets};
-pub use estimate::Part;
+pub use estimate::KeptSide;
 pub use float::{Bucket, Ends, FloatHistogram, Scale};
 pub use layout::Layout;
 pub use valid::Invalid;

@@ -19,10 +19,10 @@ pub struct Rewrite<'t> {
     cache: Cache,
     /// Where each group begins and ends.
     slots: Vec<Option<NonMaxUsize>>,
-    template: Vec<Part<'t>>,
+    template: Vec<TemplateItem<'t>>,
 }
 
-enum Part<'t> {
+enum TemplateItem<'t> {
     Text(&'t str),
     /// The first of these groups that took part in the match. Any number of references may share a name that many groups have.
     Groups(Arc<[usize]>),
@@ -50,8 +50,8 @@ impl<'t> Rewrite<'t> {
         let groups: HashMap<String, Arc<[usize]>> =
             groups.into_iter().map(|(reference, groups)| (reference, groups.into())).collect();
         let part = |token| match token {
-            Ok(text) => Part::Text(text),
-            Err(reference) => Part::Groups(groups.get(reference).cloned().unwrap_or_default()),
+            Ok(text) => TemplateItem::Text(text),
+            Err(reference) => TemplateItem::Groups(groups.get(reference).cloned().unwrap_or_default()),
         };
         let template = template.into_iter().map(part).collect();
 
@@ -91,8 +91,8 @@ impl<'t> Rewrite<'t> {
             _ => Some(&value[places[2 * group]?..places[2 * group + 1]?]),
         };
         let pieces = self.template.iter().filter_map(|part| match part {
-            Part::Text(text) => Some(*text),
-            Part::Groups(groups) => groups.iter().find_map(group),
+            TemplateItem::Text(text) => Some(*text),
+            TemplateItem::Groups(groups) => groups.iter().find_map(group),
         });
         Some(pieces.collect())
     }

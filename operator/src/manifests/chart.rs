@@ -9,7 +9,7 @@
 //! {{- end }}
 //! ```
 
-use super::{Choices, Part, objects, rbac, yaml};
+use super::{Choices, Component, objects, rbac, yaml};
 use serde_json::Value;
 
 /// A value that may be empty.
@@ -83,9 +83,9 @@ pub fn templates() -> [(&'static str, String); 3] {
     let part = |part| template(objects(&choices, Some(part), false));
     let cluster_role = template(rbac::cluster_scoped(&choices.namespace));
     [
-        ("rbac.yaml", part(Part::Rbac)),
+        ("rbac.yaml", part(Component::Rbac)),
         ("cluster-role.yaml", format!("{{{{- if .Values.clusterRole }}}}\n{cluster_role}{{{{- end }}}}\n")),
-        ("deployment.yaml", part(Part::Deployment)),
+        ("deployment.yaml", part(Component::Deployment)),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! The chart: what its values may be, and what comes of them.
 
 use super::template::fill_in;
-use super::{Choices, NAME, Part, objects};
+use super::{Choices, Component, NAME, objects};
 use boon::{Compiler, SchemaIndex, Schemas};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -150,7 +150,7 @@ fn what_is_mistyped_is_refused_by_name() {
 fn the_chart_installs_what_the_command_prints() {
     let printed = |cluster_scoped| {
         let choices = Choices::new("db", None);
-        let parts = [Part::Rbac, Part::Deployment];
+        let parts = [Component::Rbac, Component::Deployment];
         parts.iter().flat_map(|&part| objects(&choices, Some(part), cluster_scoped)).collect::<Vec<_>>()
     };
     assert_eq!(install(&values(""), "db"), printed(true));

@@ -1,6 +1,6 @@
 //! The files of `operator/deploy` that are printed: the kustomize base and the Helm chart.
 
-use super::{Choices, Part, chart, namespace, objects, rbac, yaml};
+use super::{Choices, Component, chart, namespace, objects, rbac, yaml};
 use crate::api;
 use std::path::PathBuf;
 
@@ -10,9 +10,9 @@ const NOTE: &str = "# Printed by `cargo xtask manifests`.\n";
 pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(String, String)> = vec![
         ("namespace.yaml".into(), yaml(&[namespace(&choices.namespace)])),
-        ("rbac.yaml".into(), part(choices, Part::Rbac)),
+        ("rbac.yaml".into(), part(choices, Component::Rbac)),
         ("cluster-role.yaml".into(), yaml(&rbac::cluster_scoped(&choices.namespace))),
-        ("deployment.yaml".into(), part(choices, Part::Deployment)),
+        ("deployment.yaml".into(), part(choices, Component::Deployment)),
     ];
     let templates = chart::templates().into_iter();
     files.extend(templates.map(|(name, text)| (format!("helm/sarsen-operator/templates/{name}"), text)));
@@ -25,7 +25,7 @@ pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
     files.into_iter().map(|(path, text)| (path.into(), format!("{NOTE}{text}"))).collect()
 }
 
-fn part(choices: &Choices, part: Part) -> String {
+fn part(choices: &Choices, part: Component) -> String {
     yaml(&objects(choices, Some(part), false))
 }
 

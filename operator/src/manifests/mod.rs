@@ -33,7 +33,7 @@ pub const PORT: u16 = 8080;
 
 /// A part of what has to be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Part {
+pub enum Component {
     /// The kinds.
     Crds,
     /// Who the operator is, and what it may do.
@@ -69,22 +69,22 @@ impl Choices {
 }
 
 /// The objects of a part, or of all and the namespace that they are in.
-pub fn objects(choices: &Choices, only: Option<Part>, cluster_scoped: bool) -> Vec<Value> {
+pub fn objects(choices: &Choices, only: Option<Component>, cluster_scoped: bool) -> Vec<Value> {
     let is_wanted = |part| only.is_none_or(|only| only == part);
     let mut objects = vec![];
     if only.is_none() {
         objects.push(namespace(&choices.namespace));
     }
-    if is_wanted(Part::Crds) {
+    if is_wanted(Component::Crds) {
         objects.extend(api::crds().iter().map(value));
     }
-    if is_wanted(Part::Rbac) {
+    if is_wanted(Component::Rbac) {
         objects.extend(rbac::namespaced(&choices.namespace));
         if cluster_scoped {
             objects.extend(rbac::cluster_scoped(&choices.namespace));
         }
     }
-    if is_wanted(Part::Deployment) {
+    if is_wanted(Component::Deployment) {
         objects.push(deployment::deployment(choices));
     }
     objects
@@ -160,7 +160,7 @@ mod tests {
             let objects = objects(&choices, only, cluster_scoped);
             objects.iter().map(|object| object["kind"].as_str().unwrap().to_owned()).collect()
         };
-        let parts = [Part::Crds, Part::Rbac, Part::Deployment];
+        let parts = [Component::Crds, Component::Rbac, Component::Deployment];
         for cluster_scoped in [false, true] {
             let joined: Vec<String> =
                 parts.iter().flat_map(|&part| kinds(Some(part), cluster_scoped)).collect();

@@ -7,7 +7,7 @@
 use super::groups::{Groups, Histograms, State, state};
 use super::matching::LabelChoice;
 use super::order::is_ordered;
-use super::select::{Pick, Sink};
+use super::select::{Collector, Pick};
 use super::{Column, Evaluator, Output, Series, Steps, bare, fail, is_absent, ratio};
 use crate::ast::{Aggregate, AggregateOp, Kind};
 use crate::engine::{Error, Point};

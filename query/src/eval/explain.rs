@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// A part of a query that was evaluated, with the parts inside it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Part {
+pub struct PlanNode {
     /// The expression as it was written.
     pub text: String,
     /// How long it took, with the parts inside.
@@ -21,23 +21,23 @@ pub struct Part {
     /// What these took in memory.
     pub bytes: u64,
     /// The parts inside, in the order in which they were evaluated.
-    pub parts: Vec<Part>,
+    pub parts: Vec<PlanNode>,
 }
 
 /// The parts under way, the outermost first. Parts are evaluated one after the other; only the series of one are spread over threads.
 #[derive(Debug)]
-pub struct Trace(Mutex<Vec<Part>>);
+pub struct Trace(Mutex<Vec<PlanNode>>);
 
 impl Default for Trace {
     fn default() -> Trace {
         // What the whole query is put into.
-        Trace(Mutex::new(vec![Part::default()]))
+        Trace(Mutex::new(vec![PlanNode::default()]))
     }
 }
 
 impl Trace {
     /// The whole query, once it has ended.
-    pub fn finish(self) -> Option<Part> {
+    pub fn finish(self) -> Option<PlanNode> {
         self.0.into_inner().pop()?.parts.pop()
     }
 }
@@ -63,7 +63,7 @@ impl Evaluator<'_> {
     /// Begins a part, if it is wanted what parts cost.
     pub fn begin_part(&self) -> Option<Began> {
         let Trace(parts) = self.trace.as_ref()?;
-        parts.lock().push(Part::default());
+        parts.lock().push(PlanNode::default());
         Some(Began(Instant::now(), self.budget.read()))
     }
 
@@ -76,7 +76,7 @@ impl Evaluator<'_> {
         if let Some(own) = parts.pop()
             && let Some(above) = parts.last_mut()
         {
-            above.parts.push(Part {
+            above.parts.push(PlanNode {
                 text: text.split_whitespace().collect::<Vec<_>>().join(" "),
                 time: began.elapsed(),
                 series,

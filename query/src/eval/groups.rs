@@ -2,7 +2,7 @@
 
 use super::budget::{Budget, Held};
 use super::matching::LabelChoice;
-use super::select::Sink;
+use super::select::Collector;
 use super::{ABSENT, Column, Series, column, is_absent};
 use crate::annotations::{Merging, Note, Notes};
 use crate::engine::Error;
@@ -174,7 +174,7 @@ impl<A: State> Group<A> {
     }
 }
 
-impl<A: State> Sink for Groups<'_, A> {
+impl<A: State> Collector for Groups<'_, A> {
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
         self.series += 1;
         let dropped = drop_name && self.eager;

@@ -3,7 +3,7 @@
 use crate::annotations::{Merging, Note, Notes};
 use crate::ast::BinaryOp;
 use crate::engine::Point;
-use model::histogram::{Combined, FloatHistogram, Incompatible, Part, ResetHint};
+use model::histogram::{Combined, FloatHistogram, Incompatible, KeptSide, ResetHint};
 use std::sync::Arc;
 
 /// Why two samples have no result.
@@ -37,10 +37,10 @@ pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Op
         | (BinaryOp::Mul, Point::Float(by), Point::Histogram(h)) => changed(h, &|h| h.scale(*by)),
         (BinaryOp::Div, Point::Histogram(h), Point::Float(by)) => changed(h, &|h| h.divide(*by)),
         (BinaryOp::TrimUpper, Point::Histogram(h), Point::Float(at)) => {
-            Ok(Some(Point::Histogram(Arc::new(h.part(Part::Below, *at)))))
+            Ok(Some(Point::Histogram(Arc::new(h.part(KeptSide::Below, *at)))))
         }
         (BinaryOp::TrimLower, Point::Histogram(h), Point::Float(at)) => {
-            Ok(Some(Point::Histogram(Arc::new(h.part(Part::Above, *at)))))
+            Ok(Some(Point::Histogram(Arc::new(h.part(KeptSide::Above, *at)))))
         }
         (BinaryOp::Add, Point::Histogram(a), Point::Histogram(b)) => {
             let mut sum = FloatHistogram::clone(a);

@@ -35,7 +35,7 @@ pub use arguments::Arguments;
 pub use by_step::ByStep;
 pub use column::{ABSENT, Column, Series, Steps, Value, is_absent, metric_name};
 pub use detail::{Asks, Detail, TotalsOnly};
-pub use explain::{Part, Trace};
+pub use explain::{PlanNode, Trace};
 pub use info::info;
 pub use output::Output;
 pub use samples::{Samples, Track};

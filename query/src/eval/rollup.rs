@@ -3,7 +3,7 @@
 //! Both ends of the window only move forward, so a series costs O(samples + steps) besides what the function itself
 //! does; see [`crate::functions::range`].
 
-use super::select::{Collect, Sink, estimated_samples};
+use super::select::{Collect, Collector, estimated_samples};
 use super::{
     Arguments, Column, Detail, Evaluator, Samples, Series, Steps, bare, column, fail, is_absent, output,
 };
@@ -108,7 +108,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Streams the series of a rollup, with their full labels.
-    pub fn scan_rollup<S: Sink>(
+    pub fn scan_rollup<S: Collector>(
         &self,
         rollup: &Rollup,
         steps: Steps,
@@ -120,7 +120,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    fn scan_matrix<S: Sink>(
+    fn scan_matrix<S: Collector>(
         &self,
         rollup: &Rollup,
         matrix: &MatrixSelector,
@@ -162,7 +162,7 @@ impl<'a> Evaluator<'a> {
         Ok(states.into_iter().map(|(_, _, sink)| sink).collect())
     }
 
-    fn scan_subquery<S: Sink>(
+    fn scan_subquery<S: Collector>(
         &self,
         rollup: &Rollup,
         subquery: &Subquery,

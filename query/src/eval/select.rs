@@ -30,7 +30,7 @@ pub enum Pick {
 }
 
 /// Takes series one after the other as they are computed.
-pub trait Sink: Send {
+pub trait Collector: Send {
     /// One series. The column is the caller's scratch; a sink that wants to keep it takes its content.
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error>;
 }
@@ -56,7 +56,7 @@ impl<'a> Collect<'a> {
     }
 }
 
-impl Sink for Collect<'_> {
+impl Collector for Collect<'_> {
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
         let mut column = std::mem::take(column);
         column.held = self.evaluator.budget.hold(column.size())?;
@@ -124,7 +124,7 @@ impl Evaluator<'_> {
     }
 
     /// Streams the series of an instant selector.
-    pub fn scan_instant<S: Sink>(
+    pub fn scan_instant<S: Collector>(
         &self,
         selector: &VectorSelector,
         span: Span,

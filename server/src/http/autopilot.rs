@@ -2,7 +2,7 @@
 
 use super::cluster::propose;
 use super::error::ApiError;
-use super::operations::{answer, asked};
+use super::operations::{answer, read_json};
 use crate::app::App;
 use api::{LeaseRequest, PauseRequest};
 use axum::body::Body;
@@ -52,7 +52,7 @@ async fn changed<T: serde::de::DeserializeOwned>(
     change: impl FnOnce(T) -> Result<Command, ApiError>,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let command = change(asked(app, request, form).await?)?;
+    let command = change(read_json(app, request, form).await?)?;
     propose(&db, command).await?;
     Ok(answer(&describe(&db.cluster.status())))
 }

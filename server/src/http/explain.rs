@@ -1,9 +1,9 @@
 //! What each part of a query cost, in JSON.
 
-use query::Part;
+use query::PlanNode;
 
 /// A part with those inside it.
-pub fn describe(part: &Part) -> api::ExplainedPart {
+pub fn describe(part: &PlanNode) -> api::ExplainedPart {
     api::ExplainedPart {
         expr: part.text.clone(),
         seconds: part.time.as_secs_f64(),

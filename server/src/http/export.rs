@@ -57,7 +57,7 @@ struct Export {
     selectors: Vec<Vec<Matcher>>,
     rows_per_line: usize,
     /// The next one last.
-    parts: Vec<Part>,
+    parts: Vec<ShardSpan>,
     /// The part that is being read.
     open: Option<Open>,
     samples: Samples,
@@ -80,7 +80,7 @@ impl Pieces for Export {
 }
 
 /// Some shards over some time.
-struct Part {
+struct ShardSpan {
     range: TimeRange,
     shards: ShardSet,
 }
@@ -109,7 +109,7 @@ impl Export {
             params.int("max_rows_per_line").map_err(|text| ApiError::parameter("max_rows_per_line", text))?;
         let rows = rows.and_then(|rows| usize::try_from(rows).ok()).filter(|&rows| rows > 0);
         let range = params.lookup_range()?;
-        let parts = vec![Part { range, shards: ShardSet::all(shards) }];
+        let parts = vec![ShardSpan { range, shards: ShardSet::all(shards) }];
         Ok(Export {
             selectors,
             rows_per_line: rows.unwrap_or(ROWS).min(ROWS),
@@ -129,17 +129,17 @@ impl Export {
                 }
                 continue;
             }
-            let Some(Part { range, shards }) = self.parts.pop() else { break };
+            let Some(ShardSpan { range, shards }) = self.parts.pop() else { break };
             if range.max.0.saturating_sub(range.min.0) >= WINDOW_MS {
                 if self.has_any(source, range)? {
                     let middle = range.min.0.midpoint(range.max.0);
                     let (early, late) =
                         (TimeRange::new(range.min.0, middle), TimeRange::new(middle + 1, range.max.0));
-                    self.parts.push(Part { range: late, shards: shards.clone() });
-                    self.parts.push(Part { range: early, shards });
+                    self.parts.push(ShardSpan { range: late, shards: shards.clone() });
+                    self.parts.push(ShardSpan { range: early, shards });
                 }
             } else if shards.len() > 1 {
-                let one = |shard| Part { range, shards: ShardSet::from_iter([shard]) };
+                let one = |shard| ShardSpan { range, shards: ShardSet::from_iter([shard]) };
                 self.parts.extend(shards.iter().map(one));
             } else {
                 let selections = self.selections(range, usize::MAX, Some(shards));

@@ -33,7 +33,7 @@ pub async fn start(
 ) -> Result<Response, ApiError> {
     let operation = operation.as_str();
     let db = app.database()?;
-    let ask: OperationRequest = asked(&app, request, form(operation)).await?;
+    let ask: OperationRequest = read_json(&app, request, form(operation)).await?;
     if !ask.dry_run {
         // What this node does not know yet must not make a difference.
         db.cluster.catch_up().await.map_err(super::cluster::failed)?;
@@ -59,7 +59,7 @@ pub async fn start(
 }
 
 /// The body of a request; nothing is `{}`.
-pub(super) async fn asked<T: serde::de::DeserializeOwned>(
+pub(super) async fn read_json<T: serde::de::DeserializeOwned>(
     app: &App,
     request: Request<Body>,
     form: &str,
@@ -78,7 +78,7 @@ pub(super) async fn asked<T: serde::de::DeserializeOwned>(
 pub async fn throttle(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
     let form = r#"{"bytes_per_second":16777216}, or null for what each node is configured with"#;
-    let Throttle { bytes_per_second } = asked(&app, request, form).await?;
+    let Throttle { bytes_per_second } = read_json(&app, request, form).await?;
     if bytes_per_second == Some(0) {
         return Err(ApiError::bad_data(
             "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)",

@@ -69,7 +69,7 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
             NodeState::Draining => api::MemberState::Draining,
             NodeState::Lost => api::MemberState::Lost,
             NodeState::Gone => api::MemberState::Gone,
-            NodeState::Up | NodeState::Down => api::MemberState::Up,
+            NodeState::Up | NodeState::Away => api::MemberState::Up,
         }),
         health: match peer.health {
             Health::Up => api::Health::Up,

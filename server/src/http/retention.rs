@@ -1,7 +1,7 @@
 //! What the retention hides, until when that can be taken back, and `POST /api/v1/admin/purge`, which does not wait for it.
 
 use super::error::{ApiError, Kind};
-use super::operations::{answer, asked, run_blocking};
+use super::operations::{answer, read_json, run_blocking};
 use crate::app::{App, Database};
 use crate::clock;
 use crate::time::{print_duration_ms, print_rfc3339};
@@ -19,7 +19,7 @@ use storage::{Amount, Engine, Shortened};
 pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
     let api::PurgeRequest { dry_run, trust_clock } =
-        asked(&app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
+        read_json(&app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
     if trust_clock {
         db.engine.clock().confirm();
     }

@@ -15,7 +15,7 @@
 
 use super::flush::Maintenance;
 use super::{Engine, damage};
-use crate::shard::{Change, Shard, State};
+use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ impl Engine {
     /// there any more.
     pub(super) fn change<T>(
         &self,
-        shard: &Shard,
+        shard: &ShardStore,
         change: Change,
         fate: Fate,
         also: impl FnOnce(&mut State) -> T,

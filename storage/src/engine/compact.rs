@@ -13,7 +13,7 @@ use super::blocks::Fate;
 use super::levels::{self, Candidate};
 use super::{Engine, Result};
 use crate::faults::{Mistake, planted};
-use crate::shard::{Change, Shard};
+use crate::shard::{Change, ShardStore};
 use crate::{Error, block, merge};
 use model::{Labels, Samples, TimeRange};
 use std::sync::Arc;
@@ -130,7 +130,7 @@ impl Engine {
     }
 
     /// The blocks of a shard that are to become one.
-    fn due(&self, shard: &Shard, now: Due) -> Option<Vec<Arc<block::Reader>>> {
+    fn due(&self, shard: &ShardStore, now: Due) -> Option<Vec<Arc<block::Reader>>> {
         if now == Due::Unclean {
             return self.to_be_freed(shard).map(|block| vec![block]);
         }
@@ -161,7 +161,7 @@ impl Engine {
     /// Makes one block of several. Its bytes; `None` if it was interrupted.
     fn merge_blocks(
         &self,
-        shard: &Shard,
+        shard: &ShardStore,
         blocks: &[Arc<block::Reader>],
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<Option<u64>> {
@@ -217,7 +217,7 @@ impl Engine {
     /// The new block takes the place of those that it was made of, unless one of them is not in use any more.
     fn take_the_place(
         &self,
-        shard: &Shard,
+        shard: &ShardStore,
         blocks: &[Arc<block::Reader>],
         new: Option<&Arc<block::Reader>>,
         kept: TimeRange,

@@ -21,7 +21,7 @@ use super::Engine;
 use super::blocks::Fate;
 use super::flush::Maintenance;
 use crate::note::{self, Note};
-use crate::shard::{Change, Shard};
+use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use disk::Vfs;
 use model::{Damage, Labels, Samples, ShardSet, TimeRange};
@@ -378,7 +378,7 @@ impl Engine {
         Ok(())
     }
 
-    fn damaged_blocks(&self) -> Vec<(&Shard, Arc<block::Reader>)> {
+    fn damaged_blocks(&self) -> Vec<(&ShardStore, Arc<block::Reader>)> {
         let mut damaged = Vec::new();
         for shard in &self.shards {
             let state = shard.state.lock();
@@ -388,7 +388,7 @@ impl Engine {
     }
 
     /// Writes down which blocks were found damaged. Should that fail, they are known all the same, and written down later.
-    fn note(&self, damaged: &[(&Shard, Arc<block::Reader>)]) {
+    fn note(&self, damaged: &[(&ShardStore, Arc<block::Reader>)]) {
         for (shard, block) in damaged {
             self.damage.lock().add(finding(shard, block));
         }
@@ -440,7 +440,7 @@ impl Engine {
     }
 
     /// A block of those series of a damaged one that can be read.
-    fn salvage(&self, shard: &Shard, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
+    fn salvage(&self, shard: &ShardStore, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
         let meta = damaged.meta();
         let header = block::Header {
             shard: shard.number,
@@ -492,7 +492,7 @@ impl Engine {
     }
 }
 
-fn finding(shard: &Shard, block: &block::Reader) -> Finding {
+fn finding(shard: &ShardStore, block: &block::Reader) -> Finding {
     let meta = block.meta();
     let name = meta.path.file_name().unwrap_or_default().to_string_lossy();
     let what = format!(

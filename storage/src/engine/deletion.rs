@@ -15,7 +15,7 @@ pub(super) use noted::Noted;
 
 use super::Engine;
 use crate::faults::{Mistake, planted};
-use crate::shard::{Change, Shard};
+use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
 use model::Deletion;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Engine {
         Ok(())
     }
 
-    fn delete_in(&self, shard: &Shard, new: &[Arc<Deletion>]) -> Result<()> {
+    fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
         // An import may have what was deleted, and its series are not known before it is complete.
         self.give_up_imports(shard, None)?;
         let now = (self.clock)().0;
@@ -97,13 +97,13 @@ impl Engine {
     }
 
     /// A block of a shard that may still have something that was deleted.
-    pub(super) fn to_be_freed(&self, shard: &Shard) -> Option<Arc<block::Reader>> {
+    pub(super) fn to_be_freed(&self, shard: &ShardStore) -> Option<Arc<block::Reader>> {
         let state = shard.state.lock();
         state.blocks.iter().find(|block| !block.deletions().is_empty() && block.damaged().is_none()).cloned()
     }
 
     /// Takes note that a block has nothing that was deleted, if that is so.
-    pub(super) fn settle_deletions(&self, shard: &Shard, block: &Arc<block::Reader>) -> Result<bool> {
+    pub(super) fn settle_deletions(&self, shard: &ShardStore, block: &Arc<block::Reader>) -> Result<bool> {
         if block.hides_any()? {
             return Ok(false);
         }

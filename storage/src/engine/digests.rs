@@ -338,19 +338,23 @@ fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
 
 impl Engine {
     /// See [`model::Replica::summary`].
-    pub(super) fn summary_of(&self, shard: &shard::Shard, range: TimeRange) -> Vec<(TimeRange, Digest)> {
+    pub(super) fn summary_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Vec<(TimeRange, Digest)> {
         Known::new(&mut shard.state.lock(), self.options.block_window_ms).summary(range)
     }
 
     /// See [`model::Replica::known_digests`].
-    pub(super) fn known_digests_of(&self, shard: &shard::Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
+    pub(super) fn known_digests_of(
+        &self,
+        shard: &shard::ShardStore,
+        ranges: &[TimeRange],
+    ) -> Vec<Option<Digest>> {
         let mut state = shard.state.lock();
         let mut known = Known::new(&mut state, self.options.block_window_ms);
         ranges.iter().map(|range| known.digest(*range)).collect()
     }
 
     /// See [`model::Replica::digest`].
-    pub(super) fn digest_of(&self, shard: &shard::Shard, range: TimeRange) -> Result<Digest, Error> {
+    pub(super) fn digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
         let mut series = Vec::new();
         let mut gather = self.gather(range, false, &mut series);
         let (ticket, blocks) = {
@@ -386,7 +390,7 @@ impl Engine {
     /// See [`model::Replica::series_digests`].
     pub(super) fn series_digests_of(
         &self,
-        shard: &shard::Shard,
+        shard: &shard::ShardStore,
         range: TimeRange,
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
         let mut digests = Vec::new();
@@ -401,7 +405,7 @@ impl Engine {
         Ok(digests)
     }
 
-    fn everything(&self, shard: &shard::Shard, range: TimeRange) -> Result<Vec<Selected>, Error> {
+    fn everything(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Vec<Selected>, Error> {
         let mut series = Vec::new();
         let mut gather = self.gather(range, false, &mut series);
         let (head, blocks) = self.view_shard(shard, range, |head| gather.head(head, head.slots()));

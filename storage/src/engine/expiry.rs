@@ -20,7 +20,7 @@ use super::{Engine, Options};
 use crate::Result;
 use crate::faults::{Mistake, planted};
 use crate::note::{self, Note};
-use crate::shard::{Change, Shard};
+use crate::shard::{Change, ShardStore};
 use disk::Vfs;
 use model::{Clock, Samples, TimeRange, Timestamp};
 use std::collections::VecDeque;
@@ -85,8 +85,8 @@ impl Expiry {
     }
 
     /// Goes on with what the directory says, and tells the clock when that was. Older directories have no note: then their newest sample tells.
-    pub fn open(vfs: &dyn Vfs, options: &Options, clock: &Clock, shards: &[Shard]) -> Result<Expiry> {
-        let newest = |shard: &Shard| {
+    pub fn open(vfs: &dyn Vfs, options: &Options, clock: &Clock, shards: &[ShardStore]) -> Result<Expiry> {
+        let newest = |shard: &ShardStore| {
             let state = shard.state.lock();
             state.blocks.iter().map(|block| block.meta().span.max.0).chain(state.head.newest).max()
         };
@@ -278,7 +278,8 @@ impl Engine {
 
     /// What is past the retention is left out when it would be flushed.
     fn purge_heads(&self, maintenance: &mut Maintenance, cut_off: i64) -> Result<()> {
-        let is_old = |shard: &Shard| shard.state.lock().head.oldest.is_some_and(|oldest| oldest < cut_off);
+        let is_old =
+            |shard: &ShardStore| shard.state.lock().head.oldest.is_some_and(|oldest| oldest < cut_off);
         match self.shards.iter().any(is_old) {
             true => self.flush_everything(maintenance, &mut Maintained::default()),
             false => Ok(()),

@@ -309,7 +309,7 @@ impl Engine {
     }
 
     /// Writes what a shard has before `before`, and swaps it for the blocks.
-    fn flush_shard(&self, shard: &crate::shard::Shard, before: i64) -> Result<u64> {
+    fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
         // What is on its way to a block cannot be deleted.
         let _deleted = self.deleted.read();
         let (frozen, mut series) = {
@@ -353,7 +353,7 @@ impl Engine {
     /// One block for each window of time that has samples, without what may be removed.
     fn write_blocks(
         &self,
-        shard: &crate::shard::Shard,
+        shard: &crate::shard::ShardStore,
         series: &mut [(SeriesId, Labels, Snapshot)],
         removable: i64,
         blocks: &mut Vec<Arc<block::Reader>>,

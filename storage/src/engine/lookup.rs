@@ -40,7 +40,7 @@ pub(super) struct Question {
 }
 
 /// The series of an index that satisfy one of the lists of matchers; `None` for all.
-fn asked(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> Result<Option<Vec<u32>>> {
+fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> Result<Option<Vec<u32>>> {
     if selectors.is_empty() || selectors.iter().any(Vec::is_empty) {
         return Ok(None);
     }
@@ -50,7 +50,7 @@ fn asked(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> Result<Opt
 
 /// The same for a block, without series of which everything was deleted.
 fn asked_of(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<Vec<u32>>> {
-    let asked = asked(selectors, block)?;
+    let asked = matching_series(selectors, block)?;
     if block.deletions().is_empty() {
         return Ok(asked);
     }
@@ -184,7 +184,7 @@ impl Found {
         if known.texts.iter().all(|&text| marks[text as usize]) {
             return Ok(());
         }
-        let series = asked(&question.selectors, index)?;
+        let series = matching_series(&question.selectors, index)?;
         if series.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }

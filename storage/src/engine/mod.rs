@@ -51,7 +51,7 @@ pub use snapshot::Snapshot;
 
 use crate::critical::Critical;
 use crate::identity::Identity;
-use crate::shard::Shard;
+use crate::shard::ShardStore;
 use crate::{Result, block};
 use disk::Vfs;
 use disk::log::Log;
@@ -81,7 +81,7 @@ pub struct Engine {
     key: SeriesKey,
     /// The log. Appends use the copy in their shard's state, which is replaced under the shard's lock.
     log: RwLock<Arc<Log>>,
-    shards: Box<[Shard]>,
+    shards: Box<[ShardStore]>,
     metadata: Mutex<BTreeMap<String, Metadata>>,
     exemplars: Mutex<exemplars::Exemplars>,
     maintenance: Mutex<flush::Maintenance>,
@@ -309,7 +309,7 @@ impl Engine {
 
     /// What a copy of everything would take, roughly. Does not look at each series.
     pub fn data_bytes(&self) -> u64 {
-        let of = |shard: &Shard| {
+        let of = |shard: &ShardStore| {
             let state = shard.state.lock();
             let blocks: u64 = state.blocks.iter().map(|block| block.meta().bytes).sum();
             blocks + state.head.rows_bytes() as u64

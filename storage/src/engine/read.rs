@@ -209,7 +209,7 @@ impl Engine {
     /// The blocks of a shard that may have samples in `range`, and what its head has, in one consistent view.
     pub(super) fn view_shard<T>(
         &self,
-        shard: &crate::shard::Shard,
+        shard: &crate::shard::ShardStore,
         range: TimeRange,
         head: impl FnOnce(&Head) -> T,
     ) -> (T, Vec<Arc<block::Reader>>) {
@@ -261,7 +261,7 @@ impl Engine {
     pub(super) fn wanted<'a>(
         &'a self,
         shards: Option<&'a ShardSet>,
-    ) -> impl Iterator<Item = &'a crate::shard::Shard> {
+    ) -> impl Iterator<Item = &'a crate::shard::ShardStore> {
         self.shards.iter().filter(move |shard| shards.is_none_or(|wanted| wanted.contains(shard.number)))
     }
 

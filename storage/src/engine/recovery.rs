@@ -17,7 +17,7 @@ use super::{Counters, Engine, Options, Progress, flush};
 use crate::faults::{Mistake, planted};
 use crate::head::Head;
 use crate::identity::Identity;
-use crate::shard::{Blocks, Shard, State};
+use crate::shard::{Blocks, ShardStore, State};
 use crate::{Error, Result, block};
 use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
@@ -236,9 +236,9 @@ impl Engine {
                 blocks_since_ms: time.running_ms(),
                 digests: Digests::default(),
             };
-            Shard { number: model::Shard(number as u16), state: Mutex::new(state) }
+            ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
         });
-        let shards: Box<[Shard]> = shards.collect();
+        let shards: Box<[ShardStore]> = shards.collect();
         let expiry = Expiry::open(&*vfs, &options, &time, &shards)?;
         let maintenance = flush::Maintenance::new(generation, clock());
         let (lock, read_only) = match usage {

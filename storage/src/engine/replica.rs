@@ -125,7 +125,7 @@ impl Replica for Engine {
 }
 
 impl Engine {
-    pub(super) fn shard(&self, shard: Shard) -> Result<&crate::shard::Shard, Error> {
+    pub(super) fn shard(&self, shard: Shard) -> Result<&crate::shard::ShardStore, Error> {
         let found = self.shards.get(usize::from(shard.0));
         found.ok_or_else(|| Error::Unavailable {
             shards: vec![shard.0],

@@ -106,7 +106,7 @@ impl Engine {
     /// See [`SealedBlocks::abandon_imports`].
     pub(super) fn give_up_imports(
         &self,
-        shard: &crate::shard::Shard,
+        shard: &crate::shard::ShardStore,
         only: Option<u128>,
     ) -> crate::Result<()> {
         let (number, dir) = (shard.number, self.blocks_dir(shard.number));

@@ -24,11 +24,11 @@ pub fn custom_buckets(series: &[Series]) -> Result<Vec<Series>> {
         let name = series.labels.metric_name().unwrap_or_default();
         let bound = series.labels.get("le").and_then(|le| le.parse::<f64>().ok()).filter(|le| !le.is_nan());
         let (base, part) = if let (Some(base), Some(bound)) = (name.strip_suffix("_bucket"), bound) {
-            (base, Part::Bucket(bound))
+            (base, Suffix::Bucket(bound))
         } else if let Some(base) = name.strip_suffix("_count") {
-            (base, Part::Count)
+            (base, Suffix::Count)
         } else if let Some(base) = name.strip_suffix("_sum") {
-            (base, Part::Sum)
+            (base, Suffix::Sum)
         } else {
             continue;
         };
@@ -37,16 +37,16 @@ pub fn custom_buckets(series: &[Series]) -> Result<Vec<Series>> {
             let Value::Float(value) = value else { continue };
             let classic = steps.entry(step).or_default();
             match part {
-                Part::Bucket(bound) => classic.buckets.push((bound, *value)),
-                Part::Count => classic.count = Some(*value),
-                Part::Sum => classic.sum = *value,
+                Suffix::Bucket(bound) => classic.buckets.push((bound, *value)),
+                Suffix::Count => classic.count = Some(*value),
+                Suffix::Sum => classic.sum = *value,
             }
         }
     }
     found.into_iter().map(|(labels, steps)| native(labels, steps)).collect()
 }
 
-enum Part {
+enum Suffix {
     Bucket(f64),
     Count,
     Sum,

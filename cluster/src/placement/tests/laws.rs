@@ -15,7 +15,7 @@ enum Event {
 fn event() -> impl Strategy<Value = Event> {
     let state = prop_oneof![
         Just(NodeState::Up),
-        Just(NodeState::Down),
+        Just(NodeState::Away),
         Just(NodeState::Lost),
         Just(NodeState::Draining),
         Just(NodeState::Gone),

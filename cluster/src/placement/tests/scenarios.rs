@@ -54,7 +54,7 @@ fn a_node_that_is_away_for_a_while_moves_nothing() {
     let mut nodes = nodes(&SIX);
     let policy = policy(3, 64);
     let now = fresh(&nodes, &policy);
-    set_state(&mut nodes, &[3], NodeState::Down);
+    set_state(&mut nodes, &[3], NodeState::Away);
     let target = compute(&now, &nodes, &policy).unwrap();
     let plan = plan(&now, &target, |_| 1);
     assert_eq!((plan.moves.len(), plan.fewest_live), (0, 2));
@@ -320,7 +320,7 @@ fn a_move_under_way_goes_on_when_the_target_is_computed_again() {
 fn a_destination_that_is_away_makes_its_moves_wait() {
     let mut nodes = nodes(&["a", "b", "c"]);
     let now = fresh(&nodes[..2], &policy(3, 4));
-    nodes[2].state = NodeState::Down;
+    nodes[2].state = NodeState::Away;
     let plan = plan(&now, &compute(&now, &nodes, &policy(3, 4)).unwrap(), |_| 1);
     assert_eq!(plan.moves.len(), 4);
     assert!(plan.moves.iter().all(|step| step.waits));

@@ -168,7 +168,7 @@ fn each_part_says_what_it_cost() {
     let text = "sum by (x) (rate(c[1m]))\n  + on () group_left c";
     let answer = Engine::new(Options::default()).instant(&counter(), text, Timestamp(300_000), &params);
     let whole = answer.unwrap().explained.unwrap();
-    let shown = |part: &crate::Part| format!("{} {} {}", part.text, part.series, part.samples);
+    let shown = |part: &crate::PlanNode| format!("{} {} {}", part.text, part.series, part.samples);
     let [sum, c] = &whole.parts[..] else { panic!("{whole:?}") };
     let [rate] = &sum.parts[..] else { panic!("{sum:?}") };
     assert_eq!([shown(rate), shown(c)], ["rate(c[1m]) 1 7", "c 1 31"]);

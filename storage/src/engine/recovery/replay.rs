@@ -97,14 +97,15 @@ impl Replay {
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
         let shards = heads.len();
-        let mut parts: Vec<Part> = (0..count).map(|_| Part::new(key, now, count, shards)).collect();
+        let mut parts: Vec<ShardGroup> =
+            (0..count).map(|_| ShardGroup::new(key, now, count, shards)).collect();
         for (shard, head) in heads.into_iter().enumerate() {
             parts[shard % count].shards.push(ReplayShard { head, ..ReplayShard::default() });
         }
         thread::scope(|scope| {
             let pieces = (0..shards).map(|_| Piece::default()).collect();
             let mut replay = Replay { deletions, pieces, piece_bytes, parts: Vec::new() };
-            let start = |part: Part| {
+            let start = |part: ShardGroup| {
                 let (sender, receiver) = sync_channel(1);
                 replay.parts.push(sender);
                 scope.spawn(|| part.work(receiver))
@@ -180,7 +181,7 @@ impl Replay {
 }
 
 impl Replayed {
-    fn of(mut parts: Vec<Part>, shards: usize) -> Replayed {
+    fn of(mut parts: Vec<ShardGroup>, shards: usize) -> Replayed {
         let mut all = Replayed {
             heads: Vec::with_capacity(shards),
             // Every part has seen every record that is not rows.
@@ -257,7 +258,7 @@ impl Slots {
 }
 
 /// The shards of one thread. The fields are those of [`Replayed`].
-struct Part {
+struct ShardGroup {
     key: SeriesKey,
     now: i64,
     /// How many parts there are.
@@ -273,9 +274,9 @@ struct Part {
     malformed: BTreeSet<Place>,
 }
 
-impl Part {
-    fn new(key: SeriesKey, now: i64, count: usize, shards_count: usize) -> Part {
-        Part {
+impl ShardGroup {
+    fn new(key: SeriesKey, now: i64, count: usize, shards_count: usize) -> ShardGroup {
+        ShardGroup {
             key,
             now,
             count,
@@ -289,7 +290,7 @@ impl Part {
         }
     }
 
-    fn work(mut self, pieces: Receiver<Piece>) -> Part {
+    fn work(mut self, pieces: Receiver<Piece>) -> ShardGroup {
         for piece in pieces {
             let mut from = 0;
             for (place, to) in piece.records {
@@ -324,7 +325,7 @@ impl Part {
     }
 
     fn rows(&mut self, rows: &Rows<'_>) {
-        let Part { key, now, count, shards, orphans, generation, .. } = self;
+        let ShardGroup { key, now, count, shards, orphans, generation, .. } = self;
         let shard = &mut shards[usize::from(rows.shard.0) / *count];
         *generation = (*generation).max(rows.generation);
         if shard.generation != rows.generation {

@@ -85,7 +85,7 @@ impl Kubernetes {
                 for watch in watches {
                     tokio::spawn(watch);
                 }
-                loops.shared.world.heard().await;
+                loops.shared.world.wait_for_lists().await;
                 loops.spawn(clients);
                 // The receiver is gone when the test has ended.
                 let _ = ready.send(());

@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Waits until everything has been listed once.
-    pub async fn heard(&self) {
+    pub async fn wait_for_lists(&self) {
         // These fail only when the watches have ended; then there is nothing to wait for.
         let _ = self.nodes.wait_until_ready().await;
         let _ = self.pods.wait_until_ready().await;

@@ -13,14 +13,14 @@ use tests::until::until;
 const TOKEN: &str = "a-token-that-all-of-them-have";
 
 /// What a node says of itself, whatever it waits for.
-fn told(node: &Member) -> Result<Value, String> {
+fn own_status(node: &Member) -> Result<Value, String> {
     Ok(node.client.get("/api/v1/status/node")?.json()["data"].clone())
 }
 
 /// Waits until a node says that it waits, and why: for each of these reasons.
 fn await_waiting(node: &Member, reasons: &[&str]) -> Value {
     until(&format!("{} to wait", node.address), BOUND, || {
-        let told = told(node)?;
+        let told = own_status(node)?;
         let why = told["reason"].as_str().unwrap_or_default();
         let waits = told["state"] == "waiting" && reasons.iter().all(|reason| why.contains(reason));
         if waits { Ok(told) } else { Err(told.to_string()) }
@@ -62,7 +62,7 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
     let cluster = Cluster { nodes, token: TOKEN.into() };
     cluster.await_safe();
     for node in &cluster.nodes {
-        let told = told(node).expect("an answer");
+        let told = own_status(node).expect("an answer");
         assert!(told["cluster"] == made["cluster"] && told["state"] == "ready", "{told}");
         assert!(told["epoch"].as_u64() > Some(0), "{told}");
         let again = create(node);

@@ -158,7 +158,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
 }
 
 /// Asks for an operation and gives status and body.
-fn asked(node: &Member, operation: &str, body: &Value) -> (u16, Value) {
+fn request_operation(node: &Member, operation: &str, body: &Value) -> (u16, Value) {
     let path = format!("/api/v1/admin/cluster/{operation}");
     let answer = node.client.send("POST", &path, &[], body.to_string().as_bytes()).expect("an answer");
     (answer.status, answer.json())
@@ -198,7 +198,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
 
     // An external operator says what is lost, and need not wait.
     let lease = serde_json::json!({ "holder": "operator", "ttl_s": 600 });
-    assert_eq!(asked(&cluster.nodes[0], "lease", &lease).0, 200);
+    assert_eq!(request_operation(&cluster.nodes[0], "lease", &lease).0, 200);
     let fourth = id(&cluster.nodes[0], &address);
     let answers = refused(&cluster.nodes[0], &["cluster", "heal", &fourth]);
     assert!(answers.contains("answers, and only one that does not is lost"), "{answers}");
@@ -206,7 +206,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     await_down(&cluster.nodes[0], &address);
     let old = cluster.nodes[0].status().expect("an answer")["epoch"].as_u64().expect("a number") - 1;
     let (status, body) =
-        asked(&cluster.nodes[0], "heal", &serde_json::json!({ "node": fourth, "epoch": old }));
+        request_operation(&cluster.nodes[0], "heal", &serde_json::json!({ "node": fourth, "epoch": old }));
     let said = body["error"].as_str().unwrap_or_default();
     assert!(
         status == 409 && said.contains(&format!("epoch {old} ")) && said.contains("look again"),
@@ -224,11 +224,11 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     cluster.nodes[3].kill();
     await_down(&cluster.nodes[0], &address);
     let remove = serde_json::json!({ "node": fourth, "lost": true });
-    let (status, body) = asked(&cluster.nodes[0], "remove", &remove);
+    let (status, body) = request_operation(&cluster.nodes[0], "remove", &remove);
     assert_eq!((status, &body["data"]["job"]["kind"]), (200, &"remove".into()), "{body}");
     let job = body["data"]["job"]["id"].to_string();
     for at in [1, 2] {
-        let (status, again) = asked(&cluster.nodes[at], "remove", &remove);
+        let (status, again) = request_operation(&cluster.nodes[at], "remove", &remove);
         assert_eq!((status, &again["data"]["job"]["id"]), (200, &body["data"]["job"]["id"]), "{again}");
     }
     watch(&cluster.nodes[2], &job);
