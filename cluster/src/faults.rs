@@ -98,11 +98,43 @@ pub enum Mistake {
     ForgetUnknown,
     /// Of a write in several parts, only the first one is waited for.
     FirstPartOnly,
+    /// A replica acknowledges rows although it accepted a newer placement while it appended them.
+    SkipRecheck,
+    /// A replica acknowledges rows whose sync has failed.
+    AnswerFailedSync,
+    /// A node that knows of no data reads without asking the leader.
+    ReadBeforeNote,
+    /// A node that has a copy of every shard reads only its own.
+    ReadOwnCopy,
+    /// The second attempt of a read is content with one copy.
+    RetryAtOne,
+    /// An answer to an earlier attempt of a read counts for the present one.
+    MixAttempts,
+    /// A node works under a view before it has made the view's deletions.
+    ViewBeforeDeletion,
+    /// A node works under a view whose deletions have failed.
+    AcceptFailedDeletion,
+    /// A node serves its data without the deletions that came while it opened them.
+    OpenWithoutDeletions,
+    /// The node file says "member" before the data directory has its identity.
+    MemberBeforeIdentity,
+    /// The control plane goes on before its log is written.
+    PersistedEarly,
+    /// The control plane goes on after its log has failed.
+    IgnoreLogFailure,
+    /// A node goes on although its node file could not be written.
+    IgnoreFileFailure,
+    /// Hints for a removed node stay on the disk.
+    KeepHintsOfRemoved,
+    /// A node connects to its peers only once it has a view.
+    PeersFromView,
+    /// A node tells the leader of a placement that it could not accept.
+    ClaimAcceptance,
 }
 
 impl Mistake {
     /// All of them.
-    pub const ALL: [Mistake; 46] = [
+    pub const ALL: [Mistake; 62] = [
         Mistake::AcknowledgeAtOne,
         Mistake::CountHint,
         Mistake::AcknowledgeBeforeSync,
@@ -149,6 +181,22 @@ impl Mistake {
         Mistake::KeepPlacement,
         Mistake::ForgetUnknown,
         Mistake::FirstPartOnly,
+        Mistake::SkipRecheck,
+        Mistake::AnswerFailedSync,
+        Mistake::ReadBeforeNote,
+        Mistake::ReadOwnCopy,
+        Mistake::RetryAtOne,
+        Mistake::MixAttempts,
+        Mistake::ViewBeforeDeletion,
+        Mistake::AcceptFailedDeletion,
+        Mistake::OpenWithoutDeletions,
+        Mistake::MemberBeforeIdentity,
+        Mistake::PersistedEarly,
+        Mistake::IgnoreLogFailure,
+        Mistake::IgnoreFileFailure,
+        Mistake::KeepHintsOfRemoved,
+        Mistake::PeersFromView,
+        Mistake::ClaimAcceptance,
     ];
 }
 

@@ -1,12 +1,13 @@
 //! Many nodes as one: which node holds which shard, and how that is agreed on.
 //!
-//! What decides here knows no runtime, no sockets and no clock: time, messages and results of I/O come in, effects go out.
+//! Only [`runtime`] and [`transport`] know threads, sockets and clocks. The simulator runs everything else as it ships.
 
 pub mod bootstrap;
 pub mod control;
 pub mod faults;
 pub mod hints;
 pub mod jobs;
+pub mod machine;
 pub mod node;
 pub mod placement;
 pub mod quorum;
@@ -14,6 +15,7 @@ pub mod raft;
 pub mod read;
 pub mod repair;
 pub mod rows;
+pub mod runtime;
 pub mod state;
 pub mod stop;
 pub mod transport;

@@ -151,6 +151,33 @@ impl View {
         self.placement.shards().iter().all(mine)
     }
 
+    /// This view with what a newer one knows of the leader and of how the nodes are.
+    pub fn with_health_of(&self, newer: &View) -> View {
+        let mut view = View { leader: newer.leader, ..self.clone() };
+        for (id, peer) in &mut view.nodes {
+            match newer.nodes.get(id) {
+                Some(now) => *peer = Peer { state: peer.state, ..now.clone() },
+                None => peer.health = Health::Down,
+            }
+        }
+        view
+    }
+
+    /// A node's address, for messages.
+    pub fn address_of(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| format!("node {node}"), |peer| peer.address.clone())
+    }
+
+    /// The one namespace that holds series.
+    pub fn namespace(&self) -> Namespace {
+        self.namespaces.get("default").copied().unwrap_or_default()
+    }
+
+    /// Its retention; `None` is for ever. No node has a retention of its own, or copies would differ.
+    pub fn retention_ms(&self) -> Option<i64> {
+        i64::try_from(self.namespace().retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
+    }
+
     /// Which change of the placement this is.
     pub fn epoch(&self) -> u64 {
         self.placement.epoch()

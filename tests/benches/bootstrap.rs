@@ -3,7 +3,7 @@
 //! `cargo bench -p tests --bench bootstrap -- [MiB]`
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 
-use cluster::node::{Directory, Options, boot};
+use cluster::node::{Boot, Directory, Options};
 use cluster::state::Command;
 use disk::{RealVfs, Vfs};
 use model::{Labels, Samples, Shard, Sink, TimeRange, Timestamp};
@@ -35,7 +35,7 @@ fn options(dir: &Path, seed: u128, join: Option<String>) -> Options {
         shards: SHARDS,
         replication_factor: 2,
         join: join.into_iter().collect(),
-        bootstrap_bytes_per_second: 1 << 40,
+        bootstrap: cluster::bootstrap::Options { bytes_per_s: 1 << 40, ..Default::default() },
         ..Options::new(dir, random(seed), || Timestamp(NOW))
     }
 }
@@ -118,9 +118,14 @@ fn main() {
     }
 }
 
+async fn boot(options: Options) -> Boot {
+    let starting = cluster::runtime::start(options, Arc::new(RealVfs), None).await.expect("a node starts");
+    starting.joined().await.expect("a node joins")
+}
+
 async fn measure(place: &Path, source: &Path, target: &Path, bytes: u64) {
-    let first = boot(options(source, 1, None), Arc::new(RealVfs), None).await.expect("a first node");
-    let address = first.address().to_string();
+    let first = boot(options(source, 1, None)).await;
+    let address = first.address();
     let directory = first.directory();
     let engine = open(source, directory);
     populate(source, &engine, bytes);
@@ -133,8 +138,7 @@ async fn measure(place: &Path, source: &Path, target: &Path, bytes: u64) {
     settle();
     let first = first.serve(engine).await.expect("it serves");
     first.propose(Command::NoteData).await.expect("copies are moved from now on");
-    let second =
-        boot(options(target, 2, Some(address)), Arc::new(RealVfs), None).await.expect("a second node");
+    let second = boot(options(target, 2, Some(address))).await;
     let empty = open(target, second.directory());
     let second = second.serve(empty.clone()).await.expect("it serves");
     // The leader begins all moves at once.

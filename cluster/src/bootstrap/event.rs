@@ -1,17 +1,13 @@
 //! What goes into a [`super::Bootstrap`] and what comes out.
 
 use super::work::{Done, Local};
-use crate::placement::NodeId;
-use crate::repair::Level;
-use crate::view::View;
-use bytes::Bytes;
+use crate::machine;
 use model::Shard;
-use std::sync::Arc;
 
 /// How bootstrap is paced.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Bytes a second of this node, whatever the cluster allows besides ([`View::move_bytes_per_second`]); 0 for no limit.
+    /// Bytes a second of this node, whatever the cluster allows besides ([`crate::view::View::move_bytes_per_second`]); 0 for no limit.
     pub bytes_per_s: u64,
     /// Bytes of one piece: at least a page, at most [`super::PIECE_BYTES_MAX`].
     pub piece_bytes: u64,
@@ -41,13 +37,15 @@ impl Default for Options {
     }
 }
 
-/// Something happened.
+/// What happens to bootstrap. It fills the copies that this node makes under the last view.
+pub type Event = machine::Event<Done, Notice>;
+
+/// What bootstrap asks for. Peers answer by [`super::serve`], and [`super::perform`] does the work.
+pub type Effect = machine::Effect<Local, Report>;
+
+/// News for bootstrap.
 #[derive(Clone, Debug)]
-pub enum Event {
-    /// Time has passed. Several times a second.
-    Tick,
-    /// There is a new view; the first event. The copies that this node makes under it are filled, those that it makes no more are not.
-    View(Arc<View>),
+pub enum Notice {
     /// Another [`Options::bytes_per_s`].
     Rate {
         /// 0 for no limit.
@@ -62,62 +60,16 @@ pub enum Event {
         /// As a rule.
         usual_us: u64,
     },
-    /// A peer has answered [`Effect::Ask`].
-    Answer {
-        /// Of the question.
-        token: u64,
-        /// The reply's bytes.
-        reply: Bytes,
-    },
-    /// A peer could not be asked, or did not answer in time.
-    Failed {
-        /// Of the question.
-        token: u64,
-        /// For people.
-        why: String,
-    },
-    /// [`Effect::Work`] has been done.
-    Done {
-        /// Of the work.
-        token: u64,
-        /// What came of it.
-        done: Done,
-    },
 }
 
-/// Something is to be done.
+/// News from bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Send a question; what comes of it is [`Event::Answer`] or [`Event::Failed`].
-    Ask {
-        /// Names it.
-        token: u64,
-        /// The peer to send to.
-        peer: NodeId,
-        /// For [`super::serve`] over there.
-        request: Vec<u8>,
-        /// How long to wait.
-        timeout_ms: u32,
-    },
-    /// Do [`super::perform`] where blocking is allowed; what comes of it is [`Event::Done`].
-    Work {
-        /// Names it.
-        token: u64,
-        /// What.
-        local: Local,
-    },
-    /// A shard has as much as blocks could bring: the passes of its copy may begin, for [`crate::repair::Event::Filled`].
+pub enum Report {
+    /// A shard has as much as blocks could bring: the passes of its copy may begin, for [`crate::repair::Notice::Filled`].
     Filled(Filled),
     /// Do [`model::Replica::forget`] with those of these shards that are [`super::is_given_up`] at that moment, and accept no view in between. The
     /// result is not reported. Each with [`crate::placement::Placement::changed`].
     Forget(Vec<(Shard, u64)>),
-    /// Tell people.
-    Log {
-        /// How loud.
-        level: Level,
-        /// What.
-        text: String,
-    },
 }
 
 /// What came of filling a shard.

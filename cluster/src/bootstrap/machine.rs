@@ -1,13 +1,13 @@
 //! Which bytes are asked for, from which peer, and when.
 
 use super::budget::Budget;
-use super::event::{CopyProgress, Effect, Event, Filled, Options, Progress};
+use super::event::{CopyProgress, Effect, Event, Filled, Notice, Options, Progress, Report};
 use super::fill::{Fill, Key, Phase, Stage, Tally};
 use super::given_up::GivenUp;
 use super::message::{Ask, PIECE_BYTES_MAX, Reply, Request};
 use super::work::{Done, Local};
+use crate::machine::{Level, Machine, Now};
 use crate::placement::{NodeId, Phase as MovePhase, ReplicaState};
-use crate::repair::Level;
 use crate::view::{Health, View};
 use bytes::Bytes;
 use model::{BLOCK_PAGE, Import, Shard};
@@ -114,6 +114,36 @@ pub struct Bootstrap {
     bytes_per_s: u64,
 }
 
+impl Machine for Bootstrap {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        let now_ms = now.ms;
+        match event {
+            Event::Tick => self.tick(now_ms, effects),
+            Event::View(view) => self.see(now_ms, view, effects),
+            Event::Notice(Notice::Rate { bytes_per_s }) => self.options.bytes_per_s = bytes_per_s,
+            Event::Notice(Notice::Pause(is_paused)) => self.is_paused = is_paused,
+            Event::Notice(Notice::Foreground { latency_us, usual_us }) => {
+                self.budget.foreground(now_ms, latency_us, usual_us)
+            }
+            Event::Answer { token, reply } => self.answered(now_ms, token, reply, effects),
+            Event::Failed { token, why } => {
+                if let Some(question) = self.take(token) {
+                    self.peer_failed(now_ms, question, &why, effects);
+                }
+            }
+            Event::Done { token, done } => {
+                if let Some(work) = self.works.remove(&token) {
+                    self.done(work, done, effects);
+                }
+            }
+        }
+        self.go(now_ms, effects);
+    }
+}
+
 impl Bootstrap {
     /// Of a node that has just started. `tokens_from` names the first question, so that late answers to an earlier life are not taken for
     /// answers of this one.
@@ -194,31 +224,6 @@ impl Bootstrap {
         waits.map(|(shard, _)| *shard)
     }
 
-    /// The next step.
-    pub fn step(&mut self, now_ms: u64, event: Event, effects: &mut Vec<Effect>) {
-        match event {
-            Event::Tick => self.tick(now_ms, effects),
-            Event::View(view) => self.see(now_ms, view, effects),
-            Event::Rate { bytes_per_s } => self.options.bytes_per_s = bytes_per_s,
-            Event::Pause(is_paused) => self.is_paused = is_paused,
-            Event::Foreground { latency_us, usual_us } => {
-                self.budget.foreground(now_ms, latency_us, usual_us)
-            }
-            Event::Answer { token, reply } => self.answered(now_ms, token, reply, effects),
-            Event::Failed { token, why } => {
-                if let Some(question) = self.take(token) {
-                    self.peer_failed(now_ms, question, &why, effects);
-                }
-            }
-            Event::Done { token, done } => {
-                if let Some(work) = self.works.remove(&token) {
-                    self.done(work, done, effects);
-                }
-            }
-        }
-        self.go(now_ms, effects);
-    }
-
     fn tick(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let late = self.questions.iter().filter(|(_, question)| question.until_ms <= now_ms);
         for token in late.map(|(token, _)| *token).collect::<Vec<_>>() {
@@ -228,7 +233,7 @@ impl Bootstrap {
         }
         if let Some(view) = &self.view {
             let due = self.given_up.due(now_ms, view, self.options.forget_after_ms);
-            effects.extend((!due.is_empty()).then_some(Effect::Forget(due)));
+            effects.extend((!due.is_empty()).then_some(Effect::Report(Report::Forget(due))));
         }
         let elapsed = now_ms.saturating_sub(self.measured.0);
         if elapsed >= RATE_MS {
@@ -524,7 +529,14 @@ impl Bootstrap {
         if let Some(coming) = self.coming.get_mut(&shard).filter(|coming| coming.since == since) {
             coming.ended = Some(bytes);
         }
-        effects.push(Effect::Filled(Filled { shard, since, blocks, bytes, missed, failure: fill.failure }));
+        effects.push(Effect::Report(Report::Filled(Filled {
+            shard,
+            since,
+            blocks,
+            bytes,
+            missed,
+            failure: fill.failure,
+        })));
     }
 
     /// Begins whatever may begin.

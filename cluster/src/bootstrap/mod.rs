@@ -18,7 +18,7 @@
 //!
 //! The other way round: what this node has of a shard that it has given up is forgotten, when its placement is settled, some minutes have passed,
 //! and all nodes that hold it seem to be there. A node may get the shard back at any moment, and rely on what it has. So between the last look at the
-//! view and the forgetting no other view is accepted ([`Effect::Forget`]): what is forgotten came under older placements than the one that says so, and
+//! view and the forgetting no other view is accepted ([`Report::Forget`]): what is forgotten came under older placements than the one that says so, and
 //! whatever this node does as a replica again comes after it. Rows of old placements that arrive later belong to no copy. The next look finds them.
 //!
 //! What must stay true:
@@ -42,7 +42,7 @@ mod tests;
 mod window;
 mod work;
 
-pub use event::{CopyProgress, Effect, Event, Filled, Options, Progress};
+pub use event::{CopyProgress, Effect, Event, Filled, Notice, Options, Progress, Report};
 pub use given_up::is_given_up;
 pub use machine::Bootstrap;
 pub use message::{Ask, PIECE_BYTES_MAX, Reply, Request};

@@ -12,6 +12,7 @@ use super::start::{How, Start};
 use crate::bootstrap::CopyProgress;
 use crate::faults::{Mistake, planted};
 use crate::jobs::Outlook;
+use crate::machine::{Machine, Now};
 use crate::placement::{Domain, NodeId, NodeState, Phase as MovePhase};
 use crate::raft::{self, Durable, Member, Membership};
 use crate::state::{
@@ -20,7 +21,7 @@ use crate::state::{
 use crate::stop::{Reason, Stop};
 use crate::view::{Departed, Health, Peer, View};
 use model::{Deletion, Shard};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Requests of others, and own ones, that wait for agreement at a time.
@@ -90,6 +91,7 @@ pub struct Controller {
     next_probe_ms: u64,
     next_meeting_ms: u64,
     view: Option<Arc<View>>,
+    stays_under: Option<u64>,
     stale: bool,
     /// The place in the order that the view shows.
     shown: u64,
@@ -98,6 +100,48 @@ pub struct Controller {
     /// It is about to stop: others are to lead, and to be asked first.
     leaving: bool,
     stopped: bool,
+}
+
+impl Machine for Controller {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, out: &mut Vec<Effect>) {
+        if self.stopped {
+            return;
+        }
+        self.now_ms = self.now_ms.max(now.ms);
+        self.wall_ms = u64::try_from(now.wall.0).unwrap_or(0);
+        match event {
+            Event::Tick => self.tick(),
+            Event::Message { from, bytes } => self.receive(from, &bytes),
+            Event::Persisted(sequence) => {
+                self.with_member(|member| member.persisted(sequence));
+                self.remember_member();
+            }
+            Event::Request { from, id, body } => self.requested(from, id, &body),
+            Event::Reply { id, body } => self.replied(id, &body),
+            Event::Failed { id, why } => self.failed(id, why),
+            Event::Local { token, command } => self.propose_local(token, command),
+            Event::Create { token, cluster } => self.create_when_asked(token, cluster),
+            Event::Read { token } => self.read(token),
+            Event::Report(report) => self.report = report,
+            Event::Copied(complete) => self.copies.complete = complete,
+            Event::Copying(progress) => self.copies.progress = progress,
+            Event::Leave => {
+                self.leaving = true;
+                self.next_beat_ms = self.now_ms;
+            }
+            Event::Seen(node) => self.watch.seen(self.now_ms, node),
+            Event::Unwelcome(why) => self.stop(why),
+            Event::Lost(node) => self.watch.lost(self.now_ms, node),
+            Event::Started { node, starts, boot } => {
+                self.unregistered.insert(node, (self.now_ms, starts, boot));
+            }
+        }
+        self.settle();
+        out.append(&mut self.out);
+    }
 }
 
 impl Controller {
@@ -147,6 +191,7 @@ impl Controller {
             next_probe_ms: now_ms,
             next_meeting_ms: now_ms,
             view: None,
+            stays_under: None,
             stale: true,
             shown: 0,
             said: String::new(),
@@ -225,44 +270,6 @@ impl Controller {
         self.out.push(Effect::Done { token, result: result.map_err(ControlError::Refused) });
     }
 
-    /// Takes what happened, and appends to `out` what has to be done about it. `now_ms` never goes back.
-    pub fn step(&mut self, now_ms: u64, event: Event, out: &mut Vec<Effect>) {
-        if self.stopped {
-            return;
-        }
-        self.now_ms = self.now_ms.max(now_ms);
-        match event {
-            Event::Tick => self.tick(),
-            Event::Message { from, bytes } => self.receive(from, &bytes),
-            Event::Persisted(sequence) => {
-                self.with_member(|member| member.persisted(sequence));
-                self.remember_member();
-            }
-            Event::Request { from, id, body } => self.requested(from, id, &body),
-            Event::Reply { id, body } => self.replied(id, &body),
-            Event::Failed { id, why } => self.failed(id, why),
-            Event::Local { token, command } => self.propose_local(token, command),
-            Event::Create { token, cluster } => self.create_when_asked(token, cluster),
-            Event::Read { token } => self.read(token),
-            Event::Report(report) => self.report = report,
-            Event::Clock(wall_ms) => self.wall_ms = wall_ms,
-            Event::Copied(complete) => self.copies.complete = complete,
-            Event::Copying(progress) => self.copies.progress = progress,
-            Event::Leave => {
-                self.leaving = true;
-                self.next_beat_ms = self.now_ms;
-            }
-            Event::Seen(node) => self.watch.seen(self.now_ms, node),
-            Event::Unwelcome(why) => self.stop(why),
-            Event::Lost(node) => self.watch.lost(self.now_ms, node),
-            Event::Started { node, starts, boot } => {
-                self.unregistered.insert(node, (self.now_ms, starts, boot));
-            }
-        }
-        self.settle();
-        out.append(&mut self.out);
-    }
-
     /// What is agreed on, as far as this node knows. `None` while it joins.
     pub fn state(&self) -> Option<&State> {
         self.state.as_ref()
@@ -288,6 +295,15 @@ impl Controller {
     /// The voters and learners, by their member numbers.
     pub fn membership(&self) -> Membership {
         self.member.as_ref().map(Member::membership).unwrap_or_default()
+    }
+
+    /// The nodes that vote.
+    pub fn voters(&self) -> BTreeSet<NodeId> {
+        self.membership()
+            .voters
+            .iter()
+            .filter_map(|voter| self.state.as_ref()?.node_of_member(*voter))
+            .collect()
     }
 
     /// This node's id.
@@ -347,7 +363,12 @@ impl Controller {
 
     /// The placement under which this node works, and behind which it never goes back.
     pub(super) fn accepted(&self) -> u64 {
-        self.view.as_ref().map_or(0, |view| view.epoch())
+        self.stays_under.or(self.view.as_ref().map(|view| view.epoch())).unwrap_or(0)
+    }
+
+    /// The node could not accept the last view and stays under this epoch; `None` when it has accepted it.
+    pub fn stay_under(&mut self, epoch: Option<u64>) {
+        self.stays_under = epoch;
     }
 
     fn tick(&mut self) {

@@ -115,9 +115,7 @@ pub enum Event {
     },
     /// How this node is; the last one is told to the leader.
     Report(NodeReport),
-    /// What the clock on the wall shows, in milliseconds since 1970: for what people read, nothing follows from it.
-    Clock(u64),
-    /// The copies of shards that move here which are complete: [`crate::repair::Effect::Copied`]. Told to the leader.
+    /// The copies of shards that move here which are complete: [`crate::repair::Copied`]. Told to the leader.
     Copied(Vec<(Shard, u64)>),
     /// How far each copy is that this node makes: [`crate::bootstrap::Bootstrap::copies`]. Told to the leader, for people.
     Copying(Vec<CopyProgress>),

@@ -137,7 +137,10 @@ pub fn decide(
             );
         }
         (_, Some(found)) if whole => {
-            next.phase = Phase::Member;
+            // A member without an identity would count as wiped at its next start.
+            if directory.is_some() {
+                next.phase = Phase::Member;
+            }
             (next.cluster, next.member) = (found.cluster, found.member);
             How::Open
         }

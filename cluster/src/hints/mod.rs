@@ -9,6 +9,7 @@
 //! oldest first, and a hint never stands for an acknowledgement. The [`Store`] keeps them on disk, a [`Replay`] for each node decides what
 //! is sent when, and a segment goes when everything in it was acknowledged. `docs/format/hints.md` draws the bytes.
 
+pub mod delivery;
 mod replay;
 mod store;
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub struct Situation<'a> {
     pub session: Session,
     /// Of this node: for labels.
     pub replica: &'a dyn Replica,
-    /// How long the shell waits for a reply.
+    /// How long a reply may take.
     pub timeout_ms: u32,
     /// What a frame holds.
     pub most: Most,
@@ -162,6 +162,11 @@ impl Replay {
     /// Why the node does not take the hint whose turn it is, if it has said so.
     pub fn why_refused(&self) -> Option<&str> {
         (self.refusals > 0).then_some(&self.why_refused)
+    }
+
+    /// When a tick lets it go on; `None` while it waits for an answer or for its node.
+    pub fn wake_at_ms(&self, view: &View) -> Option<u64> {
+        (view.answers(self.node) && matches!(self.state, State::Idle | State::Ready)).then_some(self.ready_ms)
     }
 
     /// Takes an event, and tells what is to be done, if anything.

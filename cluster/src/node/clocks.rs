@@ -6,6 +6,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use super::performer::Ask;
 use super::shared::Shared;
 use crate::placement::NodeId;
 use crate::transport::Kind;
@@ -14,13 +15,11 @@ use bytes::Bytes;
 use model::Timestamp;
 use model::clock::Standing;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// Between two questions to a node.
-const EVERY: Duration = Duration::from_secs(5);
+const EVERY_MS: u64 = 5_000;
 /// How long an answer may take.
-const WITHIN: Duration = Duration::from_secs(2);
+const WITHIN_MS: u64 = 2_000;
 
 /// The answer: what this node's clock shows.
 pub(super) fn answer(shared: &Shared) -> Bytes {
@@ -38,26 +37,23 @@ fn read(answer: &[u8]) -> Option<(Timestamp, bool)> {
 
 /// Asks all nodes, until it is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
-        let Some(view) = shared.current().map(|current| current.view) else { continue };
+        let view = shared.known_view();
         for node in view.nodes.keys().filter(|node| **node != view.me) {
-            tokio::spawn(ask(shared.clone(), *node));
+            shared.performer.spawn(Box::pin(ask(shared.clone(), *node)));
         }
+        shared.performer.pause(EVERY_MS).await;
     }
 }
 
 async fn ask(shared: Arc<Shared>, node: NodeId) {
-    let Some(transport) = shared.transport() else { return };
-    let asked = Instant::now();
-    // That a node does not answer is noticed elsewhere.
-    let Ok(answer) = transport.call(node, Kind::Describe, encode_metadata(&[]).into(), WITHIN).await else {
-        return;
-    };
+    let asked_ms = shared.performer.now_ms();
+    let ask =
+        Ask { to: node, kind: Kind::Describe, body: encode_metadata(&[]).into(), timeout_ms: WITHIN_MS };
+    // The control plane notices a node that does not answer.
+    let Ok(answer) = shared.performer.ask(ask).await else { return };
     if let Some((shown, confirmed)) = read(&answer) {
-        let way_ms = asked.elapsed().as_millis() as i64 / 2;
-        shared.options.clock.hear(node.0, Timestamp(shown.0.saturating_add(way_ms)), confirmed);
+        let way_ms = (shared.performer.now_ms() - asked_ms) / 2;
+        shared.options.clock.hear(node.0, Timestamp(shown.0.saturating_add_unsigned(way_ms)), confirmed);
     }
 }

@@ -1,21 +1,19 @@
 //! Deleting series everywhere.
 
+use super::performer::Ask;
 use super::{Error, Node};
 use crate::control::{Answer, Call, ControlError};
 use crate::placement::NodeId;
 use crate::state::{Command, DELETING, Fault, Outcome, Refusal};
 use crate::transport::Kind;
 use crate::view::Health;
-use bytes::Bytes;
 use model::{Deletion, Matcher, TimeRange};
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long a node may take to say which features it knows.
-const ASK: Duration = Duration::from_secs(3);
+const ASK_MS: u64 = 3_000;
 /// How long nodes that answer may take to make a deletion, and how often that is looked at.
-const MADE_WITHIN: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(50);
+const MADE_WITHIN_MS: u64 = 10_000;
+const LOOK_MS: u64 = 50;
 
 impl Node {
     /// Deletes the samples that there are now of the series that satisfy all matchers of one selector, on all nodes. When it returns no node that
@@ -31,28 +29,29 @@ impl Node {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };
         self.catch_up().await?;
-        let end = Instant::now() + MADE_WITHIN;
+        let performer = &self.shared.performer;
+        let end_ms = performer.now_ms() + MADE_WITHIN_MS;
         loop {
             let late = self.still_deleting(id as i64);
             if late.is_empty() {
                 return Ok(());
             }
-            if Instant::now() >= end {
+            if performer.now_ms() >= end_ms {
                 let text = format!(
                     "the deletion is agreed on, and not made within {} s by {}, which can answer with the samples until it is",
-                    MADE_WITHIN.as_secs(),
+                    MADE_WITHIN_MS / 1000,
                     late.join(", ")
                 );
                 return Err(Refusal::new(Fault::Conflict, text).into());
             }
-            sleep(LOOK).await;
+            performer.pause(LOOK_MS).await;
         }
     }
 
     /// The addresses of nodes that answer and do not work under a view with this deletion yet.
     fn still_deleting(&self, number: i64) -> Vec<String> {
         let view = self.view();
-        let health = self.shared.health();
+        let health = self.shared.health.lock().clone();
         let is_late = |node: NodeId| match health.nodes.iter().find(|(other, _)| *other == node) {
             _ if node == view.me => view.deleted < number,
             Some((_, seen)) => seen.health == Health::Up && seen.beat.epoch < view.epoch(),
@@ -69,11 +68,9 @@ impl Node {
         }
         let view = self.view();
         for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
-            let ask = Bytes::from(Call::Features.encode(view.cluster));
-            let answer = match self.shared.transport() {
-                Some(transport) => transport.call(*node, Kind::Control, ask, ASK).await.ok(),
-                None => None,
-            };
+            let body = Call::Features.encode(view.cluster).into();
+            let ask = Ask { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
+            let answer = self.shared.performer.ask(ask).await.ok();
             let knows = answer.and_then(|answer| Answer::decode(&answer).ok());
             if !matches!(knows, Some(Answer::Features(version)) if version >= DELETING) {
                 let text = format!(

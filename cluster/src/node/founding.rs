@@ -12,11 +12,9 @@ use crate::placement::NodeId;
 use crate::stop::{Reason, Stop};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
 
 /// Longer than the longest pause between two attempts to connect ([`crate::transport::Bounds::backoff`]), of which each peer makes several side by side.
-const LISTENS: Duration = Duration::from_secs(3);
+const LISTENS_MS: u64 = 3_000;
 
 impl Shared {
     /// Whether this node may have founded a cluster by mistake: it was given no other addresses, and its cluster has no other nodes and no data.
@@ -32,8 +30,8 @@ impl Shared {
         // An address that the operating system has just chosen is known to no other node.
         let is_known = self.options.advertise.is_some() || !self.options.listen.ends_with(":0");
         if is_known && self.current().is_some_and(|current| self.may_be_mistaken(&current)) {
-            let since = self.reachable.get().copied().unwrap_or_else(Instant::now);
-            sleep_until(since + LISTENS).await;
+            let since_ms = self.reachable_ms.get().copied().unwrap_or_else(|| self.performer.now_ms());
+            self.performer.wake_at(since_ms + LISTENS_MS).await;
         }
         if self.has_failed() { Err(()) } else { Ok(()) }
     }

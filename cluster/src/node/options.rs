@@ -3,7 +3,9 @@
 use crate::control::{self, NodeReport};
 use crate::placement::{Domain, NodeId};
 use crate::quorum::Consistency;
+use crate::transport::Bounds;
 use crate::transport::tls::Tls;
+use crate::{bootstrap, hints, repair};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,18 +45,20 @@ pub struct Options {
     pub write_timeout: Duration,
     /// After which a read that lacks its majority fails, unless its caller says otherwise.
     pub read_timeout: Duration,
-    /// Disk space for writes that another node missed, in all and for each.
-    pub hints_bytes_max: u64,
-    /// How long a hint is kept.
-    pub hints_age_max: Duration,
+    /// Threads that one read may use.
+    pub read_threads: usize,
+    /// How writes that another node missed are kept.
+    pub hints: hints::Options,
     /// Rows of other nodes that one query may hold, in bytes.
     pub fetch_bytes_max: u64,
-    /// How often recent data is compared with other copies.
-    pub repair_interval: Duration,
-    /// Bytes a second that repair may move.
-    pub repair_bytes_per_second: u64,
-    /// Bytes a second of blocks that are copied to this node.
-    pub bootstrap_bytes_per_second: u64,
+    /// How copies are compared.
+    pub repair: repair::Options,
+    /// How blocks are copied to this node.
+    pub bootstrap: bootstrap::Options,
+    /// The bounds of frames and queues between nodes.
+    pub bounds: Bounds,
+    /// Room for the control plane's files when the disk is full.
+    pub reserve_bytes: u64,
     /// How far in the future a sample may be.
     pub future_max: Duration,
     /// Whether a node that has lost its Raft log, and nothing else, may join again as a new member.
@@ -78,8 +82,10 @@ impl Options {
         random: impl Fn() -> u128 + Send + Sync + 'static,
         clock: impl Fn() -> model::Timestamp + Send + Sync + 'static,
     ) -> Options {
+        let data_dir = data_dir.into();
         Options {
-            data_dir: data_dir.into(),
+            hints: hints::Options::new(data_dir.join("cluster").join("hints")),
+            data_dir,
             listen: "127.0.0.1:7421".to_owned(),
             advertise: None,
             http_address: String::new(),
@@ -95,12 +101,15 @@ impl Options {
             version: env!("CARGO_PKG_VERSION"),
             write_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(30),
-            hints_bytes_max: 1 << 30,
-            hints_age_max: Duration::from_secs(3 * 3600),
+            read_threads: std::thread::available_parallelism()
+                .map_or(1, |cpus| cpus.get().div_ceil(2))
+                .min(4),
             fetch_bytes_max: 1 << 30,
-            repair_interval: Duration::from_secs(600),
-            repair_bytes_per_second: 16 << 20,
-            bootstrap_bytes_per_second: 256 << 20,
+            repair: repair::Options::default(),
+            bootstrap: bootstrap::Options::default(),
+            bounds: Bounds::default(),
+            // Some thousand changes.
+            reserve_bytes: 8 << 20,
             future_max: Duration::from_secs(600),
             rejoin: false,
             control: control::Options::default(),

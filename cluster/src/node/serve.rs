@@ -1,69 +1,130 @@
-//! What this node does for others with its own replica.
+//! What this node does for its peers.
 
-use super::places::{Place, Places};
-use super::shared::Shared;
+use super::clocks;
+use super::control::Input;
+use super::shared::{Data, Shared};
+use crate::control::Event;
+use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
-use crate::transport::{Emitter, Kind, Reply};
+use crate::stop::{Reason, Stop};
+use crate::transport::{Event as Noticed, Kind, Refusal, Run};
+use crate::view::View;
 use crate::write::{self, Received};
 use crate::{bootstrap, read, repair};
 use bytes::Bytes;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
+use std::sync::{Arc, Weak};
 
-/// Reads of other nodes that are worked on at a time, for each CPU.
-const READS_MAX: usize = 4;
-/// The same for their repair, which can wait.
-const REPAIRS_MAX: usize = 2;
-/// The same for blocks that they copy.
-const FILES_MAX: usize = 2;
+/// Why a peer gets no answer.
+#[derive(Clone, Debug)]
+pub enum Declined {
+    /// The node is starting or has too much to do. Nothing was done.
+    Busy,
+    /// The question makes no sense.
+    Malformed(String),
+}
 
-/// Room for what other nodes ask of this one's replica.
-pub(super) struct Serving {
-    pub reads: Arc<Places>,
-    pub repair: Arc<Places>,
-    pub files: Arc<Places>,
+/// Sends the answer to a peer's call.
+pub type Respond = Box<dyn FnOnce(Result<Bytes, Declined>) + Send + Sync>;
+
+/// The performer's way into the node. It does not keep the node alive.
+#[derive(Clone)]
+pub struct Port(pub(super) Weak<Shared>);
+
+/// One call of a peer, under the view of its arrival. Another view may be accepted while it is served.
+pub struct Serving {
+    shared: Arc<Shared>,
+    view: Option<Arc<View>>,
+}
+
+impl Port {
+    /// Begins to serve a call; `None` when the node is gone.
+    pub fn serve(&self) -> Option<Serving> {
+        let shared = self.0.upgrade()?;
+        Some(Serving { view: shared.view(), shared })
+    }
+
+    /// Takes what the network has noticed of a peer.
+    pub async fn notice(&self, noticed: Noticed) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let unwelcome = |reason, why: String| Event::Unwelcome(Stop::new(reason, why));
+        let event = match noticed {
+            Noticed::Connected(_) => return shared.tell_metadata_again(),
+            Noticed::Claimed { from, cluster, node } => return shared.mistaken(from, cluster, node),
+            Noticed::Seen(node) => {
+                shared.accept();
+                Event::Seen(node)
+            }
+            Noticed::Started(node, Run { starts, boot }) => Event::Started { node, starts, boot },
+            Noticed::Refused { reason: Refusal::Token, why, .. }
+                if shared.options.token_is_new && !shared.is_accepted() =>
+            {
+                let kept = "the data directory keeps another one, which stays as it is: start without --join-token to use that";
+                unwelcome(Reason::Token, format!("{why}; {kept}"))
+            }
+            Noticed::Refused { reason: Refusal::Stale, why, .. } => unwelcome(Reason::Stale, why),
+            Noticed::Refused { reason: Refusal::Copied, why, .. } => unwelcome(Reason::Copied, why),
+            Noticed::Refused { reason: Refusal::Removed, why, .. } => unwelcome(Reason::Removed, why),
+            Noticed::Lost(node) | Noticed::Refused { by: node, .. } => Event::Lost(node),
+        };
+        shared.tell_control(event).await;
+    }
+}
+
+fn wrong_way() -> Declined {
+    Declined::Malformed("it is asked in another way".to_owned())
 }
 
 impl Serving {
-    pub fn new() -> Serving {
-        let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get());
-        let places = |each: usize| Arc::new(Places::new(each * cpus));
-        Serving { reads: places(READS_MAX), repair: places(REPAIRS_MAX), files: places(FILES_MAX) }
-    }
-}
-
-/// Series of a request may be read by so many threads at a time.
-pub(super) fn threads() -> usize {
-    std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2)).min(4)
-}
-
-impl Shared {
-    /// Appends rows, and answers when they are durable.
-    pub(super) fn serve_write(&self, from: NodeId, frame: &[u8], reply: Reply) {
-        let (Some(current), Some(data)) = (self.current(), self.data()) else {
-            return reply.busy();
-        };
-        let Received { round, reply: answer, durable } =
-            data.receiver.receive(&current.view, &*data.replica, from, frame);
-        let Some(durable) = durable else {
-            return reply.send(answer.encode(round));
-        };
-        // This node must take rows of an older placement before it accepts the newer one: a new replica copies on that assumption.
-        if let Some(epoch) = self.newer_than(&current.view) {
-            return reply.send(write::Reply::StaleEpoch { epoch }.encode(round));
-        }
-        tokio::spawn(async move {
-            match durable.await {
-                Ok(()) => reply.send(answer.encode(round)),
-                Err(error) => reply.send(Received::failed(&error).encode(round)),
+    /// Takes a frame without blocking. `from` is `None` for a stranger, and `respond` for a frame that goes one way.
+    pub fn frame(self, from: Option<NodeId>, kind: Kind, body: &[u8], respond: Option<Respond>) {
+        let inputs = &self.shared.inputs;
+        match (kind, from, respond) {
+            // A message that does not fit is lost; Raft sends again.
+            (Kind::Raft, Some(from), _) => {
+                let _ = inputs.try_send(Input::Event(Event::Message { from, bytes: body.to_vec() }));
             }
-        });
+            (Kind::Control, from, Some(respond)) => match inputs.try_reserve() {
+                Ok(room) => room.send(Input::Request { from, body: body.to_vec(), respond }),
+                Err(_) => respond(Err(Declined::Busy)),
+            },
+            (Kind::Write, Some(from), Some(respond)) => self.write(from, body, respond),
+            (Kind::Describe, Some(from), respond) => {
+                self.describe(from, body);
+                if let Some(respond) = respond {
+                    respond(Ok(clocks::answer(&self.shared)));
+                }
+            }
+            (_, _, Some(respond)) => respond(Err(wrong_way())),
+            (_, _, None) => {}
+        }
+    }
+
+    fn ready(&self) -> Option<(&View, &Data)> {
+        self.view.as_deref().zip(self.shared.data())
+    }
+
+    /// Appends rows, and answers when they are durable.
+    fn write(&self, from: NodeId, frame: &[u8], respond: Respond) {
+        let Some((view, data)) = self.ready() else { return respond(Err(Declined::Busy)) };
+        let Received { round, reply, durable } = data.receiver.receive(view, &*data.replica, from, frame);
+        let respond = move |reply: write::Reply| respond(Ok(reply.encode(round).into()));
+        let Some(durable) = durable else { return respond(reply) };
+        // Rows acknowledged under epoch N must be in the engine before this node accepts epoch N+1: a new replica copies on that assumption.
+        let epoch = self.shared.known_view().epoch();
+        if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
+            return respond(write::Reply::StaleEpoch { epoch });
+        }
+        self.shared.performer.spawn(Box::pin(async move {
+            match durable.await {
+                Err(error) if !planted(Mistake::AnswerFailedSync) => respond(Received::failed(&error)),
+                _ => respond(reply),
+            }
+        }));
     }
 
     /// Keeps exemplars, or what another node has heard of metric families. Best effort.
-    pub(super) fn serve_describe(&self, from: NodeId, body: &[u8]) {
-        let Some(data) = self.data() else { return };
+    fn describe(&self, from: NodeId, body: &[u8]) {
+        let Some((view, data)) = self.ready() else { return };
         let text = |error: model::Error| error.to_string();
         let kept = match (write::decode_exemplars(body), write::decode_metadata(body)) {
             (Some(Ok(exemplars)), _) => data.replica.exemplify(&exemplars).map(drop).map_err(text),
@@ -71,79 +132,43 @@ impl Shared {
             (Some(Err(malformed)), _) | (None, Err(malformed)) => Err(malformed.to_string()),
         };
         if let Err(why) = kept {
-            tracing::debug!(peer = %self.address_of(from), %why, "metadata or exemplars of another node were not kept");
+            tracing::debug!(peer = %view.address_of(from), %why, "metadata or exemplars of another node were not kept");
         }
     }
 
-    /// Answers reads, repair and block copies, on a thread that may block.
-    pub(super) fn serve_stream(
-        self: Arc<Shared>,
+    /// Answers a read, or a question of repair or bootstrap, in chunks. Blocks.
+    ///
+    /// # Errors
+    /// When there is no answer. A caller that stops listening is no error.
+    pub fn stream(
+        &self,
         from: NodeId,
         kind: Kind,
-        body: Bytes,
-        within: Duration,
-        emit: Emitter,
-    ) {
-        let places = self.data().and_then(|data| match kind {
-            Kind::Read => Some(data.serving.reads.clone()),
-            Kind::Repair => Some(data.serving.repair.clone()),
-            Kind::Bootstrap => Some(data.serving.files.clone()),
-            _ => None,
-        });
-        let Some(places) = places else { return emit.busy() };
-        tokio::spawn(async move {
-            // The caller waits no longer than this.
-            match timeout(within, places.take(from)).await {
-                Ok(place) => {
-                    let work = move || self.answer(from, kind, &body, emit, place);
-                    let _ = tokio::task::spawn_blocking(work).await;
-                }
-                Err(_) => emit.busy(),
-            }
-        });
-    }
-
-    fn answer(&self, from: NodeId, kind: Kind, body: &[u8], emit: Emitter, mut place: Place) {
-        let (Some(current), Some(data)) = (self.current(), self.data()) else {
-            return emit.busy();
-        };
-        if emit.is_stopped() {
-            return;
-        }
-        let (view, replica) = (&*current.view, &*data.replica);
-        let mut send = |chunk: Vec<u8>| match emit.is_full() {
-            true => place.aside(|| emit.emit(chunk)),
-            false => emit.emit(chunk),
+        body: &[u8],
+        emit: read::Emit<'_>,
+    ) -> Result<(), Declined> {
+        let (view, data) = self.ready().ok_or(Declined::Busy)?;
+        let (Shared { options, performer, .. }, replica) = (&*self.shared, &*data.replica);
+        let refused = |malformed: &dyn std::fmt::Display| {
+            tracing::warn!(peer = %view.address_of(from), why = %malformed, "refused what a peer asked");
+            Declined::Malformed(malformed.to_string())
         };
         match kind {
             Kind::Read => {
-                let chunks = &mut |chunk: Vec<u8>| send(chunk).map_err(|_| read::Stop);
-                // An error means that the caller has stopped the read, so it needs no report.
-                let _ = read::serve(view, replica, body, threads(), &|| self.now_ms(), chunks);
+                let _ = read::serve(view, replica, body, options.read_threads, &|| performer.now_ms(), emit);
             }
             Kind::Repair => {
-                let chunks = &mut |chunk: Vec<u8>| {
-                    let _ = send(chunk);
-                };
-                match repair::serve(view, replica, from, body, chunks) {
+                let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));
+                if let Some(suspect) = served.map_err(|malformed| refused(&malformed))? {
                     // The rounds of repair find what does not fit here.
-                    Ok(Some(suspect)) => drop(data.suspects.try_send(suspect)),
-                    Ok(None) => {}
-                    Err(malformed) => {
-                        tracing::warn!(peer = %self.address_of(from), why = %malformed, "refused what a peer asked");
-                        emit.fail(malformed.to_string());
-                    }
+                    let _ = data.repair.try_send(suspect);
                 }
             }
-            Kind::Bootstrap => match bootstrap::serve(view, replica, body) {
-                // Sending fails only if the caller has gone.
-                Ok(reply) => drop(send(reply)),
-                Err(malformed) => {
-                    tracing::warn!(peer = %self.address_of(from), why = %malformed, "refused what a peer asked");
-                    emit.fail(malformed.to_string());
-                }
-            },
-            _ => emit.fail("it is asked in another way"),
+            Kind::Bootstrap => {
+                let _ = emit(bootstrap::serve(view, replica, body).map_err(|malformed| refused(&malformed))?);
+            }
+            _ => return Err(wrong_way()),
         }
+        Ok(())
     }
 }

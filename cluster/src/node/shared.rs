@@ -1,33 +1,27 @@
 //! What the parts of a node share: the view, the way to others, the data once it is open.
 
-use super::bootstrap::Filling;
-use super::control::{self, Input};
+use super::control::Input;
 use super::hints::Hints;
-use super::serve::Serving;
-use super::{Error, Options, clocks};
-use crate::control::{CopyStatus, NodeFile, Sighting};
+use super::performer::{Moment, Performer, Thread};
+use super::{Error, Options, Port};
+use crate::control::{CopyStatus, Event, NodeFile, Sighting};
+use crate::faults::{Mistake, planted};
 use crate::jobs::Outlook;
+use crate::machine::Now;
 use crate::placement::NodeId;
-use crate::quorum::Consistency;
 use crate::state::{Command, Outcome, State};
 use crate::stop::Stop;
-use crate::transport::{
-    Bounds, Emitter, Handler, Identity, Kind, Listener, Reply, Run, Token, Transport, Waiting,
-};
-use crate::view::{Namespace, View};
+use crate::transport::{Identity, Stranger};
+use crate::view::View;
 use crate::write::{Described, Dictionary, Receiver, Session};
 use crate::{bootstrap, read, repair};
-use bytes::Bytes;
 use disk::ReserveVfs;
-use model::{Forgotten, Replica, Shard, Timestamp};
+use model::{Forgotten, Replica, Shard};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
 
 /// A view and what follows from it.
 #[derive(Clone)]
@@ -51,32 +45,29 @@ pub(super) struct Shared {
     pub vfs: Arc<dyn disk::Vfs>,
     /// For the control plane's files.
     pub disk: ReserveVfs,
-    pub token: Option<Token>,
-    pub bounds: Bounds,
+    pub performer: Arc<dyn Performer>,
+    /// This node's identity without its cluster.
+    pub stranger: Stranger,
     pub inputs: mpsc::Sender<Input>,
-    pub began: Instant,
-    facts: Mutex<Facts>,
+    pub facts: Mutex<Facts>,
     current: watch::Sender<Option<Current>>,
-    health: Mutex<Health>,
-    outlook: Mutex<Arc<Outlook>>,
+    pub health: Mutex<Health>,
+    pub outlook: Mutex<Arc<Outlook>>,
     /// For how long shards had fewer copies than are wanted, since the start, as far as this node saw.
     short_ms: AtomicU64,
     failed: watch::Sender<Option<Stop>>,
     /// Whether a peer has taken this node's token for the cluster's.
     accepted: watch::Sender<bool>,
     /// Since when nodes of a cluster can call this one.
-    pub reachable: OnceLock<Instant>,
+    pub reachable_ms: OnceLock<u64>,
     /// Whether it was logged that two clusters claim this address.
     pub claimed: AtomicBool,
-    transport: OnceLock<Arc<Transport>>,
     data: OnceLock<Data>,
     control_refused: AtomicU64,
     /// Of requests that are answered and wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
     /// Held by the task that tells the control plane that there is data.
     noting: tokio::sync::Mutex<()>,
-    /// Something is deleted now, or could not be.
-    is_to_delete: AtomicBool,
     /// Held while series are deleted, so that no data is opened and no view accepted meanwhile.
     deleting: tokio::sync::Mutex<()>,
 }
@@ -89,20 +80,12 @@ pub(super) struct Data {
     pub session: Session,
     pub described: Mutex<Described>,
     pub reading: Arc<read::Shared>,
-    pub serving: Serving,
     pub hints: Arc<Hints>,
-    pub suspects: mpsc::Sender<repair::Event>,
-    pub repair: Mutex<repair::Progress>,
-    pub filling: Filling,
-}
-
-/// What is needed to be reached, kept until the cluster is known.
-pub(super) struct Joining {
-    pub listener: Listener,
-    pub node: NodeId,
-    pub run: Run,
-    /// Answers meanwhile.
-    pub waiting: Waiting,
+    pub repair: mpsc::Sender<repair::Notice>,
+    pub repaired: Mutex<repair::Progress>,
+    pub bootstrap: mpsc::Sender<bootstrap::Notice>,
+    /// How far bootstrap is, in all and with each copy.
+    pub filled: Mutex<(bootstrap::Progress, Vec<bootstrap::CopyProgress>)>,
 }
 
 /// What a node knows of itself before it knows its cluster.
@@ -124,37 +107,16 @@ impl From<&NodeFile> for Facts {
 }
 
 /// Reports a panic of its holder.
-pub(super) struct Watched {
-    shared: Arc<Shared>,
+pub(super) struct Watched<'a> {
+    shared: &'a Shared,
     what: &'static str,
 }
 
-impl Drop for Watched {
+impl Drop for Watched<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let why = format!("{} ended by a bug, see the log; restart the node", self.what);
             self.shared.fail(Stop::other(why));
-        }
-    }
-}
-
-impl Joining {
-    /// Serves others and is ready to call them.
-    pub fn open(self, shared: &Arc<Shared>, cluster: u128) {
-        let Joining { listener, node, run, waiting } = self;
-        drop(waiting);
-        let options = &shared.options;
-        let address = options.advertise.clone().unwrap_or_else(|| listener.address().to_string());
-        let join =
-            options.join.iter().filter(|at| **at != address && **at != options.listen).cloned().collect();
-        let identity =
-            Identity { cluster, node, run, token: shared.token.clone(), tls: options.tls.clone(), address };
-        let seed = (shared.options.random)() as u64;
-        let handler = Arc::new(Served(Arc::downgrade(shared)));
-        let (transport, noticed) = Transport::start(listener, identity, join, shared.bounds, seed, handler);
-        shared.reachable.get_or_init(Instant::now);
-        if shared.transport.set(transport).is_ok() {
-            tokio::spawn(control::notice(noticed, Arc::downgrade(shared)));
         }
     }
 }
@@ -164,19 +126,18 @@ impl Shared {
         options: Options,
         vfs: Arc<dyn disk::Vfs>,
         disk: ReserveVfs,
-        token: Option<Token>,
+        performer: Arc<dyn Performer>,
+        stranger: Stranger,
         inputs: mpsc::Sender<Input>,
-        began: Instant,
         facts: Facts,
     ) -> Arc<Shared> {
         Arc::new(Shared {
             options,
             vfs,
             disk,
-            token,
-            bounds: Bounds::default(),
+            performer,
+            stranger,
             inputs,
-            began,
             facts: Mutex::new(facts),
             current: watch::channel(None).0,
             health: Mutex::default(),
@@ -184,40 +145,54 @@ impl Shared {
             short_ms: AtomicU64::new(0),
             failed: watch::channel(None).0,
             accepted: watch::channel(false).0,
-            reachable: OnceLock::new(),
+            reachable_ms: OnceLock::new(),
             claimed: AtomicBool::new(false),
-            transport: OnceLock::new(),
             data: OnceLock::new(),
             control_refused: AtomicU64::new(0),
             lingering_bytes: AtomicUsize::new(0),
             noting: tokio::sync::Mutex::new(()),
-            is_to_delete: AtomicBool::new(false),
             deleting: tokio::sync::Mutex::new(()),
         })
     }
 
-    pub fn now_ms(&self) -> u64 {
-        self.began.elapsed().as_millis() as u64
+    pub fn now(&self) -> Now {
+        Now { ms: self.performer.now_ms(), wall: self.options.clock.now() }
     }
 
-    pub fn wall(&self) -> Timestamp {
-        self.options.clock.now()
+    /// The cluster is known: peers may call and be called. Only the first call counts.
+    pub fn open_port(self: &Arc<Shared>, cluster: u128) {
+        if self.reachable_ms.set(self.performer.now_ms()).is_err() {
+            return;
+        }
+        let (options, Stranger { node, run, token, tls }) = (&self.options, self.stranger.clone());
+        let address = options.advertise.clone().unwrap_or_else(|| self.performer.address());
+        let join =
+            options.join.iter().filter(|at| **at != address && **at != options.listen).cloned().collect();
+        let identity = Identity { cluster, node, run, token, tls, address };
+        self.performer.open(identity, join, Port(Arc::downgrade(self)));
     }
 
-    pub fn facts(&self) -> Facts {
-        *self.facts.lock()
+    /// `None` while the node joins.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.current().map(|current| current.view)
     }
 
-    pub fn set_facts(&self, facts: Facts) {
-        *self.facts.lock() = facts;
+    /// The view of a node that has joined.
+    pub fn known_view(&self) -> Arc<View> {
+        self.view().expect("BUG: a node that has joined has no view")
     }
 
-    /// Makes a cluster, if this node waits for one.
-    pub async fn create(&self) -> Result<(), Error> {
-        let (done, answer) = oneshot::channel();
-        let cluster = (self.options.random)().max(1);
-        self.inputs.send(Input::Create { cluster, done }).await.map_err(|_| Error::Stopped)?;
-        answer.await.map_err(|_| Error::Stopped)?.map(drop)
+    /// Resolves with the first accepted view that satisfies the condition.
+    pub async fn view_where(&self, holds: impl Fn(&Arc<View>) -> bool) -> Arc<View> {
+        let mut views = self.views();
+        let current =
+            views.wait_for(|current| current.as_ref().is_some_and(|current| holds(&current.view))).await;
+        current.ok().and_then(|current| current.clone()).expect("BUG: the sender lives as long as this").view
+    }
+
+    /// Resolves with the view that has replaced this one.
+    pub async fn view_after(&self, known: &Arc<View>) -> Arc<View> {
+        self.view_where(|view| !Arc::ptr_eq(view, known)).await
     }
 
     /// `None` while the node joins.
@@ -253,12 +228,6 @@ impl Shared {
         }
     }
 
-    /// The epoch of the placement, if this node has accepted a newer one than that of `view`.
-    pub fn newer_than(&self, view: &View) -> Option<u64> {
-        let epoch = self.current.borrow().as_ref().map(|current| current.view.epoch());
-        epoch.filter(|epoch| *epoch > view.epoch())
-    }
-
     pub fn views(&self) -> watch::Receiver<Option<Current>> {
         self.current.subscribe()
     }
@@ -268,29 +237,45 @@ impl Shared {
         let _alone = self.deleting.lock().await;
         let is_news = self.current().is_none_or(|current| current.view.deleted < view.deleted);
         if let (Some(data), true) = (self.data(), is_news) {
-            self.is_to_delete.store(true, Ordering::Relaxed);
-            delete(data, &view).await?;
-            self.is_to_delete.store(false, Ordering::Relaxed);
+            if planted(Mistake::ViewBeforeDeletion) {
+                self.set_view(view.clone());
+            }
+            let deleted = self.delete(data, view.clone()).await;
+            if deleted.is_err() && !planted(Mistake::AcceptFailedDeletion) {
+                // The status must not go on saying SAFE by the health of an old view.
+                self.set_view(Arc::new(self.known_view().with_health_of(&view)));
+                return deleted;
+            }
         }
         self.set_view(view);
         Ok(())
     }
 
-    /// Whether deletions wait that are agreed on.
-    pub fn is_to_delete(&self) -> bool {
-        self.is_to_delete.load(Ordering::Relaxed)
+    /// The data of this node, from now on. What the cluster has deleted is deleted first.
+    pub async fn open(&self, data: Data) -> Result<(), Error> {
+        let _alone = self.deleting.lock().await;
+        if let Some(view) = self.view().filter(|_| !planted(Mistake::OpenWithoutDeletions)) {
+            self.delete(&data, view).await?;
+        }
+        assert!(self.data.set(data).is_ok(), "BUG: a node serves twice");
+        Ok(())
     }
 
-    /// The data of this node, from now on. What the cluster has deleted is deleted first. Whether this was the first time.
-    pub async fn open(&self, data: Data) -> Result<bool, Error> {
-        let _alone = self.deleting.lock().await;
-        if let Some(current) = self.current() {
-            delete(&data, &current.view).await?;
-        }
-        Ok(self.data.set(data).is_ok())
+    /// Makes the deletions of a view that were not made yet.
+    async fn delete(&self, data: &Data, view: Arc<View>) -> Result<(), Error> {
+        let (hints, replica) = (data.hints.clone(), data.replica.clone());
+        let deleting = self.performer.run(Thread::Any, move || {
+            if replica.deleted() >= view.deleted {
+                return Ok(());
+            }
+            hints.store.delete(view.deleted).map_err(Stop::from)?;
+            replica.delete(view.deleted, &view.deletions).map_err(|error| Stop::other(error.to_string()))
+        });
+        Ok(deleting.await??)
     }
 
     fn set_view(&self, view: Arc<View>) {
+        self.performer.observe(Moment::Accepted(&view));
         let alone = view.is_alone();
         self.current.send_replace(Some(Current { view, alone }));
     }
@@ -302,26 +287,10 @@ impl Shared {
         }
     }
 
-    pub fn health(&self) -> Health {
-        self.health.lock().clone()
-    }
-
-    pub fn set_health(&self, health: Health) {
-        *self.health.lock() = health;
-    }
-
-    pub fn outlook(&self) -> Arc<Outlook> {
-        self.outlook.lock().clone()
-    }
-
-    pub fn set_outlook(&self, outlook: Arc<Outlook>) {
-        *self.outlook.lock() = outlook;
-    }
-
     /// So much time has gone by under the view there is.
-    pub fn note_safety(&self, elapsed: Duration) {
+    pub fn note_safety(&self, elapsed_ms: u64) {
         if self.current().is_some_and(|current| current.view.under_replicated().0 > 0) {
-            self.short_ms.fetch_add(elapsed.as_millis() as u64, Ordering::Relaxed);
+            self.short_ms.fetch_add(elapsed_ms, Ordering::Relaxed);
         }
     }
 
@@ -352,8 +321,8 @@ impl Shared {
     }
 
     /// To be held by a task or thread without which the node does not work: if it panics, the node must stop.
-    pub fn watch(self: &Arc<Shared>, what: &'static str) -> Watched {
-        Watched { shared: self.clone(), what }
+    pub fn watch(&self, what: &'static str) -> Watched<'_> {
+        Watched { shared: self, what }
     }
 
     /// Resolves when the node must stop, with the reason.
@@ -378,16 +347,13 @@ impl Shared {
         let _ = self.accepted.subscribe().wait_for(|accepted| *accepted).await;
     }
 
-    pub fn transport(&self) -> Option<&Arc<Transport>> {
-        self.transport.get()
-    }
-
     pub fn data(&self) -> Option<&Data> {
         self.data.get()
     }
 
-    pub fn replica(&self) -> Option<&Arc<dyn Replica>> {
-        self.data.get().map(|data| &data.replica)
+    /// The data of a node that serves.
+    pub fn open_data(&self) -> &Data {
+        self.data().expect("BUG: a node serves without data")
     }
 
     pub fn control_refused(&self) {
@@ -399,57 +365,36 @@ impl Shared {
         self.control_refused.load(Ordering::Relaxed)
     }
 
-    /// Where a node is, for people.
-    pub fn address_of(&self, node: NodeId) -> String {
-        let current = self.current.borrow();
-        let peer = current.as_ref().and_then(|current| current.view.nodes.get(&node));
-        peer.map_or_else(|| format!("node {node}"), |peer| peer.address.clone())
+    /// Gives the controller an event, unless the node has stopped.
+    pub async fn tell_control(&self, event: Event) {
+        let _ = self.inputs.send(Input::Event(event)).await;
     }
 
-    /// How the one namespace that holds series is kept.
-    pub fn namespace(&self, view: &View) -> Namespace {
-        view.namespaces.get("default").copied().unwrap_or_default()
-    }
-
-    /// The retention is the cluster's: no node has one of its own, or copies would lack what others have. `None`: for ever.
-    pub fn retention_ms(&self, view: &View) -> Option<i64> {
-        i64::try_from(self.namespace(view).retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
-    }
-
-    /// The first moment within it that reads ask for.
-    pub fn oldest(&self, view: &View) -> i64 {
-        self.options.clock.cut_off(self.retention_ms(view)).unwrap_or(i64::MIN)
-    }
-
-    pub fn read_consistency(&self) -> Consistency {
-        self.current().map(|current| self.namespace(&current.view).read).unwrap_or_default()
+    /// Gives the controller an event with a new token, and resolves with its outcome.
+    pub async fn ask_control(
+        &self,
+        event: impl FnOnce(u64) -> Event + Send + 'static,
+    ) -> Result<Outcome, Error> {
+        let (done, outcome) = oneshot::channel();
+        self.inputs.send(Input::Local { event: Box::new(event), done }).await.map_err(|_| Error::Stopped)?;
+        outcome.await.map_err(|_| Error::Stopped)?
     }
 
     /// Changes what is agreed on.
     pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
-        let (done, answer) = oneshot::channel();
-        self.inputs.send(Input::Propose { command, done }).await.map_err(|_| Error::Stopped)?;
-        answer.await.map_err(|_| Error::Stopped)?
+        self.ask_control(|token| Event::Local { token, command }).await
     }
 
-    /// Resolves when everything that was agreed on before now is in the view.
-    pub async fn read(&self) -> Result<(), Error> {
-        let (done, answer) = oneshot::channel();
-        self.inputs.send(Input::Read { done }).await.map_err(|_| Error::Stopped)?;
-        answer.await.map_err(|_| Error::Stopped)?.map(drop)
-    }
-
-    /// Has the cluster take note that there is data. Resolves when it has.
-    pub async fn note_data(&self) -> Result<(), ()> {
-        let has_data = |current: &Option<Current>| current.as_ref().is_some_and(|c| c.view.has_data);
+    /// Has the cluster take note that there is data. Resolves with a view that says so.
+    pub async fn note_data(&self) -> Result<Arc<View>, ()> {
         let _alone = self.noting.lock().await;
-        if !has_data(&self.current.borrow()) {
+        if !self.known_view().has_data {
             self.await_callers().await?;
-            self.propose(Command::NoteData).await.map_err(|_| ())?;
-            self.current.subscribe().wait_for(has_data).await.map_err(|_| ())?;
+            self.propose(Command::NoteData).await.map_err(drop)?;
+            self.view_where(|view| view.has_data).await;
             self.tell_settled();
         }
-        Ok(())
+        Ok(self.known_view())
     }
 
     /// Logs the moment, so that the user can look it up later.
@@ -464,54 +409,5 @@ impl Shared {
             epoch = view.epoch(),
             "the first data came to this node: from now on copies are moved, and no placement is replaced"
         );
-    }
-}
-
-/// Makes the deletions of a view that were not made yet.
-async fn delete(data: &Data, view: &Arc<View>) -> Result<(), Error> {
-    let (hints, replica, view) = (data.hints.clone(), data.replica.clone(), view.clone());
-    let deleting = tokio::task::spawn_blocking(move || {
-        if replica.deleted() >= view.deleted {
-            return Ok(());
-        }
-        hints.delete(view.deleted).map_err(Stop::from)?;
-        replica.delete(view.deleted, &view.deletions).map_err(|error| Stop::other(error.to_string()))
-    });
-    Ok(deleting.await.map_err(|_| Error::Stopped)??)
-}
-
-/// What other nodes ask of this one.
-struct Served(Weak<Shared>);
-
-impl Handler for Served {
-    fn frame(&self, from: NodeId, kind: Kind, body: Bytes, _within: Duration, reply: Option<Reply>) {
-        let Some(shared) = self.0.upgrade() else { return };
-        match (kind, reply) {
-            (Kind::Raft | Kind::Control, reply) => shared.control_frame(Some(from), kind, body, reply),
-            (Kind::Write, Some(reply)) => shared.serve_write(from, &body, reply),
-            (Kind::Describe, reply) => {
-                shared.serve_describe(from, &body);
-                if let Some(reply) = reply {
-                    reply.send(clocks::answer(&shared));
-                }
-            }
-            // Kinds that go another way.
-            (_, Some(reply)) => reply.fail("it is asked in another way"),
-            (_, None) => {}
-        }
-    }
-
-    fn stream(&self, from: NodeId, kind: Kind, body: Bytes, within: Duration, emit: Emitter) {
-        match self.0.upgrade() {
-            Some(shared) => shared.serve_stream(from, kind, body, within, emit),
-            None => emit.busy(),
-        }
-    }
-
-    fn join(&self, _from: IpAddr, body: Bytes, _within: Duration, reply: Reply) {
-        match self.0.upgrade() {
-            Some(shared) => shared.control_frame(None, Kind::Control, body, Some(reply)),
-            None => reply.busy(),
-        }
     }
 }

@@ -1,63 +1,101 @@
-//! Reads of this node's clients: how requests to other nodes travel.
+//! Reads of this node's clients.
 
-use super::shared::Shared;
+use super::performer::Ask;
+use super::shared::{Current, Shared};
+use super::{Node, ReadOptions};
+use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
-use crate::read::{Asker, Inbox};
+use crate::read::{self, Asker, ClusterSource, Inbox};
 use crate::repair;
-use crate::transport::Kind;
+use crate::transport::{self, Kind};
 use bytes::Bytes;
-use model::{ShardSet, TimeRange};
+use model::{ShardSet, Source, TimeRange};
 use std::any::Any;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
 
-/// Asks by the transport, from threads that block.
-pub(super) struct Asking {
-    pub shared: Arc<Shared>,
-    pub runtime: Handle,
-}
+/// Samples that expire so soon are not read: another copy's clock may hide them already, and the copies would differ.
+const CLOCKS_DIFFER_MS: i64 = 60_000;
 
-/// A request that ends when this is dropped.
-struct Asked(JoinHandle<()>);
+impl Node {
+    /// Comes before every read. A node that knows of no data may just have missed the first write and its placement, and would answer
+    /// alone. So it first catches up with the control plane. A node that knows of data never waits.
+    ///
+    /// # Errors
+    /// When no leader answers in time.
+    pub async fn before_read(&self, within: Duration) -> Result<(), model::Error> {
+        if self.view().has_data || planted(Mistake::ReadBeforeNote) {
+            return Ok(());
+        }
+        match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
+            Some(Ok(())) => Ok(()),
+            _ => Err(model::Error::Busy {
+                reason: "the control plane has no leader that says whether there is any data yet",
+                retry_after_s: 1,
+            }),
+        }
+    }
 
-impl Drop for Asked {
-    fn drop(&mut self) {
-        self.0.abort();
+    /// Where reads come from, after [`Node::before_read`]. Blocking, as every source.
+    pub fn source(&self, options: ReadOptions) -> Arc<dyn Source> {
+        match self.cluster_source(options) {
+            Some(source) => Arc::new(source),
+            None => self.data().replica.clone(),
+        }
+    }
+
+    /// The source that asks peers; `None` when this node alone holds everything.
+    pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
+        let Current { view, alone } = self.shared.current()?;
+        if alone
+            || planted(Mistake::ReadOwnCopy) && view.held_by(view.me).iter().count() == view.shards() as usize
+        {
+            return None;
+        }
+        let (own, data) = (&self.shared.options, self.data());
+        let cut_off = own.clock.cut_off(view.retention_ms());
+        let options = read::Options {
+            consistency: options.consistency.unwrap_or(view.namespace().read),
+            partial: options.partial,
+            timeout_ms: options.timeout.unwrap_or(own.read_timeout).as_millis() as u64,
+            fetch_bytes_max: own.fetch_bytes_max,
+            threads: own.read_threads,
+            oldest: cut_off.map_or(i64::MIN, |oldest| oldest.saturating_add(CLOCKS_DIFFER_MS)),
+        };
+        let shared = self.shared.clone();
+        let view = Arc::new(move || shared.known_view());
+        Some(ClusterSource::new(
+            view,
+            data.replica.clone(),
+            self.shared.clone(),
+            data.reading.clone(),
+            options,
+        ))
     }
 }
 
-impl Asker for Asking {
+impl Asker for Shared {
     fn ask(&self, to: NodeId, request: Vec<u8>, timeout_ms: u64, mut inbox: Inbox) -> Box<dyn Any + Send> {
-        let shared = self.shared.clone();
-        let asking = async move {
-            let Some(transport) = shared.transport() else { return inbox.fail("the node is starting") };
-            let within = Duration::from_millis(timeout_ms);
-            let mut chunks = match transport.stream(to, Kind::Read, Bytes::from(request), within).await {
-                Ok(chunks) => chunks,
-                Err(error) => return inbox.fail(error.to_string()),
-            };
-            while let Some(chunk) = chunks.next().await {
-                match chunk.map(|chunk| inbox.put(Vec::from(chunk))) {
-                    Ok(Ok(())) => {}
-                    Ok(Err(_)) => return,
-                    Err(error) => return inbox.fail(error.to_string()),
-                }
+        let each = move |chunk: Result<Bytes, transport::Error>| match chunk {
+            Ok(chunk) => inbox.put(chunk.into()).map_or(ControlFlow::Break(()), ControlFlow::Continue),
+            Err(error) => {
+                inbox.fail(error.to_string());
+                ControlFlow::Break(())
             }
         };
-        Box::new(Asked(self.runtime.spawn(asking)))
+        let ask = Ask { to, kind: Kind::Read, body: request.into(), timeout_ms };
+        Box::new(self.performer.task(self.performer.stream(ask, Box::new(each))))
     }
 
     fn now_ms(&self) -> u64 {
-        self.shared.now_ms()
+        self.performer.now_ms()
     }
 
     fn differed(&self, shards: &ShardSet, range: TimeRange) {
-        let Some(data) = self.shared.data() else { return };
         for shard in shards.iter() {
             // The rounds of repair find what does not fit here.
-            let _ = data.suspects.try_send(repair::Event::Suspect { shard, range, peer: None });
+            let _ = self.open_data().repair.try_send(repair::Notice::Suspect { shard, range, peer: None });
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::control::CopyStatus;
 use crate::placement::ReplicaState;
 use crate::state::Command;
 use crate::testing::{Memory, batch_with_key, labels};
-use crate::transport::Kind;
+use crate::transport::{Kind, Listener};
 use crate::view::{Health, Namespace};
 use disk::CrashVfs;
 use model::{
@@ -13,7 +13,7 @@ use model::{
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::{interval, timeout};
+use tokio::time::{Instant, interval, timeout};
 
 /// Nothing here takes so long.
 const LONG: Duration = Duration::from_secs(30);
@@ -41,10 +41,11 @@ impl Running {
     async fn kill(self) {
         drop(self.commit);
         drop(self.node.running.lock().take());
-        let hints = self.node.data().hints.clone();
-        spawn_blocking(move || hints.stop()).await.unwrap();
-        if let Some(transport) = self.node.shared.transport() {
-            transport.stop().await;
+        let performer = &self.node.shared.performer;
+        performer.close().await;
+        // The threads of a killed process would write no more.
+        for thread in [Thread::Hints, Thread::RaftLog] {
+            performer.run(thread, || ()).await.unwrap();
         }
     }
 }
@@ -71,7 +72,8 @@ impl Machine {
     }
 
     async fn boot(&self, options: Options) -> Result<Boot, Error> {
-        timeout(LONG, boot(options, Arc::new(self.vfs.clone()), self.directory)).await.expect("no start")
+        let starting = crate::runtime::start(options, Arc::new(self.vfs.clone()), self.directory).await?;
+        timeout(LONG, starting.joined()).await.expect("no start")
     }
 
     async fn start(&mut self, change: impl FnOnce(&mut Options)) -> Running {
@@ -84,14 +86,14 @@ impl Machine {
         let memory = self.memory.get_or_insert_with(|| Memory::with_key(directory.shards, key)).clone();
         let node = boot.serve(Arc::new(memory.clone())).await.unwrap();
         let committing = memory.clone();
-        let commit = Task(tokio::spawn(async move {
+        let commit = node.shared.performer.task(async move {
             let mut often = interval(Duration::from_millis(1));
             loop {
                 often.tick().await;
                 // It fails when a test says so.
                 let _ = committing.commit();
             }
-        }));
+        });
         Running { node, memory, commit }
     }
 }
@@ -332,7 +334,7 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
     let (mut machines, mut running) = three().await;
     write(&running[0].node, None, 30, NOW).await.unwrap();
     let third = running.pop().unwrap();
-    let third_address = third.node.address().to_string();
+    let third_address = third.node.address();
     third.kill().await;
     write(&running[0].node, None, 30, NOW + 1).await.unwrap();
     write(&running[1].node, None, 30, NOW + 2).await.unwrap();
@@ -449,7 +451,7 @@ async fn a_node_that_comes_back_hears_of_the_metric_families_that_it_missed() {
     sink.describe(&[family("early")]).unwrap();
     until(|| running.iter().all(|one| knows(&one.memory, "early"))).await;
     let third = running.pop().unwrap();
-    let address = third.node.address().to_string();
+    let address = third.node.address();
     third.kill().await;
     sink.describe(&[family("missed")]).unwrap();
     until(|| knows(&running[1].memory, "missed")).await;
@@ -529,7 +531,7 @@ async fn any_node_takes_changes_and_all_see_them() {
 async fn all_three_killed_at_once_come_back_unattended() {
     let (mut machines, running) = three().await;
     write(&running[0].node, None, 30, NOW).await.unwrap();
-    let addresses: Vec<String> = running.iter().map(|one| one.node.address().to_string()).collect();
+    let addresses: Vec<String> = running.iter().map(|one| one.node.address()).collect();
     for one in running {
         one.kill().await;
     }
@@ -555,7 +557,7 @@ async fn all_three_killed_at_once_come_back_unattended() {
 async fn starts_that_do_not_fit_are_refused_and_name_the_way_out() {
     let mut machine = Machine::new(1);
     let first = machine.start(|_| ()).await;
-    let address = first.node.address().to_string();
+    let address = first.node.address();
 
     // The same directory a second time.
     let error = machine.boot(machine.options()).await.err().unwrap();
@@ -615,9 +617,9 @@ async fn who_joins_waits_until_somebody_answers_and_says_for_whom() {
 async fn a_task_that_ends_by_a_bug_stops_the_node_and_says_so() {
     let mut machine = Machine::new(77);
     let running = machine.start(|_| ()).await;
-    let watched = running.node.shared.watch("this test");
+    let shared = running.node.shared.clone();
     let ended = tokio::spawn(async move {
-        let _watched = watched;
+        let _watched = shared.watch("this test");
         tokio::task::yield_now().await;
         panic!("a planned bug");
     });
@@ -640,10 +642,10 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     first.memory.seal(TimeRange::new(NOW, NOW + 1_999), 3 << 20, 1);
     append(NOW + 5_000);
     first.node.propose(Command::NoteData).await.unwrap();
-    let address = first.node.address().to_string();
+    let address = first.node.address();
     let slowly = |options: &mut Options| {
         options.join = vec![address];
-        options.bootstrap_bytes_per_second = 1 << 20;
+        options.bootstrap.bytes_per_s = 1 << 20;
     };
     let second = machines[1].start(slowly).await;
     let files = u64::from(SHARDS) * (3 << 20);

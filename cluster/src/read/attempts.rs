@@ -19,6 +19,11 @@ impl Attempts {
         Attempts { made: 0, deadline_ms }
     }
 
+    /// How many tries are over.
+    pub fn made(&self) -> u32 {
+        self.made
+    }
+
     /// When all tries have to be over.
     pub fn deadline_ms(&self) -> u64 {
         self.deadline_ms

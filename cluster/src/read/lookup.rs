@@ -3,7 +3,7 @@
 use super::answer::{Incoming, Taken};
 use super::coordinator::{self, Ask, Coordinator, Mode, Outcome, Plan, Why};
 use super::select::{Bounds, Effect, Event, over_bytes};
-use super::wire::{Body, Chunk, Request, What};
+use super::wire::{Body, Chunk, Question, What};
 use crate::faults::{Mistake, planted};
 use crate::view::View;
 use model::{Error, LabelQuery, Labels, Limited, ShardSet, labels};
@@ -115,7 +115,7 @@ impl Lookup {
         let query = LabelQuery { shards: Some(shards), ..self.query.clone() };
         let timeout_ms = self.plan.deadline_ms.saturating_sub(now_ms);
         let body = Body::Lookup { what: self.what.clone(), query, damaged };
-        let request = Request { epoch: self.view.epoch(), timeout_ms, body }.encode();
+        let request = Question { epoch: self.view.epoch(), timeout_ms, body }.encode();
         Effect::Send { number, to, request, timeout_ms }
     }
 

@@ -1,8 +1,8 @@
 //! Reading from many copies as if there were one.
 //!
 //! ```text
-//!   Source ── ClusterSource ──► Select / Lookup ──► Coordinator        which replica is asked, and when it is enough
-//!   (blocking shell)             │        │
+//!   ClusterSource ─► Request ─► Select / Lookup ──► Coordinator        which replica is asked, and when it is enough
+//!                                │        │
 //!                    own replica ┘        └ requests ──► serve (the other side) ──► its replica
 //!                    lazily, with a                      digests, or rows
 //!                    digest per series
@@ -13,8 +13,8 @@
 //! single node does; and the others are compared with it, as coarsely as possible. First by what copies know anyway, a digest of a shard
 //! over minutes or hours ([`summary`]); where that differs, by a digest of each series; rows travel only for series that differ or are missing.
 //!
-//! Three things are kept apart. [`Coordinator`] counts answers, with no idea of their content. [`Select`] and [`Lookup`] know the
-//! content and are driven by events; a simulator drives them as they are. [`ClusterSource`] is the shell with threads and channels.
+//! [`Coordinator`] counts answers, with no idea of their content. [`Select`] and [`Lookup`] know the
+//! content. [`Request`] tries them again when the placement changes. [`ClusterSource`] performs its effects on the thread of the query.
 //!
 //! Invariants: a shard's answer counts only if it came under the same placement epoch, complete, and from a replica that holds the shard
 //! undamaged; rows are only let in under ids that are computed from their labels here; what may be held of other nodes' bytes is bounded.
@@ -27,6 +27,7 @@ mod lookup;
 mod own;
 mod packed;
 mod patience;
+pub mod request;
 mod select;
 mod serve;
 mod set;
@@ -38,14 +39,14 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use attempts::Attempts;
 pub use coordinator::{Answer, Ask, Coordinator, Event as Heard, Mode, Outcome, Plan, Why};
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
 pub use patience::Patience;
+pub use request::{Options, Request, Shared};
 pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};
 pub use set::Set;
-pub use source::{Asker, ClusterSource, Inbox, Options, Shared};
+pub use source::{Asker, ClusterSource, Inbox};
 pub use summary::{Piece, Summaries};
-pub use wire::{Body, Group, Request, What};
+pub use wire::{Body, Group, Question, What};

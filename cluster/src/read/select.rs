@@ -15,7 +15,7 @@ use super::packed::Unpacker;
 use super::set::{FetchedRows, Set};
 use super::summary::{Compared, Summaries};
 use super::union::{ById, Union, Wanted};
-use super::wire::{Body, Chunk, Group, Request};
+use super::wire::{Body, Chunk, Group, Question};
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
 use crate::quorum::Consistency;
@@ -324,7 +324,7 @@ impl Select {
 
     fn send(&self, now_ms: u64, number: u32, to: NodeId, body: Body) -> Effect {
         let timeout_ms = self.plan.deadline_ms.saturating_sub(now_ms);
-        let request = Request { epoch: self.view.epoch(), timeout_ms, body }.encode();
+        let request = Question { epoch: self.view.epoch(), timeout_ms, body }.encode();
         Effect::Send { number, to, request, timeout_ms }
     }
 

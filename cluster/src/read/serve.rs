@@ -4,7 +4,7 @@ use super::coordinator::{Mode, Why};
 use super::digests::digests;
 use super::packed::{self, Named};
 use super::summary::Compared;
-use super::wire::{Body, CHUNK_BYTES, Chunk, Group, Request, What, push_digest};
+use super::wire::{Body, CHUNK_BYTES, Chunk, Group, Question, What, push_digest};
 use crate::faults::{Mistake, planted};
 use crate::rows::Encoder;
 use crate::view::View;
@@ -30,7 +30,7 @@ pub fn serve(
     now_ms: &(dyn Fn() -> u64 + Sync),
     emit: Emit<'_>,
 ) -> Result<(), Stop> {
-    let request = match Request::decode(request) {
+    let request = match Question::decode(request) {
         Ok(request) => request,
         Err(error) => return emit(Chunk::Refused(Why::Malformed(error.to_string())).encode()),
     };

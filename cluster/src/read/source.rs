@@ -1,19 +1,17 @@
-//! The cluster as a [`Source`]: performs what [`Select`] and [`Lookup`] decide.
+//! The cluster as a [`Source`]: performs what a [`Request`] decides.
 //!
 //! Blocking, like every `Source`. Requests of all selectors of a query are sent before the own replica is read, on a thread of its own;
 //! answers of all are taken as they come, by the calling thread.
 
-use super::attempts::Attempts;
-use super::coordinator::{Plan, Why};
+use super::coordinator::Why;
 use super::lookup::Lookup;
-use super::own::{OwnAnswer, OwnAsk};
-use super::patience::Patience;
-use super::select::{Bounds, Effect, Event, Select};
-use super::serve::{Stop, serve};
+use super::request::{Effect, Event, Local, Options, Reader, Request, Shared, Token};
+use super::select::Select;
+use super::serve::Stop;
 use super::set::Set;
-use super::wire::{Body, Chunk, Request, What};
+use super::wire::{Body, Chunk, Question, What};
+use crate::machine::{Machine, Now};
 use crate::placement::NodeId;
-use crate::quorum::Consistency;
 use crate::view::{Health, View};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
@@ -24,7 +22,7 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 /// Sends requests to other nodes.
@@ -41,34 +39,52 @@ pub trait Asker: Send + Sync {
 
 /// Where the parts of one answer go. Never blocks: what may lie in it is bounded by [`Options::fetch_bytes_max`].
 pub struct Inbox {
-    to: Sender<Arrived>,
-    reader: usize,
-    number: u32,
+    mailbox: Mailbox,
+    token: Token,
+    ended: bool,
+}
+
+/// The sending end for the events of one read.
+#[derive(Clone)]
+struct Mailbox {
+    to: Sender<Event>,
     queued: Arc<AtomicU64>,
     bytes_max: u64,
-    ended: bool,
+}
+
+impl Mailbox {
+    fn new(bytes_max: u64) -> (Mailbox, Receiver<Event>) {
+        let (to, from) = channel();
+        (Mailbox { to, queued: Arc::default(), bytes_max }, from)
+    }
+
+    fn inbox(&self, token: Token) -> Inbox {
+        Inbox { mailbox: self.clone(), token, ended: false }
+    }
 }
 
 impl Inbox {
     /// Takes a part of the answer. After [`Stop`] the reader wants no more.
     pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
-        let bytes = chunk.len() as u64;
-        if self.queued.fetch_add(bytes, Ordering::Relaxed) > self.bytes_max {
+        let Mailbox { to, queued, bytes_max } = &self.mailbox;
+        if queued.load(Ordering::Relaxed) > *bytes_max {
             self.fail("more came than could be taken");
             return Err(Stop);
         }
-        self.send(Content::Chunk(chunk))
+        queued.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        to.send(Event::Chunk(self.token, chunk)).map_err(|_| Stop)
     }
 
     /// The answer ends here, as far as the sender knows.
     pub fn fail(&mut self, why: impl Into<String>) {
-        if !std::mem::replace(&mut self.ended, true) {
-            let _ = self.send(Content::Failed(why.into()));
-        }
+        self.end(Event::Failed(self.token, why.into()));
     }
 
-    fn send(&self, what: Content) -> Result<(), Stop> {
-        self.to.send(Arrived { reader: self.reader, number: self.number, what }).map_err(|_| Stop)
+    fn end(&mut self, last: Event) {
+        if !std::mem::replace(&mut self.ended, true) {
+            // A reader that has gone needs no answer.
+            let _ = self.mailbox.to.send(last);
+        }
     }
 }
 
@@ -76,52 +92,6 @@ impl Drop for Inbox {
     fn drop(&mut self) {
         // Ignored if the answer was complete.
         self.fail("the connection ended");
-    }
-}
-
-struct Arrived {
-    reader: usize,
-    number: u32,
-    what: Content,
-}
-
-enum Content {
-    Chunk(Vec<u8>),
-    Failed(String),
-    Own(OwnAnswer),
-}
-
-/// How a source reads.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// How many copies must answer.
-    pub consistency: Consistency,
-    /// Whether too few answers are a warning and no error.
-    pub partial: bool,
-    /// After how long a read fails.
-    pub timeout_ms: u64,
-    /// Most bytes that other nodes may send for one selector; the key is `limits.query_fetch_bytes_max`.
-    pub fetch_bytes_max: u64,
-    /// Threads that one read may use for digests.
-    pub threads: usize,
-    /// What is older is not read. Decided once, so that all copies answer for the same range.
-    pub oldest: i64,
-}
-
-/// What all reads of a node share. One lock, held for a moment.
-pub struct Shared(Mutex<Experience>);
-
-/// What reads have learned of the other nodes.
-struct Experience {
-    patience: Patience,
-    /// Requests under way.
-    load: BTreeMap<NodeId, u64>,
-}
-
-impl Default for Shared {
-    /// A replica that is silent is given between 20 ms and a second.
-    fn default() -> Shared {
-        Shared(Mutex::new(Experience { patience: Patience::new(20, 1000), load: BTreeMap::new() }))
     }
 }
 
@@ -137,44 +107,6 @@ pub struct ClusterSource<A> {
 /// How long other nodes are waited for when all are asked for metadata or exemplars.
 const OTHERS_WAIT_MS: u64 = 2000;
 
-/// A read that is driven by events.
-trait Reader {
-    fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect>;
-    fn wake_at_ms(&self) -> u64;
-    fn is_done(&self) -> bool;
-    fn is_behind(&self) -> bool;
-}
-
-macro_rules! reader {
-    ($($name:ty),*) => {$(
-        impl Reader for $name {
-            fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
-                <$name>::step(self, now_ms, event)
-            }
-            fn wake_at_ms(&self) -> u64 {
-                <$name>::wake_at_ms(self)
-            }
-            fn is_done(&self) -> bool {
-                <$name>::is_done(self)
-            }
-            fn is_behind(&self) -> bool {
-                <$name>::is_behind(self)
-            }
-        }
-    )*};
-}
-reader!(Select, Lookup);
-
-/// A request that is under way.
-struct Asked {
-    node: NodeId,
-    since_ms: u64,
-    heard_ms: u64,
-    silence_ms: u64,
-    /// Cancels it when dropped.
-    _handle: Box<dyn Any + Send>,
-}
-
 impl<A: Asker> ClusterSource<A> {
     /// Reads through the node with this replica.
     pub fn new(
@@ -187,49 +119,104 @@ impl<A: Asker> ClusterSource<A> {
         ClusterSource { view, replica, asker, shared, options }
     }
 
-    fn plan(&self, deadline_ms: u64) -> Plan {
-        let Experience { patience, load } = &*self.shared.0.lock();
-        Plan {
-            consistency: self.options.consistency,
-            partial: self.options.partial,
-            digests: true,
-            hedge_after_ms: patience.hedge_after_ms(),
-            deadline_ms,
-            load: load.clone(),
+    /// The request that reads these selections.
+    pub fn begin_selects(&self, selections: &[Selection]) -> Request<Select> {
+        let kept = |selection: &Selection| {
+            let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
+            Selection { range, shards, ..selection.clone() }
+        };
+        let selections: Vec<Selection> = selections.iter().map(kept).collect();
+        Request::new(
+            Box::new(move |view, plan, bounds| {
+                let select =
+                    |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
+                selections.iter().map(select).collect()
+            }),
+            self.options.clone(),
+            self.shared.clone(),
+            self.asker.now_ms(),
+        )
+    }
+
+    /// The series that were read for these selections. Repair hears of copies that differed.
+    ///
+    /// # Errors
+    /// When too few copies answered, or a limit was reached.
+    pub fn finish_selects(&self, selections: &[Selection], readers: Vec<Select>) -> Result<Vec<Set>, Error> {
+        let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
+        for (set, selection) in sets.iter().zip(selections) {
+            if !set.differing().is_empty() {
+                self.asker.differed(set.differing(), selection.range);
+            }
         }
+        Ok(sets)
     }
 
-    fn bounds(&self) -> Bounds {
-        Bounds { fetch_bytes_max: self.options.fetch_bytes_max }
+    /// The request that looks up series, names or values. It has one reader.
+    pub fn begin_lookup(&self, what: What, query: &LabelQuery) -> Request<Lookup> {
+        let (range, shards) = self.kept(query.range, query.shards.as_ref());
+        let query = LabelQuery { range, shards, ..query.clone() };
+        Request::new(
+            Box::new(move |view, plan, bounds| {
+                vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
+            }),
+            self.options.clone(),
+            self.shared.clone(),
+            self.asker.now_ms(),
+        )
     }
 
-    /// Drives reads to their end; again on a newer view while a change of the placement is on its way.
-    fn run<R: Reader>(&self, begin: impl Fn(Arc<View>, Plan, Bounds) -> Vec<R>) -> Vec<R> {
-        let deadline = self.asker.now_ms().saturating_add(self.options.timeout_ms);
-        let mut attempts = Attempts::until(deadline);
-        loop {
-            let view = (self.view)();
-            let mut readers = begin(view.clone(), self.plan(deadline), self.bounds());
-            let (to, from) = channel();
-            std::thread::scope(|scope| {
-                let mut shell = Shell {
-                    source: self,
-                    view: &view,
-                    scope,
-                    to,
-                    deadline,
-                    queued: Arc::default(),
-                    asked: BTreeMap::new(),
+    /// Performs a request's effects until it is over.
+    fn run<R: Reader>(&self, mut request: Request<R>) -> Vec<R> {
+        let (mailbox, events) = Mailbox::new(self.options.fetch_bytes_max);
+        std::thread::scope(|scope| {
+            let (mut effects, mut asked) = (Vec::new(), Vec::new());
+            while let Some(wake_at_ms) = request.wake_at_ms() {
+                // What has arrived is taken before any replica is found silent.
+                let first = match wake_at_ms.saturating_sub(self.asker.now_ms()) {
+                    0 => events.try_recv().ok(),
+                    wait_ms => events.recv_timeout(Duration::from_millis(wait_ms)).ok(),
                 };
-                shell.drive(&mut readers, &from);
-            });
-            let is_behind = readers.iter().any(R::is_behind);
-            let Some(after_ms) = attempts.again_after_ms(is_behind, self.asker.now_ms()) else {
-                return readers;
-            };
-            // Nothing more arrives, so this waits for the whole timeout.
-            let (_keep, none) = channel::<()>();
-            let _ = none.recv_timeout(Duration::from_millis(after_ms));
+                let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
+                for event in std::iter::once(first).chain(events.try_iter()) {
+                    if let Event::Chunk(_, bytes) = &event {
+                        mailbox.queued.fetch_sub(bytes.len() as u64, Ordering::Relaxed);
+                    }
+                    request.step(Now::at(self.asker.now_ms()), event, &mut effects);
+                }
+                let mut own = Vec::new();
+                for effect in effects.drain(..) {
+                    match effect {
+                        Effect::Ask { token, peer, request, timeout_ms } => {
+                            asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
+                        }
+                        Effect::Work(local) => own.push(local),
+                        Effect::Cancel => asked.clear(),
+                    }
+                }
+                if !own.is_empty() {
+                    let work = self.own_work(own, &mailbox);
+                    // With no peer to listen to meanwhile, no thread is needed. The system may also have no thread left.
+                    if asked.is_empty()
+                        || std::thread::Builder::new().spawn_scoped(scope, work.clone()).is_err()
+                    {
+                        work();
+                    }
+                }
+            }
+        });
+        request.finish()
+    }
+
+    /// Reads of the own replica, as a closure for any thread.
+    fn own_work(&self, all: Vec<Local>, mailbox: &Mailbox) -> impl Fn() + Clone + Send {
+        let all = Arc::new(Mutex::new(all));
+        move || {
+            for local in all.lock().drain(..) {
+                let mut inbox = mailbox.inbox(local.token);
+                let last = local.perform(&*self.replica, &|| self.asker.now_ms(), |chunk| inbox.put(chunk));
+                inbox.end(last);
+            }
         }
     }
 
@@ -243,10 +230,7 @@ impl<A: Asker> ClusterSource<A> {
     }
 
     fn lookup(&self, what: What, query: &LabelQuery) -> Lookup {
-        let (range, shards) = self.kept(query.range, query.shards.as_ref());
-        let query = &LabelQuery { range, shards, ..query.clone() };
-        let begin = |view, plan, bounds| vec![Lookup::new(view, what.clone(), query.clone(), plan, bounds)];
-        self.run(begin).pop().expect("BUG: a read without its reader")
+        self.run(self.begin_lookup(what, query)).pop().expect("BUG: a read without its reader")
     }
 
     /// Asks all other nodes, whatever they hold, and takes what comes of their answers. Gives the addresses of those that did not answer in full, and why.
@@ -254,10 +238,8 @@ impl<A: Asker> ClusterSource<A> {
         let view = (self.view)();
         let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
         let deadline = self.asker.now_ms().saturating_add(wait);
-        let request = Request { epoch: view.epoch(), timeout_ms: wait, body }.encode();
-        let (to, from) = channel();
-        let queued: Arc<AtomicU64> = Arc::default();
-        let bytes_max = self.options.fetch_bytes_max;
+        let request = Question { epoch: view.epoch(), timeout_ms: wait, body }.encode();
+        let (mailbox, from) = Mailbox::new(self.options.fetch_bytes_max);
         let (mut open, mut silent, mut handles) = (BTreeMap::new(), Vec::new(), Vec::new());
         let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
         for (number, (id, peer)) in (0..).zip(others) {
@@ -265,195 +247,40 @@ impl<A: Asker> ClusterSource<A> {
                 silent.push((peer.address.clone(), Why::Failed("it does not answer".to_owned())));
                 continue;
             }
-            let (to, queued) = (to.clone(), queued.clone());
-            let inbox = Inbox { to, reader: 0, number, queued, bytes_max, ended: false };
-            handles.push(self.asker.ask(*id, request.clone(), wait, inbox));
-            open.insert(number, &peer.address);
+            let token = Token { number, ..Token::default() };
+            handles.push(self.asker.ask(*id, request.clone(), wait, mailbox.inbox(token)));
+            open.insert(token, &peer.address);
         }
-        drop(to);
+        drop(mailbox);
         while !open.is_empty() {
             let left = Duration::from_millis(deadline.saturating_sub(self.asker.now_ms()));
-            let Ok(Arrived { number, what, .. }) = from.recv_timeout(left) else { break };
-            let why = match what {
-                Content::Chunk(bytes) => match Chunk::decode(&bytes) {
+            let Ok(event) = from.recv_timeout(left) else { break };
+            let (token, why) = match event {
+                Event::Chunk(token, bytes) => match Chunk::decode(&bytes) {
                     Ok(Chunk::End { .. }) => {
-                        open.remove(&number);
+                        open.remove(&token);
                         continue;
                     }
-                    Ok(Chunk::Refused(why)) => why,
+                    Ok(Chunk::Refused(why)) => (token, why),
                     Ok(chunk) => {
                         take(chunk);
                         continue;
                     }
-                    Err(malformed) => Why::Malformed(malformed.to_string()),
+                    Err(malformed) => (token, Why::Malformed(malformed.to_string())),
                 },
-                Content::Failed(why) => Why::Failed(why),
-                Content::Own(_) => continue,
+                Event::Failed(token, why) => (token, Why::Failed(why)),
+                Event::Own(..) | Event::Tick(_) => continue,
             };
             // A connection that ends behind the end of an answer is no failure.
-            silent.extend(open.remove(&number).map(|address| (address.clone(), why)));
+            silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
         }
         silent.extend(open.into_values().map(|address| (address.clone(), Why::TimedOut)));
         silent
     }
 
     fn selects(&self, selections: &[Selection]) -> Result<Vec<Set>, Error> {
-        let readers = self.run(|view, plan, bounds| {
-            let one = |s: &Selection| {
-                let (range, shards) = self.kept(s.range, s.shards.as_ref());
-                let selection = Selection { range, shards, ..s.clone() };
-                Select::new(view.clone(), selection, plan.clone(), bounds.clone())
-            };
-            selections.iter().map(one).collect()
-        });
-        let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
-        for (set, selection) in sets.iter().zip(selections) {
-            if !set.differing().is_empty() {
-                self.asker.differed(set.differing(), selection.range);
-            }
-        }
-        Ok(sets)
+        self.finish_selects(selections, self.run(self.begin_selects(selections)))
     }
-}
-
-/// One attempt at some reads.
-struct Shell<'s, 'e, A> {
-    source: &'e ClusterSource<A>,
-    view: &'e Arc<View>,
-    scope: &'s std::thread::Scope<'s, 'e>,
-    to: Sender<Arrived>,
-    deadline: u64,
-    queued: Arc<AtomicU64>,
-    asked: BTreeMap<(usize, u32), Asked>,
-}
-
-impl<'s, 'e, A: Asker> Shell<'s, 'e, A> {
-    fn drive<R: Reader>(&mut self, readers: &mut [R], from: &Receiver<Arrived>) {
-        let now = self.source.asker.now_ms();
-        let mut effects = Vec::new();
-        for (i, reader) in readers.iter_mut().enumerate() {
-            effects.extend(reader.step(now, Event::Tick).into_iter().map(|effect| (i, effect)));
-        }
-        self.perform(effects);
-        while readers.iter().any(|reader| !reader.is_done()) {
-            let now = self.source.asker.now_ms();
-            let open = readers.iter().filter(|reader| !reader.is_done());
-            let wake = open.map(|reader| reader.wake_at_ms()).min().unwrap_or(now);
-            let wait = Duration::from_millis(wake.saturating_sub(now));
-            let mut effects = Vec::new();
-            // What has arrived is taken before any replica is found silent.
-            match from.recv_timeout(wait) {
-                Ok(first) => {
-                    for arrived in std::iter::once(first).chain(from.try_iter()) {
-                        self.take(arrived, readers, &mut effects);
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    let now = self.source.asker.now_ms();
-                    for (i, reader) in readers.iter_mut().enumerate() {
-                        effects.extend(reader.step(now, Event::Tick).into_iter().map(|effect| (i, effect)));
-                    }
-                }
-                Err(RecvTimeoutError::Disconnected) => unreachable!("BUG: this end holds a sender"),
-            }
-            self.perform(effects);
-        }
-        self.release();
-    }
-
-    fn take<R: Reader>(&mut self, arrived: Arrived, readers: &mut [R], effects: &mut Vec<(usize, Effect)>) {
-        let Arrived { reader, number, what } = arrived;
-        let now = self.source.asker.now_ms();
-        if let Some(asked) = self.asked.get_mut(&(reader, number)) {
-            asked.silence_ms = asked.silence_ms.max(now.saturating_sub(asked.heard_ms));
-            asked.heard_ms = now;
-        }
-        let event = match what {
-            Content::Chunk(bytes) => {
-                self.queued.fetch_sub(bytes.len() as u64, Ordering::Relaxed);
-                Event::Chunk { number, bytes }
-            }
-            Content::Failed(why) => Event::Failed { number, why },
-            Content::Own(answer) => Event::Own { number, answer },
-        };
-        effects.extend(readers[reader].step(now, event).into_iter().map(|effect| (reader, effect)));
-    }
-
-    /// Requests go out before this node begins to work itself.
-    fn perform(&mut self, effects: Vec<(usize, Effect)>) {
-        let mut own = Vec::new();
-        for (reader, effect) in effects {
-            match effect {
-                Effect::Send { number, to, request, timeout_ms } => {
-                    let inbox = self.inbox(reader, number);
-                    if to == self.view.me {
-                        own.push(Work::Serve(inbox, request));
-                        continue;
-                    }
-                    *self.source.shared.0.lock().load.entry(to).or_default() += 1;
-                    let handle = self.source.asker.ask(to, request, timeout_ms, inbox);
-                    let now = self.source.asker.now_ms();
-                    let asked =
-                        Asked { node: to, since_ms: now, heard_ms: now, silence_ms: 0, _handle: handle };
-                    self.asked.insert((reader, number), asked);
-                }
-                Effect::Own(ask) => own.push(Work::Read(reader, ask)),
-            }
-        }
-        if own.is_empty() {
-            return;
-        }
-        let (source, view, deadline, to) = (self.source, self.view, self.deadline, self.to.clone());
-        let is_alone = self.asked.is_empty();
-        let own = Arc::new(Mutex::new(own.into_iter()));
-        let next = move || own.lock().next();
-        let work = move || {
-            let now_ms = || source.asker.now_ms();
-            let expired = || source.asker.now_ms() >= deadline;
-            while let Some(work) = next() {
-                match work {
-                    Work::Read(reader, ask) => {
-                        let threads = source.options.threads;
-                        let answer = ask.perform(view, &*source.replica, threads, &expired);
-                        // If the reader has gone, the answer is not needed.
-                        let _ = to.send(Arrived { reader, number: ask.number, what: Content::Own(answer) });
-                    }
-                    Work::Serve(mut inbox, request) => {
-                        let emit = &mut |chunk| inbox.put(chunk);
-                        let _ = serve(view, &*source.replica, &request, 1, &now_ms, emit);
-                    }
-                }
-            }
-        };
-        // With no peer to listen to meanwhile, no thread is needed. The system may also have no thread left.
-        if is_alone || std::thread::Builder::new().spawn_scoped(self.scope, work.clone()).is_err() {
-            work();
-        }
-    }
-
-    fn inbox(&self, reader: usize, number: u32) -> Inbox {
-        let (to, queued) = (self.to.clone(), self.queued.clone());
-        Inbox { to, reader, number, queued, bytes_max: self.source.options.fetch_bytes_max, ended: false }
-    }
-
-    /// What is still under way is not needed.
-    fn release(&mut self) {
-        let now = self.source.asker.now_ms();
-        let Experience { patience, load } = &mut *self.source.shared.0.lock();
-        for asked in std::mem::take(&mut self.asked).into_values() {
-            if let Some(load) = load.get_mut(&asked.node) {
-                *load = load.saturating_sub(1);
-            }
-            // A peer that never answered was at least this slow.
-            let silence = if asked.heard_ms == asked.since_ms { now - asked.since_ms } else { 0 };
-            patience.note(asked.silence_ms.max(silence));
-        }
-    }
-}
-
-enum Work {
-    Read(usize, OwnAsk),
-    Serve(Inbox, Vec<u8>),
 }
 
 impl<A: Asker> Source for ClusterSource<A> {

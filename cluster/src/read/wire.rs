@@ -30,7 +30,7 @@ pub(super) const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// A request to a replica.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct Question {
     /// The sender's placement.
     pub epoch: u64,
     /// How long the sender waits.
@@ -151,7 +151,7 @@ pub(super) fn push_digest(out: &mut Vec<u8>, id: SeriesId, digest: u64) {
     out.extend_from_slice(&digest.to_le_bytes());
 }
 
-impl Request {
+impl Question {
     /// To bytes. A selection or query without shards asks for none.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
@@ -219,7 +219,7 @@ impl Request {
     }
 
     /// Decodes untrusted bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<Question, Malformed> {
         let mut r = Reader::new(bytes, "read request");
         let bad = r.malformed();
         if bytes.len() > CHUNK_BYTES_MAX || r.u8()? != VERSION {
@@ -272,7 +272,7 @@ impl Request {
             _ => return Err(bad),
         };
         r.end()?;
-        Ok(Request { epoch, timeout_ms, body })
+        Ok(Question { epoch, timeout_ms, body })
     }
 }
 
@@ -566,7 +566,7 @@ mod tests {
         let page = PAGE.replace(' ', "");
         let group = Group { shard: Shard(2), labels: true, series: vec![SeriesId(1)] };
         let body = Body::Fetch { range: TimeRange::new(0, 60_000), groups: vec![group] };
-        let fetch = hex(&Request { epoch: 5, timeout_ms: 1000, body }.encode());
+        let fetch = hex(&Question { epoch: 5, timeout_ms: 1000, body }.encode());
         assert!(page.contains(&fetch), "{fetch}");
         let end = hex(&Chunk::End { truncated: false, warnings: vec![], count: 1 }.encode());
         assert!(page.contains(&format!("`{end}`")), "{end}");

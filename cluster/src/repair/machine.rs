@@ -7,10 +7,11 @@ use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, Local};
 use crate::faults::{Mistake, planted};
+use crate::machine::{self, Level, Machine, Now};
 use crate::placement::{NodeId, Phase};
 use crate::quorum::{Consistency, readers};
 use crate::view::{Health, View};
-use model::{Damage, Shard, TimeRange, Timestamp};
+use model::{Damage, Shard, TimeRange};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -69,44 +70,19 @@ impl Default for Options {
     }
 }
 
-/// The time.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    /// Monotonic.
-    pub ms: u64,
-    /// The wall clock: which windows there are to compare.
-    pub wall: Timestamp,
-}
+/// What happens to repair. It needs several ticks a second.
+pub type Event = machine::Event<Done, Notice>;
 
-/// Something happened.
+/// What repair asks for. Peers answer by [`super::serve`], and [`super::perform`] does the work.
+pub type Effect = machine::Effect<Local, Copied>;
+
+/// The complete ones among the copies that this node makes, each with [`crate::placement::Placement::changed`].
+pub type Copied = Vec<(Shard, u64)>;
+
+/// News for repair.
 #[derive(Clone, Debug)]
-pub enum Event {
-    /// Time has passed. Several times a second.
-    Tick,
-    /// There is a new view; the first event.
-    View(Arc<View>),
-    /// A peer has answered [`Effect::Ask`].
-    Answer {
-        /// Of the question.
-        token: u64,
-        /// The reply's bytes.
-        reply: Vec<u8>,
-    },
-    /// A peer could not be asked, or did not answer in time.
-    Failed {
-        /// Of the question.
-        token: u64,
-        /// For people.
-        why: String,
-    },
-    /// [`Effect::Work`] has been done.
-    Done {
-        /// Of the work.
-        token: u64,
-        /// What came of it.
-        done: Done,
-    },
-    /// What could come as files of a copy that this node makes has come: [`crate::bootstrap::Effect::Filled`]. Its passes may begin. The view with the
+pub enum Notice {
+    /// What could come as files of a copy that this node makes has come: [`crate::bootstrap::Report::Filled`]. Its passes may begin. The view with the
     /// move may be heard of before or after this.
     Filled {
         /// Of which shard.
@@ -123,50 +99,6 @@ pub enum Event {
         /// Whose differs from the own one; `None` if that is not known.
         peer: Option<NodeId>,
     },
-}
-
-/// Something is to be done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Send a question; what comes of it is [`Event::Answer`] or [`Event::Failed`].
-    Ask {
-        /// Names it.
-        token: u64,
-        /// The peer to send to.
-        peer: NodeId,
-        /// For [`super::serve`] over there.
-        request: Vec<u8>,
-        /// How long to wait.
-        timeout_ms: u32,
-    },
-    /// Do [`super::perform`] where blocking is allowed; what comes of it is [`Event::Done`].
-    Work {
-        /// Names it.
-        token: u64,
-        /// What.
-        local: Local,
-    },
-    /// These copies are complete, of all that this node makes: each shard with [`crate::placement::Placement::changed`]. For
-    /// [`crate::control::Event::Copied`].
-    Copied(Vec<(Shard, u64)>),
-    /// Tell people.
-    Log {
-        /// How loud.
-        level: Level,
-        /// What.
-        text: String,
-    },
-}
-
-/// How loud a message is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    /// It went well.
-    Info,
-    /// Worth a look.
-    Warn,
-    /// A human must look.
-    Error,
 }
 
 /// How far repair is, and what it has found since it began.
@@ -304,6 +236,46 @@ pub struct Repair {
     progress: Progress,
 }
 
+impl Machine for Repair {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Tick => self.tick(now, effects),
+            Event::View(view) => self.see(now, view),
+            Event::Answer { token, reply } => {
+                let waits =
+                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
+                if let Some(mut running) = self.take(waits) {
+                    self.allowance -= i64::try_from(reply.len()).unwrap_or(i64::MAX);
+                    let reply = Reply::decode(&reply);
+                    let Some(reply) = self.put_off(now, &mut running, reply) else {
+                        self.running.insert(running.pull.shard, running);
+                        return self.end(now, effects);
+                    };
+                    let next = match reply {
+                        Ok(reply) => running.pull.answered(reply),
+                        Err(e) => Next::Failed(Fault::Lie(e.to_string())),
+                    };
+                    self.proceed(now, running.pull, next, effects);
+                }
+            }
+            Event::Failed { token, why } => {
+                let waits =
+                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
+                if let Some(running) = self.take(waits) {
+                    self.proceed(now, running.pull, Next::Failed(Fault::Away(why)), effects);
+                }
+            }
+            Event::Done { token, done } => self.done(now, token, done, effects),
+            Event::Notice(Notice::Filled { shard, since }) => drop(self.filled.insert(shard, since)),
+            Event::Notice(Notice::Suspect { shard, range, peer }) => self.suspect(shard, range, peer),
+        }
+        self.end(now, effects);
+    }
+}
+
 impl Repair {
     /// Of a node that has just started. `tokens_from` names the first question, so that late answers to an earlier life are not taken for
     /// answers of this one.
@@ -366,42 +338,6 @@ impl Repair {
         }
     }
 
-    /// The next step.
-    pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
-        match event {
-            Event::Tick => self.tick(now, effects),
-            Event::View(view) => self.see(now, view),
-            Event::Answer { token, reply } => {
-                let waits =
-                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
-                if let Some(mut running) = self.take(waits) {
-                    self.allowance -= i64::try_from(reply.len()).unwrap_or(i64::MAX);
-                    let reply = Reply::decode(&reply);
-                    let Some(reply) = self.put_off(now, &mut running, reply) else {
-                        self.running.insert(running.pull.shard, running);
-                        return self.end(now, effects);
-                    };
-                    let next = match reply {
-                        Ok(reply) => running.pull.answered(reply),
-                        Err(e) => Next::Failed(Fault::Lie(e.to_string())),
-                    };
-                    self.proceed(now, running.pull, next, effects);
-                }
-            }
-            Event::Failed { token, why } => {
-                let waits =
-                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
-                if let Some(running) = self.take(waits) {
-                    self.proceed(now, running.pull, Next::Failed(Fault::Away(why)), effects);
-                }
-            }
-            Event::Done { token, done } => self.done(now, token, done, effects),
-            Event::Filled { shard, since } => drop(self.filled.insert(shard, since)),
-            Event::Suspect { shard, range, peer } => self.suspect(shard, range, peer),
-        }
-        self.end(now, effects);
-    }
-
     /// Whether the passes of a copy may begin.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
         // A node that had a copy before gets no files.
@@ -425,7 +361,7 @@ impl Repair {
             .collect();
         if self.copied != copied {
             self.copied.clone_from(&copied);
-            effects.push(Effect::Copied(copied));
+            effects.push(Effect::Report(copied));
         }
     }
 

@@ -40,6 +40,6 @@ mod tests;
 mod windows;
 mod work;
 
-pub use machine::{Effect, Event, Level, Now, Options, Progress, Repair};
+pub use machine::{Copied, Effect, Event, Notice, Options, Progress, Repair};
 pub use message::{EXPORT_BYTES_MAX, Reply, Request};
 pub use work::{Done, Local, perform, serve};

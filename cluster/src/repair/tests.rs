@@ -1,6 +1,7 @@
 use super::message::{Ask, Seen};
 use super::windows::WINDOW_MS;
 use super::*;
+use crate::machine::{Level, Machine as _, Now};
 use crate::placement::{Change, NodeId};
 use crate::testing::{self, Memory};
 use crate::view::{Health, View};
@@ -124,7 +125,7 @@ impl Net {
         self.nodes[node].repair.step(now, event, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Copied(copied) => self.nodes[node].copied = copied,
+                Effect::Report(copied) => self.nodes[node].copied = copied,
                 Effect::Ask { token, peer, request, timeout_ms } => {
                     assert_eq!(timeout_ms, options().timeout_ms);
                     let to = (peer.0 - 1) as usize;
@@ -163,7 +164,7 @@ impl Net {
                     serve(&node.view, &node.replica, who, &request, &mut |reply| replies.push(reply))
                         .unwrap();
                 if let Some(suspect) = suspect {
-                    self.step(to, suspect);
+                    self.step(to, Event::Notice(suspect));
                 }
                 let mut reply = replies.pop().unwrap();
                 assert!(replies.is_empty());
@@ -180,7 +181,7 @@ impl Net {
             }
             Message::Answer { to, token, reply } => {
                 if self.nodes[to].up {
-                    self.step(to, Event::Answer { token, reply });
+                    self.step(to, Event::Answer { token, reply: reply.into() });
                 }
             }
             Message::Fails { to, token } => {
@@ -600,7 +601,10 @@ fn a_reported_difference_is_repaired_before_its_round() {
     put(&net, &all, 3, old, 3.0, 0b110);
     let shard = id(3).shard(SHARDS);
     let holder = net.holders(shard)[0];
-    net.step(holder, Event::Suspect { shard, range: TimeRange::new(old - 5, old + 5), peer: None });
+    net.step(
+        holder,
+        Event::Notice(Notice::Suspect { shard, range: TimeRange::new(old - 5, old + 5), peer: None }),
+    );
     net.run(5_000);
     assert!(net.converged(&all));
 }
@@ -660,7 +664,10 @@ fn who_is_asked_for_a_window_looks_at_it_as_well() {
     put(&net, &all, 3, old, 3.0, 0b01);
     put(&net, &all, 3, old + 1, 4.0, 0b10);
     let shard = id(3).shard(SHARDS);
-    net.step(0, Event::Suspect { shard, range: TimeRange::new(old - 5, old + 5), peer: None });
+    net.step(
+        0,
+        Event::Notice(Notice::Suspect { shard, range: TimeRange::new(old - 5, old + 5), peer: None }),
+    );
     net.run(5_000);
     assert!(net.converged(&all), "one side was told, and both are equal");
 }
@@ -716,7 +723,7 @@ impl Alone {
             }
             Ask::Export { .. } => panic!("everything is here"),
         };
-        self.step(Event::Answer { token, reply: reply.encode() });
+        self.step(Event::Answer { token, reply: reply.encode().into() });
     }
 }
 
@@ -735,7 +742,11 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
         // In the midst of recent windows, and of old ones.
         if [10, 500].contains(&leaves.len()) && heard.last() != Some(&leaves.len()) {
             heard.push(leaves.len());
-            alone.step(Event::Suspect { shard: Shard(0), range: suspect(heard.len() as i64), peer: None });
+            alone.step(Event::Notice(Notice::Suspect {
+                shard: Shard(0),
+                range: suspect(heard.len() as i64),
+                peer: None,
+            }));
         }
         alone.answer(token, &request.ask);
     }
@@ -760,7 +771,7 @@ fn of_reported_differences_the_newest_comes_first_and_nothing_that_may_be_under_
     let (token, request) = alone.next().unwrap();
     let hour = |ago: i64| TimeRange::new(WALL - ago * 3_600_000, WALL - ago * 3_600_000 + 1);
     for ago in [500, 100, 700, 0, 300] {
-        alone.step(Event::Suspect { shard: Shard(0), range: hour(ago), peer: None });
+        alone.step(Event::Notice(Notice::Suspect { shard: Shard(0), range: hour(ago), peer: None }));
     }
     alone.answer(token, &request.ask);
     let mut leaves = Vec::new();
@@ -883,7 +894,7 @@ fn what_is_about_to_expire_is_not_compared_whoever_says_how_long_it_is_kept() {
                     };
                     oldest = ranges.iter().map(|range| range.min.0).min().unwrap().min(oldest);
                     let seen = Seen { digest: Digest::default(), damaged: false };
-                    Event::Answer { token, reply: Reply::Digests(vec![seen; ranges.len()]).encode() }
+                    Event::Answer { token, reply: Reply::Digests(vec![seen; ranges.len()]).encode().into() }
                 }
                 Effect::Work { token, local: Local::Digests { ranges, .. } } => {
                     Event::Done { token, done: Done::Digests(vec![Digest::default(); ranges.len()]) }
@@ -909,7 +920,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     let placement = view.placement.change(&[begin]).unwrap();
     let since = placement.changed(shard);
     // It may be heard of before the move is; what was said of another move counts for nothing.
-    net.step(to, Event::Filled { shard, since: since - 1 });
+    net.step(to, Event::Notice(Notice::Filled { shard, since: since - 1 }));
     for node in 0..3 {
         let me = NodeId(node as u128 + 1);
         let view = Arc::new(View { me, placement: placement.clone(), ..(*view).clone() });
@@ -921,7 +932,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     net.run(2 * options().old_interval_ms);
     assert!(net.nodes[to].copied.is_empty());
     assert_eq!(digest(&net, to), Digest::default(), "rows are pulled that come as files");
-    net.step(to, Event::Filled { shard, since });
+    net.step(to, Event::Notice(Notice::Filled { shard, since }));
     net.run(40_000);
     assert_eq!(net.nodes[to].copied, complete);
     assert_eq!(digest(&net, to), digest(&net, net.holders(shard)[0]));
@@ -930,7 +941,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     net.start(to);
     net.run(40_000);
     assert_eq!(net.nodes[to].repair.progress(net.now()).copied, 0);
-    net.step(to, Event::Filled { shard, since });
+    net.step(to, Event::Notice(Notice::Filled { shard, since }));
     net.run(40_000);
     assert_eq!(net.nodes[to].repair.progress(net.now()).copied, 1);
 }

@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::machine::Event;
+use super::machine::Notice;
 use super::message::{Ask, EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, Reply, Request, Seen};
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
@@ -289,14 +289,14 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
 /// replica holds, and under which placement. A question that makes no sense is an error, for the connection to end.
 ///
 /// A peer that asks for the series of a window has seen that the two copies differ there. Its one may be the one that has more, so that is
-/// [`Event::Suspect`] here, and both sides are equal after one round instead of two.
+/// [`Notice::Suspect`] here, and both sides are equal after one round instead of two.
 pub fn serve(
     view: &View,
     replica: &dyn Replica,
     from: NodeId,
     request: &[u8],
     emit: &mut dyn FnMut(Vec<u8>),
-) -> Result<Option<Event>, Malformed> {
+) -> Result<Option<Notice>, Malformed> {
     let request = Request::decode(request)?;
     let shard = request.shard;
     let differs = match &request.ask {
@@ -306,7 +306,7 @@ pub fn serve(
     let reply = answer(view, replica, request);
     let suspect = differs.filter(|_| matches!(reply, Reply::Series { .. }));
     emit(reply.encode());
-    Ok(suspect.map(|range| Event::Suspect { shard, range, peer: Some(from) }))
+    Ok(suspect.map(|range| Notice::Suspect { shard, range, peer: Some(from) }))
 }
 
 fn answer(view: &View, replica: &dyn Replica, request: Request) -> Reply {

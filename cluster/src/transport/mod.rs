@@ -84,6 +84,11 @@ impl Kind {
         }
     }
 
+    /// Whether it is answered in chunks.
+    pub fn is_streamed(self) -> bool {
+        matches!(self.lane(), Lane::Bulk | Lane::Files)
+    }
+
     fn lane(self) -> Lane {
         match self {
             Kind::Raft | Kind::Control => Lane::Control,

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A [`Request`] is one batch on its way; for each placement under which it is tried it has a [`Coordinator`]. A [`Receiver`] answers the frames of all
-//! senders. None of them does any I/O, the shell moves bytes between them. A frame has the rows of all shards that its receiver holds ([`crate::rows`]); a series has a number in it, which the
+//! senders. None of them does any I/O, the node moves bytes between them. A frame has the rows of all shards that its receiver holds ([`crate::rows`]); a series has a number in it, which the
 //! sender's [`Dictionary`] gives out and a [`Mirror`] at the receiver keeps.
 //!
 //! Invariants
@@ -39,4 +39,4 @@ pub use exemplars::{by_node, decode_exemplars, encode_exemplars};
 pub use frame::{Header, Refused, Reply};
 pub use pieces::{Most, Piece, encode_sections, pieces};
 pub use receiver::{Received, Receiver};
-pub use request::{Effect, Event, Now, Request, Taken, Terms, Try};
+pub use request::{Effect, Event, Request, Taken, Terms, Try};

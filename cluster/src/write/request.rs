@@ -1,7 +1,7 @@
 //! One [`Sink::append`](model::Sink::append), from its rows to the answer of the last replica.
 //!
 //! ```text
-//!                               ┌─ the cluster knows of no data yet ─► Note ─► Noted ─┐
+//!                               ┌─ the cluster knows of no data yet ► Note ► Changed ─┐
 //!                               │                                                     ▼
 //! begin ─► Append ─► Appended ──┴─► Send ─► Reply, Failed, Durable ─► Answer ─► Keep (hints)
 //!            ▲                       │                  │
@@ -22,6 +22,7 @@ use super::{
     Bounds, Context, Coordinator, Dictionary, Local, Missed, Most, Outgoing, Piece, Session, pieces,
 };
 use crate::faults::{Mistake, planted};
+use crate::machine::{Machine, Now};
 use crate::placement::NodeId;
 use crate::quorum::Consistency;
 use crate::view::View;
@@ -46,16 +47,8 @@ pub struct Terms {
     pub session: Session,
     /// What fits into a frame.
     pub most: Most,
-}
-
-/// What is so at the time of an event.
-pub struct Now<'a> {
-    /// The cluster, as this node sees it.
-    pub view: &'a Arc<View>,
-    /// How long the request may still take.
-    pub left_ms: u32,
-    /// Requests that are answered, and wait for slow replicas, hold too much memory.
-    pub is_crowded: bool,
+    /// When the request must be over.
+    pub deadline_ms: u64,
 }
 
 /// A try to write a part of the request.
@@ -96,10 +89,12 @@ pub enum Event {
         /// It, or this node, has too much to do.
         is_busy: bool,
     },
-    /// What became of [`Effect::Note`].
-    Noted(Result<(), ()>),
+    /// [`Effect::Note`] has failed. When it succeeds, the view changes.
+    NotNoted,
     /// The view is another one.
-    Changed,
+    Changed(Arc<View>),
+    /// Answered requests that wait for slow replicas hold too much memory. These replicas get hints instead.
+    Crowded,
     /// The time is up.
     Late,
 }
@@ -122,6 +117,8 @@ pub enum Effect {
 /// One request.
 pub struct Request {
     terms: Terms,
+    /// The newest view that the request was given.
+    view: Arc<View>,
     /// More than one if the rows do not fit into a frame.
     parts: Vec<Portion>,
     /// How many of them have come out. They go out one after the other, so that all of them need no more room in the queues to other nodes than one.
@@ -130,6 +127,7 @@ pub struct Request {
     outcome: Result<(), Error>,
     gate: Gate,
     is_late: bool,
+    is_crowded: bool,
 }
 
 /// Whether anything may go out.
@@ -211,84 +209,11 @@ fn moved() -> Error {
     Error::Busy { reason: "the cluster is changing its placement", retry_after_s: 1 }
 }
 
-impl Request {
-    /// Begins with the series of `batch` whose indices are in `only`, or all of them.
-    pub fn begin(
-        terms: Terms,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        now: &Now<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Request {
-        let part = |batch, only, whole| Portion {
-            batch,
-            only,
-            whole,
-            copies: Copies::Own { view: now.view.clone(), durable: None },
-            taken: Taken::default(),
-            is_data: false,
-            held: Vec::new(),
-            stage: Stage::Appending,
-            tries: 0,
-            attempts: 1,
-            is_busy: false,
-        };
-        let parts = match pieces(batch, only, &terms.most) {
-            None => vec![part(batch.clone(), only.map(<[u32]>::to_vec), None)],
-            Some(pieces) => {
-                pieces.into_iter().map(|Piece { batch, series }| part(batch, None, Some(series))).collect()
-            }
-        };
-        let mut request =
-            Request { terms, parts, decided: 0, outcome: Ok(()), gate: Gate::Appending, is_late: false };
-        (0..request.parts.len()).for_each(|at| request.begin_part(at, now, effects));
-        request
-    }
+impl Machine for Request {
+    type Event = Event;
+    type Effect = Effect;
 
-    /// Tries to write a part under the placement that there is now.
-    fn begin_part(&mut self, at: usize, now: &Now<'_>, effects: &mut Vec<Effect>) {
-        let (terms, part) = (&self.terms, &mut self.parts[at]);
-        part.copies = if now.view.is_alone() {
-            Copies::Own { view: now.view.clone(), durable: None }
-        } else {
-            let namespace = now.view.namespaces.get("default").copied().unwrap_or_default();
-            let context = Context {
-                view: now.view.clone(),
-                bounds: terms.bounds,
-                consistency: terms.consistency.unwrap_or(namespace.write),
-                dictionary: terms.dictionary.clone(),
-                session: terms.session,
-                timeout_ms: now.left_ms,
-            };
-            Copies::Many(Box::new(Coordinator::begin(context, &part.batch, part.only.as_deref())))
-        };
-        part.tries += 1;
-        part.stage = Stage::Appending;
-        effects.push(Effect::Append(Try { part: at, number: part.tries }));
-    }
-
-    /// Appends to the own replica what belongs there.
-    ///
-    /// # Errors
-    /// As [`model::Sink::append`].
-    pub fn append(&self, what: Try, replica: &dyn Replica) -> Result<Appended, Error> {
-        let part = &self.parts[what.part];
-        match &part.copies {
-            Copies::Own { .. } => replica.append(&part.batch, part.only.as_deref()),
-            Copies::Many(coordinator) => match coordinator.local() {
-                (_, []) => Ok(Appended {
-                    durable: Box::pin(std::future::ready(Ok(()))),
-                    written: Written::default(),
-                    unknown: Vec::new(),
-                    rejected: Vec::new(),
-                }),
-                (batch, series) => replica.append_replicated(batch, Some(series), coordinator.view().deleted),
-            },
-        }
-    }
-
-    /// Something has happened.
-    pub fn step(&mut self, now: &Now<'_>, event: Event, effects: &mut Vec<Effect>) {
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         if self.gate == Gate::Shut {
             return;
         }
@@ -297,7 +222,7 @@ impl Request {
             | Event::Durable(of, _)
             | Event::Reply(of, ..)
             | Event::Failed { of, .. } => Some(*of),
-            Event::Noted(_) | Event::Changed | Event::Late => None,
+            Event::NotNoted | Event::Changed(_) | Event::Crowded | Event::Late => None,
         };
         if let Some(Try { part, number }) = try_of
             && self.parts[part].tries != number
@@ -330,8 +255,12 @@ impl Request {
                 }
                 self.advance(of.part, now, effects);
             }
-            Event::Noted(Ok(())) | Event::Changed => self.changed(now, effects),
-            Event::Noted(Err(())) => self.not_noted(effects),
+            Event::Changed(view) => {
+                self.view = view;
+                self.changed(now, effects);
+            }
+            Event::Crowded => self.is_crowded = true,
+            Event::NotNoted => self.not_noted(effects),
             Event::Late => {
                 self.is_late = true;
                 self.not_noted(effects);
@@ -344,14 +273,93 @@ impl Request {
             }
         }
     }
+}
 
-    fn appended(
-        &mut self,
-        at: usize,
-        result: Result<Taken, Error>,
-        now: &Now<'_>,
+impl Request {
+    /// Begins with the series of `batch` whose indices are in `only`, or all of them.
+    pub fn begin(
+        terms: Terms,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+        view: Arc<View>,
+        now: Now,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> Request {
+        let part = |batch, only, whole| Portion {
+            batch,
+            only,
+            whole,
+            copies: Copies::Own { view: view.clone(), durable: None },
+            taken: Taken::default(),
+            is_data: false,
+            held: Vec::new(),
+            stage: Stage::Appending,
+            tries: 0,
+            attempts: 1,
+            is_busy: false,
+        };
+        let parts = match pieces(batch, only, &terms.most) {
+            None => vec![part(batch.clone(), only.map(<[u32]>::to_vec), None)],
+            Some(pieces) => {
+                pieces.into_iter().map(|Piece { batch, series }| part(batch, None, Some(series))).collect()
+            }
+        };
+        let mut request = Request {
+            terms,
+            view,
+            parts,
+            decided: 0,
+            outcome: Ok(()),
+            gate: Gate::Appending,
+            is_late: false,
+            is_crowded: false,
+        };
+        (0..request.parts.len()).for_each(|at| request.begin_part(at, now, effects));
+        request
+    }
+
+    /// Tries to write a part under the placement that there is now.
+    fn begin_part(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
+        let (terms, part) = (&self.terms, &mut self.parts[at]);
+        part.copies = if self.view.is_alone() {
+            Copies::Own { view: self.view.clone(), durable: None }
+        } else {
+            let context = Context {
+                view: self.view.clone(),
+                bounds: terms.bounds,
+                consistency: terms.consistency.unwrap_or(self.view.namespace().write),
+                dictionary: terms.dictionary.clone(),
+                session: terms.session,
+                timeout_ms: u32::try_from(terms.deadline_ms.saturating_sub(now.ms)).unwrap_or(u32::MAX),
+            };
+            Copies::Many(Box::new(Coordinator::begin(context, &part.batch, part.only.as_deref())))
+        };
+        part.tries += 1;
+        part.stage = Stage::Appending;
+        effects.push(Effect::Append(Try { part: at, number: part.tries }));
+    }
+
+    /// Appends to the own replica what belongs there.
+    ///
+    /// # Errors
+    /// As [`model::Sink::append`].
+    pub fn append(&self, what: Try, replica: &dyn Replica) -> Result<Appended, Error> {
+        let part = &self.parts[what.part];
+        match &part.copies {
+            Copies::Own { .. } => replica.append(&part.batch, part.only.as_deref()),
+            Copies::Many(coordinator) => match coordinator.local() {
+                (_, []) => Ok(Appended {
+                    durable: Box::pin(std::future::ready(Ok(()))),
+                    written: Written::default(),
+                    unknown: Vec::new(),
+                    rejected: Vec::new(),
+                }),
+                (batch, series) => replica.append_replicated(batch, Some(series), coordinator.view().deleted),
+            },
+        }
+    }
+
+    fn appended(&mut self, at: usize, result: Result<Taken, Error>, now: Now, effects: &mut Vec<Effect>) {
         let part = &mut self.parts[at];
         let mut taken = match (&mut part.copies, result) {
             (Copies::Own { .. }, Ok(taken)) => taken,
@@ -392,9 +400,9 @@ impl Request {
     }
 
     /// The own replica has everything.
-    fn open(&mut self, now: &Now<'_>, effects: &mut Vec<Effect>) {
+    fn open(&mut self, now: Now, effects: &mut Vec<Effect>) {
         // What was all refused, or is only metadata, must not settle the placement: it would be for nothing.
-        let is_first = !now.view.has_data && self.parts.iter().any(|part| part.is_data);
+        let is_first = !self.view.has_data && self.parts.iter().any(|part| part.is_data);
         if !is_first || planted(Mistake::SkipNote) {
             self.gate = Gate::Open;
             return self.release(0, now, effects);
@@ -413,22 +421,22 @@ impl Request {
         }
     }
 
-    fn changed(&mut self, now: &Now<'_>, effects: &mut Vec<Effect>) {
-        if self.gate == Gate::Noting && now.view.has_data {
+    fn changed(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.gate == Gate::Noting && self.view.has_data {
             self.gate = Gate::Open;
             self.release(0, now, effects);
         }
         for at in 0..self.parts.len() {
-            if matches!(self.parts[at].stage, Stage::Awaiting(epoch) if epoch <= now.view.epoch()) {
+            if matches!(self.parts[at].stage, Stage::Awaiting(epoch) if epoch <= self.view.epoch()) {
                 self.begin_part(at, now, effects);
             }
         }
     }
 
     /// It is the turn of this part.
-    fn release(&mut self, at: usize, now: &Now<'_>, effects: &mut Vec<Effect>) {
+    fn release(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
         let part = &mut self.parts[at];
-        if now.view.epoch() > part.copies.view().epoch() && !planted(Mistake::KeepPlacement) {
+        if self.view.epoch() > part.copies.view().epoch() && !planted(Mistake::KeepPlacement) {
             // Other nodes may hold the shards by now. A node that copies a shard relies on it that these have the rows.
             return self.begin_part(at, now, effects);
         }
@@ -440,9 +448,9 @@ impl Request {
     }
 
     /// Looks how a part stands.
-    fn advance(&mut self, at: usize, now: &Now<'_>, effects: &mut Vec<Effect>) {
+    fn advance(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
         let (is_late, part) = (self.is_late, &mut self.parts[at]);
-        let is_given_up = is_late || part.stage == Stage::Decided && now.is_crowded;
+        let is_given_up = is_late || part.stage == Stage::Decided && self.is_crowded;
         if let (Stage::Out | Stage::Decided, true, Copies::Many(coordinator)) =
             (part.stage, is_given_up, &mut part.copies)
         {
@@ -454,7 +462,7 @@ impl Request {
                 Some(newer) if part.attempts < ATTEMPTS && !is_late => {
                     part.attempts += 1;
                     part.stage = Stage::Awaiting(newer);
-                    if newer <= now.view.epoch() {
+                    if newer <= self.view.epoch() {
                         self.begin_part(at, now, effects);
                     }
                 }
@@ -482,7 +490,7 @@ impl Request {
     }
 
     /// This is what becomes of a part. The next one may go out.
-    fn decide(&mut self, at: usize, outcome: Result<(), Error>, now: &Now<'_>, effects: &mut Vec<Effect>) {
+    fn decide(&mut self, at: usize, outcome: Result<(), Error>, now: Now, effects: &mut Vec<Effect>) {
         self.parts[at].stage = Stage::Decided;
         self.decided += 1;
         if at == 0 || !planted(Mistake::FirstPartOnly) {
@@ -530,7 +538,12 @@ impl Request {
         self.parts.iter().all(|part| part.stage == Stage::Over)
     }
 
-    /// Whether [`Event::Changed`] may help. It is of no use at other times.
+    /// The newest view that the request was given. A newer one must be given before any other event.
+    pub fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// Whether the request waits for [`Event::Changed`].
     pub fn awaits_view(&self) -> bool {
         let awaits = |part: &Portion| matches!(part.stage, Stage::Awaiting(_));
         self.gate == Gate::Noting || self.parts.iter().any(awaits)

@@ -2,7 +2,7 @@
 
 use cluster::placement::NodeId;
 use cluster::quorum::Consistency;
-use cluster::read::{Bounds, Effect, Event, Lookup, Plan, Request, Select, What, serve};
+use cluster::read::{Bounds, Effect, Event, Lookup, Plan, Question, Select, What, serve};
 use disk::CrashVfs;
 use model::{
     Batch, BatchSeries, LabelQuery, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
@@ -94,9 +94,9 @@ impl Run {
 
 /// A request; or parts of answers, each with a byte in front that says to which request.
 pub fn check(bytes: &[u8]) -> bool {
-    let request = Request::decode(bytes);
+    let request = Question::decode(bytes);
     if let Ok(request) = &request {
-        let again = Request::decode(&request.encode()).expect("what was encoded decodes");
+        let again = Question::decode(&request.encode()).expect("what was encoded decodes");
         assert_eq!(again.encode(), request.encode());
     }
     let found = [false, true].map(|lookup| {

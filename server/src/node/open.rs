@@ -62,7 +62,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: id.disk,
         shards: id.shards,
     });
-    let starting = cluster::node::start(options, vfs.clone(), existing).await.map_err(explained)?;
+    let starting = cluster::runtime::start(options, vfs.clone(), existing).await.map_err(explained)?;
     let handle = starting.handle();
     app.identified(handle.clone());
     let boot = starting.joined().await.map_err(explained)?;
@@ -191,10 +191,11 @@ fn cluster_options(
     options.version = VERSION;
     options.write_timeout = config.limits.write_timeout;
     options.read_timeout = config.limits.query_timeout;
-    options.hints_bytes_max = config.limits.hint_bytes_max.0;
-    options.hints_age_max = config.hints_expire;
+    options.hints.bytes_max = config.limits.hint_bytes_max.0;
+    options.hints.node_bytes_max = options.hints.bytes_max / 2;
+    options.hints.age_max_ms = config.hints_expire.as_millis() as u64;
     options.fetch_bytes_max = config.limits.query_fetch_bytes_max.0;
-    options.repair_interval = config.repair_interval;
+    options.repair.recent_interval_ms = config.repair_interval.as_millis() as u64;
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
     options.rejoin = config.rejoin;

@@ -72,13 +72,14 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
 }
 
 fn one(seed: u64, trace: bool) -> Result<ExitCode> {
+    tests::sim::trace::capture_log();
     let report = tests::sim::run(seed, trace);
     if let Some(text) = &report.trace {
         std::io::stdout().write_all(text.as_bytes())?;
     }
     println!(
-        "seed {seed}: {} events, {} faults, {} rows acknowledged, {:?} requests answered and failed, {} ms, trace {:016x}",
-        report.events, report.faults, report.acknowledged, report.answered, report.simulated_ms, report.hash
+        "seed {seed}: {} events, {} faults, {} rows acknowledged, {:?} requests answered and failed, {} ms",
+        report.events, report.faults, report.acknowledged, report.answered, report.simulated_ms
     );
     match report.violation {
         None => Ok(ExitCode::SUCCESS),

@@ -12,6 +12,7 @@ use crate::random::Random;
 use cluster::jobs::Kind;
 use cluster::placement::{NodeId, NodeState, ReplicaState};
 use cluster::quorum::blocking;
+use cluster::state::Command;
 use cluster::view::{Peer, View};
 use model::Shard;
 use std::collections::BTreeSet;
@@ -69,7 +70,9 @@ impl World {
     fn ask_in_vain(&mut self, machine: Machine, node: NodeId) {
         let at = self.processes().map(|(at, _)| at).find(|at| *at != machine);
         if let Some(at) = at {
-            self.with(at, |process, out| process.expect(out, node, NodeState::Gone));
+            self.with(at, |process, _| {
+                process.command(Command::SetNodeState { id: node, state: NodeState::Gone })
+            });
         }
     }
 
@@ -131,7 +134,9 @@ impl World {
                 // The job goes on by itself.
                 How::Drained if asked => {}
                 How::Drained => self.with(at, |process, out| process.start_job(out, Kind::Remove(node))),
-                _ => self.with(at, |process, out| process.expect(out, node, NodeState::Gone)),
+                _ => self.with(at, |process, _| {
+                    process.command(Command::SetNodeState { id: node, state: NodeState::Gone })
+                }),
             }
         }
         self.env.schedule.after(3_000, Event::Act(Action::Dismiss(node, n)));
@@ -206,16 +211,15 @@ impl World {
             let after: Vec<NodeId> = after.map(|r| r.node).collect();
             enough(&view.placement.old_replicas(shard)) && enough(&after)
         });
-        let leads = self.processes().any(|(_, process)| process.controller().leads());
+        let leads = self
+            .processes()
+            .any(|(_, process)| process.view().is_some_and(|view| view.leader == Some(view.me)));
         held && leads
             && self.processes().all(|(_, process)| {
-                let Some(state) = process.controller().state() else { return true };
-                let voters = process.controller().membership().voters;
-                let live =
-                    voters.iter().filter(|id| state.node_of_member(**id).is_some_and(|node| stays(&node)));
+                let Some(voters) = process.voters() else { return true };
+                let live = voters.iter().filter(|node| stays(node));
                 // With fewer the next one may be about to get its vote, and two cannot do without one of them. So may one of those that go.
-                let votes = |node: &NodeId| voters.iter().any(|id| state.node_of_member(*id) == Some(*node));
-                let about_to = usize::from(!nodes.iter().all(votes));
+                let about_to = usize::from(!nodes.iter().all(|node| voters.contains(node)));
                 voters.len() >= 3 && live.count() > (voters.len() + about_to) / 2
             })
     }

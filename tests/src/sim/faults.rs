@@ -10,6 +10,10 @@ use cluster::placement::NodeId;
 pub enum Action {
     /// The process is gone, the files stay.
     Kill(Machine),
+    /// The process stops in good order, and is started again.
+    Terminate(Machine),
+    /// A disk is full, or has room again.
+    FillDisk(Machine, bool),
     /// The machine is off.
     PowerOff(Machine),
     /// The process starts, if it does not run.
@@ -139,6 +143,12 @@ impl Faults {
             FaultKind::SlowDisk => {
                 vec![(0, Action::SlowDisk(one, true)), (long, Action::SlowDisk(one, false))]
             }
+            FaultKind::FullDisk => {
+                vec![(0, Action::FillDisk(one, true)), (2 * long, Action::FillDisk(one, false))]
+            }
+            FaultKind::Rollout => (0..self.nodes)
+                .map(|machine| (machine as u64 * (2_000 + short), Action::Terminate(machine)))
+                .collect(),
             FaultKind::ZoneOutage => self.zone_outage(one, long),
         }
     }

@@ -1,5 +1,6 @@
 //! What no node can know: which rows were made durable where. It is watched from outside of the engines, beside what they say.
 
+use super::node::{Host, Process};
 use super::values::{Values, rows};
 use model::value::Value;
 use model::{
@@ -60,6 +61,7 @@ fn keep(known: &mut Rows, rows: Vec<(SeriesId, i64, Value)>) {
 pub struct Ghosted {
     engine: Arc<Engine>,
     ghost: Ghost,
+    host: Host,
     pending: Mutex<Vec<(SeriesId, i64, Value)>>,
     /// All series that clients write.
     series: Vec<(SeriesId, Labels)>,
@@ -67,13 +69,14 @@ pub struct Ghosted {
 
 impl Ghosted {
     /// With what is known to be durable already.
-    pub fn new(engine: Arc<Engine>, ghost: Ghost, values: &Values) -> Ghosted {
+    pub fn new(engine: Arc<Engine>, ghost: Ghost, values: &Values, host: Host) -> Ghosted {
         let labels = (0..values.len()).map(|number| values.labels(number));
         let series = labels.map(|labels| (engine.key().id(labels.as_bytes()), labels.clone())).collect();
-        Ghosted { engine, ghost, pending: Mutex::default(), series }
+        Ghosted { engine, ghost, host, pending: Mutex::default(), series }
     }
 
     fn watch(&self, batch: &Batch, only: Option<&[u32]>, appended: &Appended) {
+        self.host.later(Process::sync_soon);
         let mut pending = self.pending.lock();
         let all = 0..batch.series.len() as u32;
         let wanted: Vec<u32> = only.map_or_else(|| all.collect(), <[u32]>::to_vec);
@@ -104,7 +107,7 @@ impl Ghosted {
     ///
     /// # Errors
     /// The first row that is missing.
-    pub fn started(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
+    pub fn check_start(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
         if let Some(there) = self.check(values, owed)? {
             self.ghost.0.lock().extend(there);
         }
@@ -218,11 +221,10 @@ impl Replica for Ghosted {
             self.pending.lock().retain(|(id, t, _)| stays(id, *t));
             self.ghost.0.lock().retain(|(id, t), _| stays(id, *t));
         }
-        self.engine.delete(upto, deletions)?;
-        if made < upto {
-            // It makes all durable that came before.
-            self.commit()?;
-        }
+        let deleted = self.engine.delete(upto, deletions);
+        // It makes all durable that came before, also if it fails afterwards.
+        let _ = self.commit();
+        deleted?;
         self.ghost.1.lock().deleted = upto.max(made);
         Ok(())
     }
@@ -272,6 +274,11 @@ impl Replica for Ghosted {
         Ok(forgotten)
     }
     fn sealed(&self) -> Option<&dyn SealedBlocks> {
+        let known: Vec<u128> = self.engine.blocks().iter().map(|block| block.id).collect();
+        self.host.later(move |process, out| process.check_imports(out, &known));
         self.engine.sealed()
+    }
+    fn is_read_only(&self) -> bool {
+        self.engine.is_read_only()
     }
 }

@@ -79,14 +79,18 @@ impl Ledger {
         self.asked.entry(range).or_insert(now_ms);
     }
 
-    /// A node works under this view.
-    pub fn sees(&mut self, node: NodeId, view: &View, now_ms: u64) {
+    /// The deletions of this view are agreed on.
+    pub fn note_deletions(&mut self, view: &View, now_ms: u64) {
         for deletion in view.deletions.iter() {
             let range = (deletion.range.min.0, deletion.range.max.0);
             let asked_ms = self.asked.get(&range).copied().unwrap_or(now_ms);
             let new = || Made { deletion: deletion.clone(), asked_ms, everywhere_ms: NEVER };
             self.made.entry(deletion.number).or_insert_with(new);
         }
+    }
+
+    /// A node works under this view.
+    pub fn sees(&mut self, node: NodeId, view: &View, now_ms: u64) {
         self.nodes.insert(node, view.deleted);
         for (number, made) in self.made.iter_mut().filter(|(_, made)| made.everywhere_ms == NEVER) {
             let has_made = |node: &NodeId| self.nodes.get(node).is_some_and(|made| made >= number);

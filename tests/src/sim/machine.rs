@@ -22,6 +22,7 @@ pub struct Disk {
     weather: DiskWeather,
     lots: Random,
     slow: bool,
+    is_full: bool,
     healed: bool,
 }
 
@@ -29,7 +30,7 @@ impl Disk {
     /// An empty one.
     pub fn new(weather: DiskWeather, lots: Random) -> Disk {
         let vfs = FaultVfs::dropping(CrashVfs::new(), Dropped::Readable);
-        Disk { vfs, stable: 0, weather, lots, slow: false, healed: false }
+        Disk { vfs, stable: 0, weather, lots, slow: false, is_full: false, healed: false }
     }
 
     /// As programs see it.
@@ -72,12 +73,25 @@ impl Disk {
         let crash = journal.crash(after, survivors);
         self.vfs = FaultVfs::dropping(crash.vfs, Dropped::Readable);
         self.stable = 0;
+        self.replug();
         format!("{survivors} after {after} of {}", journal.len())
     }
 
-    /// Errors go away with the process that saw them.
+    /// Errors go away with the process that saw them. A full disk stays full.
     pub fn replug(&mut self) {
         self.vfs.clear();
+        // The control plane's files have a reserve.
+        for folder in ["/wal", "/blocks", "/hints"].into_iter().filter(|_| self.is_full) {
+            for operation in [Operation::Create, Operation::Write, Operation::Allocate] {
+                self.vfs.add(Rule::new(operation, Fault::Enospc).path(folder));
+            }
+        }
+    }
+
+    /// There is no room for samples, or there is again.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.is_full = is_full;
+        self.replug();
     }
 
     /// One write or sync in a file whose path has this part will fail.
@@ -96,7 +110,7 @@ impl Disk {
 
     /// From now on it is a good disk.
     pub fn heal(&mut self) {
-        self.vfs.clear();
+        self.set_full(false);
         self.slow = false;
         self.healed = true;
     }

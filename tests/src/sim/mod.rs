@@ -4,13 +4,13 @@
 //!                 Swarm::of(seed): how many nodes, what fails, how badly
 //!                                   │
 //!   Schedule ── the next event ──► World ──┬─► Process at a machine ── Out ──► messages, timers, answers ──► Schedule
-//!    (time, order of planning)             │     the real engine, controller, coordinators, repair
+//!    (time, order of planning)             │     `cluster::node` and the engine, as they ship
 //!                                          ├─► Clients: writes and reads whose answers the Ledger checks
 //!                                          └─► Faults: kill, power loss, partition, pause, clocks, disks, bit rot
 //! ```
 //!
-//! The pieces that decide are those of the product; only their shell is replaced. The [`node`] performs effects as the real shell does and decides
-//! nothing. Files lie on disks that lose power ([`disk::CrashVfs`]) and fail ([`disk::FaultVfs`]).
+//! [`node`] is the performer in place of `cluster::runtime`, and [`program`] stands in for the server around the node.
+//! Files lie on disks that lose power ([`disk::CrashVfs`]) and fail ([`disk::FaultVfs`]).
 //!
 //! A run first lets everything go wrong and looks for what must never happen, then heals everything and waits, within bounds, for what
 //! must happen: clients are answered, replicas become equal, views too. `docs/design/simulation.md` says what is checked and how to replay.
@@ -29,6 +29,7 @@ pub mod machine;
 pub mod network;
 pub mod node;
 pub mod operator;
+pub mod program;
 pub mod regressions;
 pub mod safe;
 pub mod schedule;
@@ -55,8 +56,6 @@ pub struct Report {
     pub seed: u64,
     /// What happened that must not, or did not happen in time.
     pub violation: Option<String>,
-    /// Of everything that happened, in order.
-    pub hash: u64,
     /// Events.
     pub events: u64,
     /// Rows that were acknowledged.
@@ -88,7 +87,6 @@ pub fn run(seed: u64, with_text: bool) -> Report {
     let env = world.into_env();
     Report {
         seed,
-        hash: env.trace.hash(),
         events: env.trace.lines(),
         acknowledged: env.ledger.acknowledged_count(),
         answered,

@@ -2,6 +2,8 @@
 
 use super::swarm::NetworkWeather;
 use crate::random::Random;
+use bytes::Bytes;
+use cluster::transport::Kind;
 use std::collections::BTreeMap;
 
 /// A machine, counted from 0.
@@ -64,10 +66,22 @@ impl Network {
         arrivals
     }
 
-    /// How much arrives of an answer in so many pieces.
-    pub fn torn(&mut self, pieces: usize) -> usize {
-        let breaks = self.lots.below(10_000) < self.weather.lost && !self.healed;
-        if breaks { self.lots.below(pieces as u64 + 1) as usize } else { pieces }
+    /// Now and then the answer to a read breaks off, or a bit flips in a piece of a block.
+    pub fn spoil(&mut self, kind: Kind, chunks: &mut Vec<Bytes>) {
+        let lots = &mut self.lots;
+        match kind {
+            _ if self.healed => {}
+            Kind::Read if lots.below(10_000) < self.weather.lost => {
+                chunks.truncate(lots.below(chunks.len() as u64 + 1) as usize)
+            }
+            Kind::Bootstrap if lots.percent(self.weather.flipped) => {
+                let mut bytes = chunks.concat();
+                let at = lots.below(bytes.len() as u64) as usize;
+                bytes[at] ^= 1 << lots.below(8);
+                *chunks = vec![bytes.into()];
+            }
+            _ => {}
+        }
     }
 
     /// Whether nothing passes in this direction.

@@ -107,7 +107,7 @@ impl World {
         if !machines.is_empty() {
             let at = *self.operator.lots.pick(&machines);
             let lease = Command::HoldLease { holder: NAME.into(), ttl_ms: LEASE_MS };
-            self.with(at, |process, out| process.command(out, lease));
+            self.with(at, |process, _| process.command(lease));
         }
         self.env.schedule.after(3_000, Event::Act(Action::HoldLease));
     }
@@ -309,7 +309,7 @@ impl World {
     /// Asks a node, in a while.
     fn ask(&mut self, after_ms: u64) {
         let Some(order) = self.operator.order else { return };
-        let machines = self.asked();
+        let machines = self.open_to_clients();
         let operator = &mut self.operator;
         let machine = *operator.lots.pick(&machines);
         operator.requests += 1;
@@ -323,7 +323,7 @@ impl World {
     }
 
     /// An answer reaches the operator, or its patience is at an end.
-    pub(super) fn told(&mut self, number: u64, answer: &Answer) {
+    pub(super) fn tell_operator(&mut self, number: u64, answer: &Answer) {
         if self.operator.number != number {
             return;
         }

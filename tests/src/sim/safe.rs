@@ -27,7 +27,7 @@ pub struct Signs {
 
 impl Signs {
     /// Something that this node sent arrives.
-    pub fn heard(&mut self, node: NodeId, now_ms: u64) {
+    pub fn note_sign(&mut self, node: NodeId, now_ms: u64) {
         self.heard_ms.insert(node, now_ms);
     }
 

@@ -63,6 +63,8 @@ pub struct NetworkWeather {
     pub late: u64,
     /// Whether messages overtake each other.
     pub overtaking: bool,
+    /// Of a hundred answers about blocks, how many have a wrong bit.
+    pub flipped: u64,
 }
 
 /// How long a sync takes.
@@ -105,6 +107,10 @@ pub enum FaultKind {
     SlowDisk,
     /// All machines of a failure domain at once, for a while: killed, without power, or not heard by the others.
     ZoneOutage,
+    /// A disk has no room for a while.
+    FullDisk,
+    /// The processes stop in good order and start again, one after the other, as in an upgrade.
+    Rollout,
 }
 
 /// Nodes that go for good, and whether others come.
@@ -223,6 +229,7 @@ impl Swarm {
             doubled: if rough { *lots.pick(&[0, 50, 500]) } else { 0 },
             late: if rough { *lots.pick(&[0, 10, 50]) } else { 0 },
             overtaking: lots.percent(70),
+            flipped: if mix(seed ^ mix(7)) % 100 < 30 { 5 } else { 0 },
         };
         let stalls = *lots.pick(&[0, 0, 1]);
         let mut faults = Vec::new();
@@ -289,6 +296,12 @@ impl Swarm {
         }
         if rots && more.percent(50) {
             faults.push((FaultKind::MissingParts, more.between(8_000, 25_000)));
+        }
+        if more.percent(25) {
+            faults.push((FaultKind::FullDisk, more.between(8_000, 25_000)));
+        }
+        if more.percent(20) {
+            faults.push((FaultKind::Rollout, more.between(15_000, 40_000)));
         }
         let first_nodes = starts_ms.iter().flatten().count();
         // Bits rot only where there are three copies of everything.

@@ -1,42 +1,55 @@
 //! What happened, line by line.
 
-use crate::random::mix;
+use std::cell::RefCell;
 use std::fmt::{Arguments, Write};
 
-/// Every event of a run as a line of text. A hash over all lines is always kept, the text only on request.
+thread_local! {
+    /// What nodes have logged since the last line.
+    static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// From now on traces also have the log of the nodes. For a program that runs one seed.
+pub fn capture_log() {
+    struct Log;
+    impl std::io::Write for Log {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            LOGGED.with_borrow_mut(|logged| logged.write(bytes))
+        }
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    tracing_subscriber::fmt().without_time().with_target(false).with_writer(|| Log).init();
+}
+
+/// The events of a run. They are always counted, and put into words only on request.
 pub struct Trace {
-    hash: u64,
     lines: u64,
-    line: String,
     text: Option<String>,
 }
 
 impl Trace {
     /// With or without text.
     pub fn new(with_text: bool) -> Trace {
-        Trace { hash: 0, lines: 0, line: String::new(), text: with_text.then(String::new) }
+        Trace { lines: 0, text: with_text.then(String::new) }
     }
 
     /// Adds a line.
     pub fn add(&mut self, now_ms: u64, what: Arguments<'_>) {
-        self.line.clear();
-        // A String takes everything.
-        let _ = write!(self.line, "{:>8}.{:03} {what}", now_ms / 1000, now_ms % 1000);
         self.lines += 1;
-        for chunk in self.line.as_bytes().chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.hash = mix(self.hash ^ u64::from_le_bytes(word)).wrapping_add(self.lines);
-        }
         if let Some(text) = &mut self.text {
-            text.push_str(&self.line);
-            text.push('\n');
+            // A String takes everything.
+            let _ = writeln!(text, "{:>8}.{:03} {what}", now_ms / 1000, now_ms % 1000);
         }
     }
 
-    /// Of all lines so far, in their order.
-    pub fn hash(&self) -> u64 {
-        self.hash
+    /// Adds what the process at a machine has logged in its turn.
+    pub fn add_log(&mut self, now_ms: u64, machine: usize) {
+        if self.text.is_some() {
+            for line in String::from_utf8_lossy(&LOGGED.take()).lines() {
+                self.add(now_ms, format_args!("{machine} logs {}", line.trim_start()));
+            }
+        }
     }
 
     /// How many lines there were.

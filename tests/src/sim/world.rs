@@ -13,10 +13,10 @@ use super::schedule::Schedule;
 use super::swarm::{Streams, Swarm};
 use super::trace::Trace;
 use super::values::Values;
-use crate::random::Random;
+use crate::random::{Random, mix};
 use cluster::placement::{NodeId, Placement};
 use cluster::view::View;
-use model::clock::Standing;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 use std::sync::Arc;
@@ -85,6 +85,8 @@ pub struct Env {
     pub rots: Option<Machine>,
     /// By machine the newest epoch that its disk has seen.
     pub epochs: Vec<u64>,
+    /// The nodes that have ever served.
+    pub served: BTreeSet<NodeId>,
     /// By machine whether its first disk is gone.
     pub has_lost_disk: Vec<bool>,
     /// Blocks that came from another node, as files.
@@ -162,6 +164,25 @@ impl Out<'_> {
     /// A clock that only goes forward.
     pub fn now_ms(&self) -> u64 {
         self.env.schedule.now_ms()
+    }
+
+    /// Random numbers of this run of this process for one purpose, the same in every run of the seed.
+    pub fn dice(&self, purpose: u64) -> Random {
+        Random::new(mix(self.env.swarm.seed ^ mix(self.run << 32 | (self.me as u64) << 16 | purpose)))
+    }
+
+    /// The same as a source of 128 bits.
+    pub fn random_bits(&self, purpose: u64) -> impl Fn() -> u128 + use<> {
+        let lots = Mutex::new(self.dice(purpose));
+        move || {
+            let mut lots = lots.lock();
+            u128::from(lots.number()) << 64 | u128::from(lots.number())
+        }
+    }
+
+    /// This process did something that it must not.
+    pub fn violated(&mut self, what: Arguments<'_>) {
+        self.env.violated(format!("{} {what}", self.me));
     }
 
     /// To be told after a while.
@@ -294,6 +315,7 @@ impl World {
             clocks_since_ms: 0,
             rots: None,
             epochs: vec![0; swarm.nodes],
+            served: BTreeSet::new(),
             has_lost_disk: vec![false; swarm.nodes],
             imported: 0,
             tenants: vec![None; swarm.nodes],
@@ -389,8 +411,7 @@ impl World {
             Event::Arrive { from, to, packet } => {
                 self.env.note(format_args!("{from} - {to} {packet}"));
                 if let Some(node) = packet.sender() {
-                    self.env.signs.heard(node, self.env.schedule.now_ms());
-                    self.tell_time(from, to, node);
+                    self.env.signs.note_sign(node, self.env.schedule.now_ms());
                 }
                 let slot = &mut self.slots[to];
                 if let Some(waiting) = &mut slot.paused {
@@ -399,8 +420,8 @@ impl World {
                         waiting.push(Event::Arrive { from, to, packet });
                     }
                 } else if slot.process.is_some() {
-                    self.with(to, |process, out| process.arrived(out, from, packet));
-                } else if let (Packet::Request { call, .. }, false) = (packet, slot.is_off) {
+                    self.with(to, |process, out| process.receive(out, from, packet));
+                } else if let (Packet::Request { call: Some(call), .. }, false) = (packet, slot.is_off) {
                     // Its kernel says that no process listens.
                     let packet = Packet::Refused { call };
                     for delay in self.env.network.send(self.env.schedule.now_ms(), to, from) {
@@ -416,7 +437,7 @@ impl World {
                 }
                 match &mut slot.paused {
                     Some(waiting) => waiting.push(Event::Timer { machine, run, timer }),
-                    None => self.with(machine, |process, out| process.rang(out, timer)),
+                    None => self.with(machine, |process, out| process.ring(out, timer)),
                 }
             }
             Event::Ask { machine, operation } => {
@@ -426,7 +447,7 @@ impl World {
                 if let Some(waiting) = &mut slot.paused {
                     waiting.push(Event::Ask { machine, operation });
                 } else if slot.process.is_some() {
-                    self.with(machine, |process, out| process.asked(out, operation));
+                    self.with(machine, |process, out| process.take_request(out, operation));
                 } else if !slot.is_off {
                     let answer = Answer::Failed("connection refused".into());
                     self.env.schedule.after(1, Event::Answered { client, number, answer });
@@ -435,7 +456,7 @@ impl World {
             Event::Answered { client: AUDITOR, answer, .. } => {
                 self.audited += usize::from(matches!(answer, Answer::Read { .. }));
             }
-            Event::Answered { client: OPERATOR, number, answer } => self.told(number, &answer),
+            Event::Answered { client: OPERATOR, number, answer } => self.tell_operator(number, &answer),
             Event::Answered { client, number, answer } => {
                 if let Some(pause) = self.clients.answered(client, number, &answer) {
                     self.env.note(format_args!("{client}/{number} is told {answer:?}"));
@@ -444,7 +465,7 @@ impl World {
             }
             Event::Turn(client) => {
                 let now = self.env.schedule.now_ms();
-                let machines = self.asked();
+                let machines = self.open_to_clients();
                 let Some((machine, operation)) =
                     self.clients.next(client, now, &machines, &self.env.ledger, &self.env.values)
                 else {
@@ -501,6 +522,9 @@ impl World {
                 }
                 self.slots[machine].is_off = true;
             }
+            Action::Terminate(machine) if self.slots[machine].paused.is_some() => {}
+            Action::Terminate(machine) => self.with(machine, |process, _| process.terminate()),
+            Action::FillDisk(machine, is_full) => self.slots[machine].disk.set_full(is_full),
             Action::Start(machine) => self.start(machine),
             Action::Pause(machine) => {
                 self.slots[machine].paused.get_or_insert_default();
@@ -571,17 +595,6 @@ impl World {
         };
     }
 
-    /// Nodes ask each other what their clocks show. Here each message says it, so that it takes no messages of its own.
-    fn tell_time(&mut self, from: Machine, to: Machine, node: NodeId) {
-        let now_ms = self.env.schedule.now_ms();
-        self.slots[from].clock.set(now_ms);
-        self.slots[to].clock.set(now_ms);
-        if let (Some(other), Some(own)) = (&self.slots[from].process, &self.slots[to].process) {
-            let is_confirmed = other.clock().standing() == Standing::Confirmed;
-            own.clock().hear(node.0, other.clock().now(), is_confirmed);
-        }
-    }
-
     fn resume(&mut self, machine: Machine) {
         if self.slots[machine].paused.is_some() {
             self.env.signs.wakes(machine, self.env.schedule.now_ms());
@@ -595,9 +608,8 @@ impl World {
         let slot = &mut self.slots[machine];
         slot.run += 1;
         slot.paused = None;
-        if let Some(mut process) = slot.process.take() {
-            // What was on its way to the disk may or may not get there.
-            process.interrupted();
+        if let Some(process) = slot.process.take() {
+            process.kill();
         }
         slot.disk.replug();
     }
@@ -637,7 +649,7 @@ impl World {
         slot.clock.set(self.env.schedule.now_ms());
         let mut out =
             Out { me: machine, run: slot.run, env: &mut self.env, disk: &mut slot.disk, clock: &slot.clock };
-        act(process, &mut out);
+        process.turn(&mut out, act);
         if let Some(why) = process.stopped().map(str::to_owned) {
             self.env.note(format_args!("{machine} stops: {why}"));
             self.stop(machine);
@@ -722,7 +734,7 @@ impl World {
     }
 
     /// The machines that clients may ask. Until everything is well, that includes removed nodes, which may not know of their removal.
-    pub(super) fn asked(&self) -> Vec<Machine> {
+    pub(super) fn open_to_clients(&self) -> Vec<Machine> {
         let may = |machine: &Machine| match self.slots[*machine].role {
             Role::Idle => false,
             Role::Serving => true,

@@ -1,6 +1,7 @@
 //! A copy of all shards is filled from two others, engine to engine: real files, real messages, no network.
 
-use cluster::bootstrap::{Bootstrap, Effect, Event, Filled, Options, perform, serve};
+use cluster::bootstrap::{Bootstrap, Effect, Event, Filled, Options, Report, perform, serve};
+use cluster::machine::{Machine, Now};
 use cluster::placement::{Change, Node, NodeId, NodeState, Placement, Policy, compute};
 use cluster::view::View;
 use disk::{CrashVfs, RealVfs, Vfs};
@@ -91,7 +92,7 @@ fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, c
             break;
         }
         let event = events.pop_front().unwrap_or(Event::Tick);
-        bootstrap.step(number as u64, event, &mut effects);
+        bootstrap.step(Now::at(number as u64), event, &mut effects);
         for effect in effects.drain(..) {
             match effect {
                 Effect::Ask { token, peer, request, .. } => {
@@ -102,8 +103,8 @@ fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, c
                 Effect::Work { token, local } => {
                     events.push_back(Event::Done { token, done: perform(to, local) });
                 }
-                Effect::Filled(one) => filled.push(one),
-                Effect::Forget(shards) => panic!("{shards:?} are not given up"),
+                Effect::Report(Report::Filled(one)) => filled.push(one),
+                Effect::Report(Report::Forget(shards)) => panic!("{shards:?} are not given up"),
                 Effect::Log { text, .. } => panic!("{text}"),
             }
         }

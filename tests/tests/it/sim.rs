@@ -1,8 +1,8 @@
 //! The simulator (docs/design/simulation.md): seeds, each as often as it takes, and what it must have found before it can be believed.
 
 use tests::sim::operator::Operated;
-use tests::sim::regressions;
 use tests::sim::suite::{describe, guarded, run_all};
+use tests::sim::{regressions, run};
 
 /// A number from the environment, for longer runs by hand.
 fn setting(name: &str, default: u64) -> u64 {
@@ -39,8 +39,8 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
 #[test]
 fn the_same_seed_is_the_same_run() {
     for seed in 0..20 {
-        let (once, again) = (guarded(seed), guarded(seed));
-        assert_eq!((once.hash, once.events), (again.hash, again.events), "seed {seed} is not the same twice");
+        let (once, again) = (run(seed, true).trace, run(seed, true).trace);
+        assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
     }
 }
 

@@ -7,7 +7,10 @@ use std::path::{Component, Path, PathBuf};
 const LINES_MAX: usize = 1000;
 
 /// Where the cluster meets the runtime and the network. The rest of it decides, and runs in the simulator too.
-const SHELLS: [&str; 2] = ["cluster/src/transport/", "cluster/src/node/"];
+const SHELLS: [&str; 3] = ["cluster/src/transport/", "cluster/src/runtime/", "cluster/src/node/tests.rs"];
+
+/// What `cluster::node` may use of tokio: it needs no runtime and draws no random order.
+const DETERMINISTIC: [&str; 2] = ["tokio::sync::", "tokio::select! { biased;"];
 
 /// The page of which every sentence is held by a test.
 const GUARANTEES: &str = "docs/design/guarantees.md";
@@ -61,9 +64,11 @@ fn rust(file: &File) -> Vec<String> {
             problems.push(format!("{at}: sleeps; wait for a condition, within a bound"));
         }
         if file.path.starts_with("cluster/src/") && !SHELLS.iter().any(|shell| file.path.starts_with(shell)) {
-            let used = RUNTIME.iter().filter(|name| line.contains(&format!("{name}::")));
+            let is_allowed = file.path.starts_with("cluster/src/node/")
+                && DETERMINISTIC.iter().any(|part| line.contains(part));
+            let used = RUNTIME.iter().filter(|name| !is_allowed && line.contains(&format!("{name}::")));
             problems.extend(used.map(|name| {
-                format!("{at}: uses {name}; of the cluster only transport and node do, the rest decides without it")
+                format!("{at}: uses {name}; of the cluster only transport and runtime do, since the simulator runs the rest")
             }));
         }
         if let Some(comment) = line.trim_start().strip_prefix("//").map(str::to_lowercase) {
@@ -238,6 +243,7 @@ mod tests {
         assert!(rust(&file("cluster/src/transport/a.rs", text)).is_empty());
         assert!(rust(&file("cluster/src/node/mod.rs", text)).is_empty());
         assert_eq!(rust(&file("cluster/src/control/mod.rs", text)).len(), 1);
+        assert_eq!(rust(&file("cluster/src/node/mod.rs", "tokio::spawn(task);\ntokio::select! {")).len(), 2);
     }
 
     #[test]

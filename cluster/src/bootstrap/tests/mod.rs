@@ -182,7 +182,9 @@ fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
     let progress = net.bootstrap.progress();
     assert!(progress.refused > 0 && progress.failed > 0, "{progress:?}");
     assert!(
-        net.logs.iter().any(|(level, text)| *level == crate::repair::Level::Warn && text.contains("shard 0"))
+        net.logs
+            .iter()
+            .any(|(level, text)| *level == crate::machine::Level::Warn && text.contains("shard 0"))
     );
     // Where all have a rotten one, the window is missed, and said to be.
     let mut net = Net::new(9);
@@ -209,7 +211,7 @@ fn shards_with_the_fewest_live_copies_come_first() {
     let placement = placement.change(&ends).unwrap();
     net.show(crate::view::View { placement, ..(*net.view).clone() });
     // Bytes are scarce, so that the order shows; blocks that have begun are finished whatever comes.
-    net.step(Event::Rate { bytes_per_s: 2 << 20 });
+    net.step(Event::Notice(Notice::Rate { bytes_per_s: 2 << 20 }));
     net.delay_ms = 1;
     net.fill_all();
     net.run_until_filled(ALL.len());
@@ -222,7 +224,7 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     let mut net = Net::new(11);
     net.populate(8, 1 << 20);
     let rate = 2 << 20;
-    net.step(Event::Rate { bytes_per_s: rate });
+    net.step(Event::Notice(Notice::Rate { bytes_per_s: rate }));
     net.fill_all();
     net.run(3_000);
     let asked = |net: &Net| net.asked.iter().map(|asked| asked.2).sum::<u64>();
@@ -234,13 +236,13 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     assert!(progress.eta_ms.unwrap().abs_diff(left * 1000 / rate) < left * 500 / rate, "{progress:?}");
     // Clients wait longer than usual: it yields.
     for _ in 0..6 {
-        net.step(Event::Foreground { latency_us: 9_000, usual_us: 1_000 });
+        net.step(Event::Notice(Notice::Foreground { latency_us: 9_000, usual_us: 1_000 }));
         net.run(1_000);
     }
     let before = asked(&net);
     net.run(4_000);
     assert!(asked(&net) - before < rate, "{} bytes in 4 s", asked(&net) - before);
-    net.step(Event::Pause(true));
+    net.step(Event::Notice(Notice::Pause(true)));
     net.run(1_000);
     let before = asked(&net);
     net.run(10_000);
@@ -248,11 +250,11 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     assert_eq!(net.bootstrap.progress().eta_ms.is_some(), net.bootstrap.progress().bytes_per_s > 0);
     // Clients are well again. What the cluster allows counts as well, the lesser of the two.
     for _ in 0..16 {
-        net.step(Event::Foreground { latency_us: 1_000, usual_us: 1_000 });
+        net.step(Event::Notice(Notice::Foreground { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
     }
-    net.step(Event::Rate { bytes_per_s: 0 });
-    net.step(Event::Pause(false));
+    net.step(Event::Notice(Notice::Rate { bytes_per_s: 0 }));
+    net.step(Event::Notice(Notice::Pause(false)));
     net.show(crate::view::View { move_bytes_per_second: Some(rate / 2), ..(*net.view).clone() });
     net.run(1_000);
     let before = asked(&net);

@@ -1,6 +1,7 @@
 //! A node that is filled, its peers, and a network that can be bad.
 
 use super::super::*;
+use crate::machine::{Machine as _, Now};
 use crate::placement::{Change, NodeId, Phase};
 use crate::testing::{self, Memory};
 use crate::view::View;
@@ -79,7 +80,7 @@ pub struct Net {
     pub filled: Vec<Filled>,
     /// When what was forgotten.
     pub forgotten: Vec<(u64, Shard)>,
-    pub logs: Vec<(crate::repair::Level, String)>,
+    pub logs: Vec<(crate::machine::Level, String)>,
 }
 
 impl Net {
@@ -209,7 +210,7 @@ impl Net {
             _ => {}
         }
         let mut effects = Vec::new();
-        self.bootstrap.step(self.ms, event, &mut effects);
+        self.bootstrap.step(Now::at(self.ms), event, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Ask { token, peer, request, timeout_ms } => {
@@ -233,8 +234,8 @@ impl Net {
                     self.send(Message::Question { peer, token, request });
                 }
                 Effect::Work { token, local } => self.send(Message::Work { life: self.life, token, local }),
-                Effect::Filled(filled) => self.filled.push(filled),
-                Effect::Forget(shards) => {
+                Effect::Report(Report::Filled(filled)) => self.filled.push(filled),
+                Effect::Report(Report::Forget(shards)) => {
                     for (shard, since) in shards {
                         if is_given_up(&self.view, shard, since) {
                             self.forgotten.push((self.ms, shard));

@@ -5,6 +5,7 @@ mod network;
 mod suspicion;
 
 use super::*;
+use crate::machine::{Machine as _, Now};
 use crate::placement::Domain;
 use crate::placement::{NodeId, NodeState};
 use crate::raft::Durable;
@@ -39,13 +40,13 @@ fn a_cluster_of_one_leads_and_takes_commands_without_a_tick() {
     let mut out = Vec::new();
     let mut controller =
         Controller::new(start, me(1, 99), MAKE, Durable::default(), Options::default(), 0, &mut out).unwrap();
-    controller.step(0, Event::Local { token: 5, command: Command::NoteData }, &mut out);
+    controller.step(Now::at(0), Event::Local { token: 5, command: Command::NoteData }, &mut out);
     let (mut at, mut done, mut phase) = (0, None, None);
     while at < out.len() {
         let effect = out[at].clone();
         at += 1;
         match effect {
-            Effect::Persist(batch) => controller.step(0, Event::Persisted(batch.sequence), &mut out),
+            Effect::Persist(batch) => controller.step(Now::at(0), Event::Persisted(batch.sequence), &mut out),
             Effect::Done { token, result } => done = Some((token, result)),
             Effect::Remember(file) => phase = Some(file.phase),
             Effect::Fatal(why) => panic!("{why}"),
@@ -635,9 +636,13 @@ fn what_peers_send_in_error_is_refused_and_changes_nothing() {
     for body in bodies {
         let mut out = Vec::new();
         let (_, controller) = network.machines.get_mut(&1).unwrap().running.as_mut().unwrap();
-        controller.step(network.now, Event::Request { from: Some(from), id: 1 << 40, body }, &mut out);
+        controller.step(
+            Now::at(network.now),
+            Event::Request { from: Some(from), id: 1 << 40, body },
+            &mut out,
+        );
         assert!(matches!(&out[0], Effect::Refused { from: Some(by), .. } if *by == from), "{out:?}");
-        controller.step(network.now, Event::Message { from, bytes: vec![7; 9] }, &mut out);
+        controller.step(Now::at(network.now), Event::Message { from, bytes: vec![7; 9] }, &mut out);
         assert!(matches!(out.last(), Some(Effect::Refused { .. })), "{out:?}");
     }
     assert_eq!(network.at(1).state(), before.as_ref());

@@ -3,6 +3,7 @@
 
 use super::super::*;
 use crate::bootstrap::CopyProgress;
+use crate::machine::{Machine as _, Now};
 use crate::placement::{NodeId, Placement};
 use crate::quorum::{Consistency, readers};
 use crate::raft::{Batch, Durable, Store};
@@ -272,7 +273,7 @@ impl Network {
             return;
         };
         let mut out = Vec::new();
-        controller.step(now, event, &mut out);
+        controller.step(Now::at(now), event, &mut out);
         self.perform(n, out);
         self.check(n);
     }

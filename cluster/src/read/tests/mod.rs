@@ -155,7 +155,7 @@ impl World {
                         todo.extend(machine.step(now, Event::Own { number: ask.number, answer }));
                     }
                     Effect::Send { number, to, request, .. } => {
-                        let body = format!("{:?}", Request::decode(&request).unwrap().body);
+                        let body = format!("{:?}", Question::decode(&request).unwrap().body);
                         self.log.borrow_mut().push((to, body));
                         let count = served.entry(to).or_default();
                         *count += 1;
@@ -351,7 +351,7 @@ fn a_long_series_travels_in_small_chunks() {
         shards: Some([Shard(0)].into_iter().collect()),
     };
     let body = Body::Select { selection, mode: Mode::Whole, damaged: false, summaries: Summaries::new() };
-    let request = Request { epoch: world.view.epoch(), timeout_ms: 1000, body }.encode();
+    let request = Question { epoch: world.view.epoch(), timeout_ms: 1000, body }.encode();
     let chunks = world.answer(holder, &request);
     assert!(chunks.len() > 3 && chunks.iter().flatten().all(|chunk| chunk.len() < 1 << 20));
     if other == ME {

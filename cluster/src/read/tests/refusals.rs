@@ -165,7 +165,7 @@ fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
                 todo.extend(select.step(0, Event::Own { number: ask.number, answer }));
             }
             Effect::Send { number, to, request, .. } => {
-                if let Body::Fetch { .. } = Request::decode(&request).unwrap().body {
+                if let Body::Fetch { .. } = Question::decode(&request).unwrap().body {
                     return (select, number, to, request);
                 }
                 for chunk in world.answer(to, &request).into_iter().flatten() {
@@ -232,14 +232,14 @@ fn requests_round_trip_and_every_cut_is_refused() {
         Body::Metadata { family: None },
         exemplars,
     ] {
-        let request = Request { epoch: 1 << 40, timeout_ms: 30_000, body };
+        let request = Question { epoch: 1 << 40, timeout_ms: 30_000, body };
         let bytes = request.encode();
-        let again = Request::decode(&bytes).unwrap();
+        let again = Question::decode(&bytes).unwrap();
         assert_eq!(format!("{request:?}"), format!("{again:?}"));
         assert_eq!(again.encode(), bytes);
         assert_eq!(bytes[0], VERSION);
         for cut in 0..bytes.len() {
-            assert!(Request::decode(&bytes[..cut]).is_err(), "{cut} of {}", bytes.len());
+            assert!(Question::decode(&bytes[..cut]).is_err(), "{cut} of {}", bytes.len());
         }
     }
 }

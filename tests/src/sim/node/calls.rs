@@ -1,61 +1,45 @@
-//! Bytes between processes, and the questions that are still open.
+//! The simulator's transport: packets between processes, and the calls that are still open.
 
-use super::super::network::Machine;
-use super::super::world::Out;
-use super::write::Place;
-use super::{Process, Timer};
+use super::{Process, Timer, address};
+use crate::sim::checks::served::Served;
+use crate::sim::network::Machine;
+use crate::sim::world::Out;
+use bytes::Bytes;
+use cluster::node::{Declined, Port, Respond, Serving};
 use cluster::placement::NodeId;
-use cluster::write::Try;
+use cluster::transport::{Error, Event, Kind};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use tokio::sync::oneshot;
 
-/// Whose bytes they are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A controller's call.
-    Control,
-    /// A frame of rows.
-    Write,
-    /// A read's question.
-    Read,
-    /// A question of repair.
-    Repair,
-    /// A question of bootstrap.
-    Bootstrap,
-}
+/// A connection breaks after such a silence, as the transport's pings find.
+const BROKEN_MS: u64 = 7_000;
+
+/// The pieces of an answer, in order.
+pub type Chunks = Vec<Bytes>;
 
 /// What travels.
 #[derive(Clone)]
 pub enum Packet {
-    /// A Raft message.
-    Raft {
-        /// The sender's node; the transport's handshake knows it.
-        from: NodeId,
-        /// For the controller.
-        bytes: Arc<[u8]>,
-    },
-    /// A question.
+    /// A question, or a frame that needs no answer.
     Request {
-        /// The sender's node. A call to an address does not name it.
-        from: Option<NodeId>,
-        /// The intended receiver, if known.
-        to: Option<NodeId>,
-        /// For the answer.
-        call: u64,
-        /// Whose.
+        /// The sender and the intended receiver. A stranger names neither.
+        between: Option<(NodeId, NodeId)>,
+        /// For the answer, if one is wanted.
+        call: Option<u64>,
+        /// What it is about.
         kind: Kind,
-        /// What.
-        body: Arc<[u8]>,
+        /// Its bytes.
+        body: Bytes,
     },
-    /// A whole answer. A stream that breaks off is one that never comes.
+    /// A whole answer.
     Reply {
         /// The sender's node.
         from: NodeId,
         /// To which question.
         call: u64,
-        /// Its pieces in order.
-        chunks: Arc<[Vec<u8>]>,
+        /// Its pieces, or why there are none.
+        answer: Result<Chunks, Declined>,
     },
     /// No node listens there, or another node does.
     Refused {
@@ -68,8 +52,8 @@ impl Packet {
     /// The node that says it sent this.
     pub fn sender(&self) -> Option<NodeId> {
         match self {
-            Packet::Raft { from, .. } | Packet::Reply { from, .. } => Some(*from),
-            Packet::Request { from, .. } => *from,
+            Packet::Request { between, .. } => between.map(|(from, _)| from),
+            Packet::Reply { from, .. } => Some(*from),
             Packet::Refused { .. } => None,
         }
     }
@@ -77,155 +61,159 @@ impl Packet {
 
 impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sum = |bytes: &[u8]| crc32(bytes);
+        let sum = crc32fast::hash;
         match self {
-            Packet::Raft { bytes, .. } => write!(f, "raft {:08x}", sum(bytes)),
-            Packet::Request { call, kind, body, .. } => write!(f, "{kind:?} {call:x} {:08x}", sum(body)),
-            Packet::Reply { call, chunks, .. } => {
-                write!(f, "reply {call:x}")?;
-                chunks.iter().try_for_each(|chunk| write!(f, " {:08x}", sum(chunk)))
+            Packet::Request { call, kind, body, .. } => {
+                write!(f, "{kind:?} {:x} {:08x}", call.unwrap_or(0), sum(body))
             }
+            Packet::Reply { call, answer: Ok(chunks), .. } => {
+                write!(f, "reply {call:x} {:08x}", sum(&chunks.concat()))
+            }
+            Packet::Reply { call, answer: Err(why), .. } => write!(f, "reply {call:x} {why:?}"),
             Packet::Refused { call } => write!(f, "refused {call:x}"),
         }
     }
 }
 
-/// A sum that tells bytes apart in a trace.
-fn crc32(bytes: &[u8]) -> u32 {
-    let add = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, add) as u32
+/// Where a packet goes.
+#[derive(Clone, Copy)]
+pub enum Target {
+    Node(NodeId),
+    /// Any node there.
+    Machine(Machine),
 }
 
-/// What an answer is for.
-#[derive(Clone, Copy, Debug)]
-pub enum For {
-    /// A call of the controller.
-    Control {
-        /// The controller's number.
-        id: u64,
-    },
-    /// A frame of a write.
-    Write {
-        /// Which write.
-        place: Place,
-        /// Which try of it.
-        of: Try,
-        /// The node that it was sent to.
-        node: NodeId,
-    },
-    /// A frame of hints.
-    Hint {
-        /// The node that it was sent to.
-        node: NodeId,
-    },
-    /// A read's question.
-    Read {
-        /// The read's.
-        number: u64,
-        /// The coordinator's.
-        ask: u32,
-    },
-    /// A question of repair.
-    Repair {
-        /// Its token.
-        token: u64,
-    },
-    /// A question of bootstrap.
-    Bootstrap {
-        /// Its token.
-        token: u64,
-    },
-}
-
-impl For {
-    /// Whose bytes these are.
-    fn kind(self) -> Kind {
+impl Target {
+    fn error(self, why: &str) -> Error {
         match self {
-            For::Control { .. } => Kind::Control,
-            For::Write { .. } | For::Hint { .. } => Kind::Write,
-            For::Read { .. } => Kind::Read,
-            For::Repair { .. } => Kind::Repair,
-            For::Bootstrap { .. } => Kind::Bootstrap,
+            Target::Node(node) => Error::Unreachable { node, why: why.to_owned() },
+            Target::Machine(at) => Error::Join { address: address(at), why: why.to_owned(), reason: None },
         }
     }
 }
 
-struct Open {
-    what: For,
-    node: Option<NodeId>,
-}
+type Caller = oneshot::Sender<Result<Chunks, Error>>;
 
-/// The open questions.
+/// The connections of a process.
+#[derive(Default)]
 pub struct Calls {
-    last: u64,
-    open: BTreeMap<u64, Open>,
-    /// To be sent later.
-    later: BTreeMap<u64, (Machine, Packet)>,
-}
-
-impl Calls {
-    /// Of a process that has just started.
-    pub fn new(run: u64) -> Calls {
-        Calls { last: run << 32, open: BTreeMap::new(), later: BTreeMap::new() }
-    }
-
-    /// How many there are.
-    pub fn len(&self) -> usize {
-        self.open.len()
-    }
-
-    /// The answer is here, or will not come.
-    pub fn take(&mut self, call: u64) -> Option<For> {
-        self.open.remove(&call).map(|open| open.what)
-    }
-
-    /// The node that a question was sent to.
-    pub fn node_of(&self, call: u64) -> Option<NodeId> {
-        self.open.get(&call)?.node
-    }
+    pub port: Option<Port>,
+    pub peers: BTreeMap<NodeId, Machine>,
+    /// When each connected peer last answered.
+    heard_ms: BTreeMap<NodeId, u64>,
+    open: BTreeMap<u64, (Target, Caller)>,
 }
 
 impl Process {
-    /// Asks the process at a machine, in a while or at once; [`Process::ended`] is called exactly once.
+    /// Sends a request. `None` if the receiver's address is unknown.
+    pub(super) fn send(
+        &self,
+        out: &mut Out<'_>,
+        to: Target,
+        (kind, body): (Kind, Bytes),
+        call: Option<u64>,
+    ) -> Option<()> {
+        let (machine, between) = match to {
+            Target::Node(node) => (*self.calls.peers.get(&node)?, Some((self.id(), node))),
+            Target::Machine(machine) => (machine, None),
+        };
+        out.send(machine, Packet::Request { between, call, kind, body });
+        Some(())
+    }
+
+    /// Sends a question. The caller gets its answer or an error in time.
     pub(super) fn call(
         &mut self,
         out: &mut Out<'_>,
-        after_ms: u64,
-        (to, node): (Machine, Option<NodeId>),
-        body: Vec<u8>,
+        to: Target,
+        question: (Kind, Bytes),
         timeout_ms: u64,
-        what: For,
+        caller: Caller,
     ) {
-        self.calls.last += 1;
-        let call = self.calls.last;
-        self.calls.open.insert(call, Open { what, node });
-        let from = node.map(|_| self.me);
-        let packet = Packet::Request { from, to: node, call, kind: what.kind(), body: body.into() };
-        match after_ms {
-            0 => out.send(to, packet),
-            after_ms => {
-                self.calls.later.insert(call, (to, packet));
-                out.timer(after_ms, Timer::Send { call });
+        let call = self.next_number();
+        if self.send(out, to, question, Some(call)).is_none() {
+            return drop(caller.send(Err(to.error("its address is not known"))));
+        }
+        self.calls.open.insert(call, (to, caller));
+        out.timer(timeout_ms, Timer::Expire(call));
+    }
+
+    /// A packet came from the process at another machine.
+    pub fn receive(&mut self, out: &mut Out<'_>, machine: Machine, packet: Packet) {
+        match packet {
+            Packet::Request { between, call, kind, body } => {
+                let port = self.calls.port.as_ref().filter(|_| between.is_none_or(|(_, to)| to == self.id()));
+                let Some(serving) = port.and_then(Port::serve) else {
+                    return call.into_iter().for_each(|call| out.send(machine, Packet::Refused { call }));
+                };
+                let served =
+                    Served { from: between.map(|(from, _)| from), kind, body, view: self.view().cloned() };
+                // The control plane's task has a queue; all other calls run on threads beside it.
+                let delay_ms = if matches!(kind, Kind::Raft | Kind::Control) { 0 } else { self.stall_ms() };
+                let caller = call.map(|call| (machine, call));
+                self.after(out, delay_ms, move |process, out| process.serve(out, serving, served, caller));
             }
+            Packet::Reply { from, call, answer } => {
+                let Some((to, caller)) = self.calls.open.remove(&call) else { return };
+                if matches!(to, Target::Node(_)) && self.calls.heard_ms.insert(from, out.now_ms()).is_none() {
+                    self.notice(Event::Seen(from));
+                }
+                let _ = caller.send(answer.map_err(|declined| match declined {
+                    Declined::Busy => Error::PeerBusy(from),
+                    Declined::Malformed(why) => Error::Failed { node: from, why },
+                }));
+            }
+            Packet::Refused { call } => self.fail(call, "connection refused", u64::MAX),
         }
-        out.timer(after_ms + timeout_ms, Timer::Expire { call });
     }
 
-    /// It is time for what [`Process::call`] put off.
-    pub(super) fn send_now(&mut self, out: &mut Out<'_>, call: u64) {
-        if let Some((to, packet)) = self.calls.later.remove(&call) {
-            out.send(to, packet);
+    /// A call has had its time.
+    pub(super) fn expire(&mut self, call: u64, now_ms: u64) {
+        self.fail(call, "timed out", now_ms.saturating_sub(BROKEN_MS));
+    }
+
+    /// Ends a call badly. The connection is broken unless the peer has answered since `since_ms`.
+    fn fail(&mut self, call: u64, why: &str, since_ms: u64) {
+        let Some((to, caller)) = self.calls.open.remove(&call) else { return };
+        if let Target::Node(node) = to
+            && self.calls.heard_ms.get(&node).is_none_or(|at_ms| *at_ms < since_ms)
+        {
+            self.calls.heard_ms.remove(&node);
+            self.notice(Event::Lost(node));
+        }
+        let _ = caller.send(Err(to.error(why)));
+    }
+
+    fn notice(&mut self, event: Event) {
+        if let Some(port) = self.calls.port.clone() {
+            self.executor.spawn(Box::pin(async move { port.notice(event).await }));
         }
     }
 
-    /// The machine of a node, as far as is known here.
-    pub(super) fn machine_of(&self, node: NodeId) -> Option<Machine> {
-        let state = self.control.controller.state()?;
-        super::machine_of(&state.nodes().get(&node)?.profile.address)
-    }
-
-    /// Answers a question.
-    pub(super) fn reply(&self, out: &mut Out<'_>, to: Machine, call: u64, chunks: Vec<Vec<u8>>) {
-        out.send(to, Packet::Reply { from: self.me, call, chunks: chunks.into() });
+    /// Hands a request to the node, and sends its answer back.
+    fn serve(&mut self, out: &mut Out<'_>, serving: Serving, served: Served, caller: Option<(Machine, u64)>) {
+        let (from, kind, body) = (served.from, served.kind, served.body.clone());
+        let Some((machine, call)) = caller else { return serving.frame(from, kind, &body, None) };
+        let served = served.begins(self, out);
+        let reply = move |process: &mut Process, out: &mut Out<'_>, mut answer: Result<Chunks, Declined>| {
+            served.check(out, &answer);
+            if let Ok(chunks) = &mut answer {
+                out.env.network.spoil(kind, chunks);
+            }
+            out.send(machine, Packet::Reply { from: process.id(), call, answer });
+        };
+        if let (Some(from), true) = (from, kind.is_streamed()) {
+            let mut chunks = Vec::new();
+            let ended = serving.stream(from, kind, &body, &mut |chunk| {
+                chunks.push(chunk.into());
+                Ok(())
+            });
+            return reply(self, out, ended.map(|()| chunks));
+        }
+        let host = self.host.clone();
+        let respond: Respond = Box::new(move |answer| {
+            host.later(move |process, out| reply(process, out, answer.map(|body| vec![body])))
+        });
+        serving.frame(from, kind, &body, Some(respond));
     }
 }

@@ -1,4 +1,9 @@
-//! What must be so when nothing has gone wrong for a while.
+//! What must be so: here of placements and at the end of a run, and in the modules of each step and answer.
+
+pub mod control;
+pub mod reads;
+pub mod served;
+pub mod writes;
 
 use super::operator;
 use super::values::rows;
@@ -31,7 +36,7 @@ pub fn unequal(world: &World) -> Option<String> {
     // A node whose disk is gone without the cluster being told stays known as lost.
     let there = view.nodes.values().filter(|peer| peer.state != NodeState::Lost).count();
     if there != nodes || view.leader.is_none() {
-        let (jobs, outlook) = (&view.jobs, first.outlook());
+        let (jobs, outlook) = (&view.jobs, first.node().map(|node| node.status().outlook));
         return Some(format!(
             "{there} nodes of {nodes} and leader {:?}; jobs {jobs:?}, of which is known {outlook:?}",
             view.leader
@@ -53,6 +58,12 @@ pub fn unequal(world: &World) -> Option<String> {
     }
     for (machine, process) in &processes {
         let Some(engine) = process.replica() else { return Some(format!("{machine} has no engine")) };
+        let Some(node) = process.node() else { return Some(format!("{machine} does not serve")) };
+        if let Some((gone, _)) =
+            node.status().hints.waiting.iter().find(|(node, _)| view.gone.contains_key(node))
+        {
+            return Some(format!("{machine} keeps hints for {gone}, which was removed"));
+        }
         let held = view.held_by(process.id());
         let others =
             (0..view.shards()).map(|shard| Shard(shard as u16)).filter(|shard| !held.contains(*shard));
@@ -64,7 +75,7 @@ pub fn unequal(world: &World) -> Option<String> {
     }
     let copies = nodes.min(usize::from(view.replication_factor));
     for (_, process) in &processes {
-        let jobs = process.controller().state().into_iter().flat_map(|state| state.jobs());
+        let jobs = process.view().into_iter().flat_map(|view| &view.jobs);
         // More copies than there are nodes: others may come.
         let waits =
             |kind: &Kind| matches!(kind, Kind::ReplicationFactor { to, .. } if usize::from(*to) > nodes);
@@ -139,10 +150,11 @@ fn placed(id: NodeId, peer: &Peer) -> Option<Node> {
 
 /// Whether a view may follow what was known on a machine before, in this run of its process or an earlier one: epochs do not go back, an epoch is
 /// the same for every node, no change takes copies away that are needed, and after each everything that was acknowledged can be read.
-pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>, applied: u64) {
+pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
     let (me, epoch) = (out.me, view.epoch());
     let known = std::mem::replace(&mut out.env.epochs[me], epoch);
-    if epoch < known {
+    // A node that has never served has done nothing under any epoch.
+    if epoch < known && out.env.served.contains(&view.me) {
         out.env.violated(format!("the epoch of {me} goes back from {known} to {epoch}"));
     }
     if *out.env.placements.entry(epoch).or_insert_with(|| view.placement.clone()) != view.placement {
@@ -156,7 +168,6 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>, appli
     for gone in view.gone.keys() {
         out.env.informed.entry((view.me, *gone)).or_insert(now_ms);
     }
-    is_news(out.env, view, applied);
     let Some(before) = before.filter(|before| before.has_data) else { return };
     for number in 0..view.shards() {
         let shard = Shard(number as u16);

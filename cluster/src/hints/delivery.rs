@@ -1,0 +1,237 @@
+//! The delivery of all hints: one [`Replay`] for each node that has missed writes, and the upkeep of the [`Store`].
+
+use super::replay::{self, Replay, Replayed, Situation};
+use super::{Chunk, Store};
+use crate::faults::{Mistake, planted};
+use crate::machine::{self, Level, Machine, Now};
+use crate::placement::NodeId;
+use crate::view::View;
+use crate::write::{Most, Session};
+use disk::log::SegmentNumber;
+use model::{Replica, Timestamp};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// How often hints are made durable. Repair brings those that a crash loses.
+const COMMIT_MS: u64 = 1_000;
+/// How often old hints are removed.
+const EXPIRE_MS: u64 = 60_000;
+/// The shortest pause between two ticks: a hint takes a few milliseconds.
+const PAUSE_MS_MIN: u64 = 10;
+/// How long a node may take for a hint.
+const REPLY_MS: u32 = 10_000;
+/// The rate at which a node gets its hints.
+const BYTES_PER_SECOND: u64 = 8 << 20;
+
+type Event = machine::Event<Done, Infallible>;
+type Effect = machine::Effect<Local, Infallible>;
+
+/// Work on the store. It must be done in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Local {
+    /// [`Store::commit`].
+    Commit,
+    /// [`Store::expire`].
+    Expire,
+    /// [`Store::load`].
+    Load(NodeId),
+    /// [`Store::remove`].
+    Remove(NodeId, SegmentNumber),
+    /// [`Store::forget`].
+    Forget(NodeId),
+}
+
+/// The result of a [`Local`].
+#[derive(Debug)]
+pub struct Done {
+    /// The hints of a [`Local::Load`], or the disk's error.
+    pub loaded: Result<Option<Chunk>, disk::Error>,
+    /// The nodes that have hints afterwards.
+    waiting: Vec<NodeId>,
+}
+
+/// Does the work. Blocks.
+pub fn perform(store: &Store, now: Timestamp, local: Local) -> Done {
+    let loaded = match local {
+        Local::Commit => store.commit().map(|()| None),
+        Local::Expire => store.expire(now).map(|()| None),
+        Local::Load(node) => store.load(node, now),
+        Local::Remove(node, segment) => store.remove(node, segment).map(|()| None),
+        Local::Forget(node) => store.forget(node).map(|()| None),
+    };
+    Done { loaded, waiting: store.nodes().into_iter().map(|(node, _)| node).collect() }
+}
+
+/// What does not change while a node runs.
+pub struct Terms {
+    /// The session of this node's frames.
+    pub session: Session,
+    /// This node's replica, for labels.
+    pub replica: Arc<dyn Replica>,
+    /// What fits into a frame.
+    pub most: Most,
+    /// How long a hint is kept.
+    pub age_max_ms: u64,
+}
+
+/// Sends missed writes to the nodes that are back.
+pub struct Delivery {
+    terms: Terms,
+    view: Option<Arc<View>>,
+    replays: BTreeMap<NodeId, Replay>,
+    /// By token, the node whose replay waits for the result.
+    awaited: BTreeMap<u64, NodeId>,
+    /// The token of the commit under way.
+    committing: Option<u64>,
+    tokens: u64,
+    commit_at_ms: u64,
+    expire_at_ms: u64,
+    replayed: Replayed,
+}
+
+impl Machine for Delivery {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Tick => self.tick(now, effects),
+            Event::View(view) => self.view = Some(view),
+            Event::Answer { token, reply } => self.resume(now, token, replay::Event::Reply(&reply), effects),
+            Event::Failed { token, .. } => self.resume(now, token, replay::Event::Failed, effects),
+            Event::Done { token, done } if self.committing == Some(token) => {
+                self.committing = None;
+                self.follow_store(&done.waiting, effects);
+            }
+            Event::Done { token, done } => {
+                let event = done.loaded.map_or(replay::Event::Failed, replay::Event::Loaded);
+                self.resume(now, token, event, effects);
+            }
+        }
+    }
+}
+
+impl Delivery {
+    /// Learns from its first commit which nodes have hints.
+    pub fn new(terms: Terms) -> Delivery {
+        Delivery {
+            terms,
+            view: None,
+            replays: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            committing: None,
+            tokens: 0,
+            commit_at_ms: 0,
+            expire_at_ms: EXPIRE_MS,
+            replayed: Replayed::default(),
+        }
+    }
+
+    /// What became of the hints so far.
+    pub fn replayed(&self) -> Replayed {
+        self.replayed
+    }
+
+    /// When the next tick is due.
+    pub fn wake_at_ms(&self, now_ms: u64) -> u64 {
+        let ready = self.replays.values().filter_map(|replay| replay.wake_at_ms(self.view.as_deref()?));
+        ready.fold(self.commit_at_ms, u64::min).max(now_ms + PAUSE_MS_MIN)
+    }
+
+    fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if now.ms >= self.commit_at_ms {
+            self.commit_at_ms = now.ms + COMMIT_MS;
+            self.committing = self.committing.or_else(|| Some(self.work(Local::Commit, effects)));
+        }
+        if now.ms >= self.expire_at_ms {
+            self.expire_at_ms = now.ms + EXPIRE_MS;
+            self.work(Local::Expire, effects);
+        }
+        for node in self.replays.keys().copied().collect::<Vec<_>>() {
+            self.step_replay(now, node, replay::Event::Tick, effects);
+        }
+    }
+
+    /// Keeps a replay for each node of the view that has hints, and drops the hints of all other nodes.
+    fn follow_store(&mut self, waiting: &[NodeId], effects: &mut Vec<Effect>) {
+        let Some(view) = self.view.clone() else { return };
+        self.replays.retain(|node, _| waiting.contains(node) && view.nodes.contains_key(node));
+        self.awaited.retain(|_, node| self.replays.contains_key(node));
+        for &node in waiting {
+            if view.nodes.contains_key(&node) {
+                self.replays.entry(node).or_insert_with(|| Replay::new(node, BYTES_PER_SECOND));
+            } else if !planted(Mistake::KeepHintsOfRemoved) {
+                self.work(Local::Forget(node), effects);
+            }
+        }
+    }
+
+    fn work(&mut self, local: Local, effects: &mut Vec<Effect>) -> u64 {
+        self.tokens += 1;
+        effects.push(Effect::Work { token: self.tokens, local });
+        self.tokens
+    }
+
+    fn resume(&mut self, now: Now, token: u64, event: replay::Event<'_>, effects: &mut Vec<Effect>) {
+        if let Some(node) = self.awaited.remove(&token) {
+            self.step_replay(now, node, event, effects);
+        }
+    }
+
+    fn step_replay(&mut self, now: Now, node: NodeId, event: replay::Event<'_>, effects: &mut Vec<Effect>) {
+        let (Some(view), Some(replay)) = (&self.view, self.replays.get_mut(&node)) else { return };
+        let situation = Situation {
+            now_ms: now.ms,
+            oldest: Timestamp(now.wall.0.saturating_sub_unsigned(self.terms.age_max_ms)),
+            view,
+            session: self.terms.session,
+            replica: &*self.terms.replica,
+            timeout_ms: REPLY_MS,
+            most: self.terms.most,
+        };
+        let (before, why_dropped) = (replay.replayed(), replay.why_dropped().to_owned());
+        let why_refused = replay.why_refused().map(str::to_owned);
+        let wanted = replay.step(&situation, event);
+        let after = replay.replayed();
+        self.replayed.delivered += after.delivered - before.delivered;
+        self.replayed.dropped += after.dropped - before.dropped;
+        self.replayed.expired_bytes += after.expired_bytes - before.expired_bytes;
+
+        // A reason that repeats is logged once.
+        let mut warn = |what: &str, why: &str| {
+            let text = format!("{what} ({}: {why})", view.address_of(node));
+            effects.push(Effect::Log { level: Level::Warn, text });
+        };
+        if after.dropped > before.dropped && (before.dropped == 0 || why_dropped != replay.why_dropped()) {
+            warn(
+                "a write that a node missed was dropped, for good; repair brings its rows",
+                replay.why_dropped(),
+            );
+        }
+        if let Some(why) = replay.why_refused().filter(|why| why_refused.as_deref() != Some(why)) {
+            warn(
+                "a node does not take the writes that it missed; they are kept, and sent again until they expire",
+                why,
+            );
+        }
+        match wanted {
+            None => {}
+            Some(replay::Effect::Remove(segment)) => drop(self.work(Local::Remove(node, segment), effects)),
+            Some(replay::Effect::Load) => {
+                let token = self.work(Local::Load(node), effects);
+                self.awaited.insert(token, node);
+            }
+            Some(replay::Effect::Send(frame)) => {
+                self.tokens += 1;
+                self.awaited.insert(self.tokens, node);
+                effects.push(Effect::Ask {
+                    token: self.tokens,
+                    peer: node,
+                    request: frame.into(),
+                    timeout_ms: REPLY_MS,
+                });
+            }
+        }
+    }
+}

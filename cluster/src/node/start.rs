@@ -1,0 +1,262 @@
+//! The stages of a start: [`start`], [`Starting`], [`Boot`], and then the [`Node`] at work.
+
+use super::background::{self, NOTICES_MAX};
+use super::control::{Control, INPUTS_MAX, Input, write_log};
+use super::hints::Hints;
+use super::performer::{Performer, Thread};
+use super::shared::{Data, Facts, Shared};
+use super::tasks::Task;
+use super::{Directory, Error, Node, Options, clocks};
+use crate::bootstrap::Bootstrap;
+use crate::control::{Controller, Event, Flags, How, Make, Me, NodeFile, Start, decide, raft_dir};
+use crate::hints::delivery::{Delivery, Terms};
+use crate::raft::{Durable, Store};
+use crate::repair::Repair;
+use crate::stop::Stop;
+use crate::transport::{Run, Stranger, Token};
+use crate::view::View;
+use crate::write::{Dictionary, Most, Receiver, Session};
+use disk::{ReserveVfs, Vfs};
+use model::Replica;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// The tasks of a node. Dropping this ends them, as a crash would.
+pub(super) struct Running {
+    pub background: Vec<Task>,
+    /// Resolves when the control plane has stopped and its log is written.
+    pub log_closed: oneshot::Receiver<()>,
+    _control: [Task; 2],
+    /// Keeps other processes from using the control plane's files.
+    _lock: Box<dyn Send + Sync>,
+}
+
+/// A node that knows its identity and whose control plane runs; the engine can be opened with its [`Directory`].
+pub struct Boot {
+    shared: Arc<Shared>,
+    running: Running,
+    directory: Directory,
+}
+
+/// What is found on the disk.
+struct Found {
+    disk: ReserveVfs,
+    start: Start,
+    store: Store,
+    durable: Durable,
+    lock: Box<dyn Send + Sync>,
+}
+
+/// Finds out whether this node is the first of a new cluster, one that joins another, or one that comes back. `existing` is what the data directory's
+/// identity file says.
+///
+/// # Errors
+/// When the directory and the settings do not fit together; the message names the way out.
+pub async fn start(
+    options: Options,
+    vfs: Arc<dyn disk::Vfs>,
+    existing: Option<Directory>,
+    performer: Arc<dyn Performer>,
+) -> Result<Starting, Error> {
+    let token = match &options.token {
+        None => None,
+        Some(text) => Some(Token::new(text).ok_or_else(|| {
+            Stop::other("the join token must be 1 to 1024 visible ASCII characters without spaces")
+        })?),
+    };
+    let address = performer.address();
+    let advertised = options.advertise.clone().unwrap_or_else(|| address.clone());
+
+    let flags = Flags {
+        join: options.join.clone(),
+        own: vec![options.listen.clone(), address, advertised.clone()],
+        rejoin: options.rejoin,
+    };
+    let known = existing.map(Into::into);
+    let (files, settings) = (vfs.clone(), options.clone());
+    let finding = performer.run(Thread::Any, move || find(&flags, known, files, &settings));
+    let Found { disk, start, store, durable, lock } = finding.await??;
+
+    let me = Me {
+        address: advertised,
+        http_address: options.http_address.clone(),
+        zone: options.zone.clone(),
+        capacity: options.capacity,
+        standby: options.standby,
+        // The same value everywhere, from the first frame on.
+        boot: (options.random)().max(1),
+    };
+    let make = Make {
+        shards: existing.map_or(options.shards, |directory| directory.shards),
+        replication_factor: options.replication_factor,
+    };
+    let (file, how) = (start.file, start.how);
+    let run = Run { starts: file.starts, boot: me.boot };
+    let mut effects = Vec::new();
+    let controller =
+        Controller::new(start, me, make, durable, options.control, performer.now_ms(), &mut effects)?;
+    let (inputs, queue) = mpsc::channel(INPUTS_MAX);
+    let stranger = Stranger { node: file.node, run, token, tls: options.tls.clone() };
+    let shared = Shared::new(options, vfs, disk, performer.clone(), stranger.clone(), inputs, (&file).into());
+    match how {
+        How::Open => shared.open_port(file.cluster),
+        How::Create | How::Join => performer.wait(stranger),
+    }
+    let ((log, batches), (closing, log_closed)) = (mpsc::unbounded_channel(), oneshot::channel());
+    let stepping = Control::new(shared.clone(), controller, log, existing.is_some()).run(effects, queue);
+    let writing = write_log(shared.clone(), store, batches);
+    let writing = async {
+        writing.await;
+        drop(closing);
+    };
+    let _control = [performer.task(stepping), performer.task(writing)];
+    let running = Running { background: Vec::new(), log_closed, _control, _lock: lock };
+    Ok(Starting { shared, running, disk: file.disk })
+}
+
+/// A node that may not know its cluster yet. Others are told so, and its control plane runs.
+pub struct Starting {
+    shared: Arc<Shared>,
+    running: Running,
+    disk: u128,
+}
+
+impl Starting {
+    /// A handle for callers while the node starts.
+    pub fn handle(&self) -> Handle {
+        Handle(self.shared.clone())
+    }
+
+    /// Returns when the cluster is known: joining waits for as long as there is none, or until this node is told to make one ([`Handle::create`]).
+    ///
+    /// # Errors
+    /// When the directory, the settings and the cluster do not fit together; the message names the way out.
+    pub async fn joined(self) -> Result<Boot, Error> {
+        let Starting { shared, running, disk } = self;
+        let view = tokio::select! { biased;
+            stop = shared.failed() => return Err(stop.into()),
+            view = shared.view_where(|_| true) => view,
+        };
+        let directory = Directory { cluster: view.cluster, node: view.me.0, disk, shards: view.shards() };
+        Ok(Boot { shared, running, directory })
+    }
+}
+
+/// What can be known and asked of a node from its start on, whatever it is waiting for.
+#[derive(Clone)]
+pub struct Handle(Arc<Shared>);
+
+impl Handle {
+    /// The node's identity.
+    pub fn facts(&self) -> Facts {
+        *self.0.facts.lock()
+    }
+
+    /// The cluster, as soon as it is known to this node.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.0.view()
+    }
+
+    /// Resolves when another node has taken this one's token for the cluster's.
+    pub async fn accepted(&self) {
+        self.0.accepted().await;
+    }
+
+    /// Makes a cluster with this node as the first, if it waits for one. It is durable when this returns, and the others that wait join.
+    ///
+    /// # Errors
+    /// When it is a member of one, or may be.
+    pub async fn create(&self) -> Result<(), Error> {
+        let cluster = (self.0.options.random)().max(1);
+        self.0.ask_control(move |token| Event::Create { token, cluster }).await.map(drop)
+    }
+}
+
+/// Reads what there is, decides what this start is, and counts it.
+fn find(
+    flags: &Flags,
+    existing: Option<crate::control::Directory>,
+    vfs: Arc<dyn disk::Vfs>,
+    options: &Options,
+) -> Result<Found, Error> {
+    let Options { data_dir: dir, random, reserve_bytes, .. } = options;
+    let folder = dir.join("cluster");
+    vfs.create_dir_all(&folder).map_err(Stop::from)?;
+    let lock = vfs.lock(&folder.join("lock")).map_err(Stop::from)?.ok_or_else(|| {
+        Stop::other(format!(
+            "another process has the data directory {} open; stop it, or choose another with --data-dir",
+            dir.display()
+        ))
+    })?;
+    let vfs = ReserveVfs::new(vfs, &folder.join("reserve"), *reserve_bytes);
+    let file = NodeFile::read(&vfs, dir).map_err(Stop::from)?;
+    let raft = raft_dir(dir);
+    vfs.create_dir_all(&raft).map_err(Stop::from)?;
+    let (store, durable) = Store::open(Arc::new(vfs.clone()), &raft, None).map_err(Stop::from)?;
+    let start = decide(flags, existing.as_ref(), file.as_ref(), &durable, &mut || random())?;
+    // Before anything is said to others.
+    start.file.write(&vfs, dir).map_err(Stop::from)?;
+    Ok(Found { disk: vfs, start, store, durable, lock })
+}
+
+impl Boot {
+    /// The present or future owner of the data directory.
+    pub fn directory(&self) -> Directory {
+        self.directory
+    }
+
+    /// The cluster as far as it is known: what was agreed on when the node was last here, at least.
+    pub fn view(&self) -> Arc<View> {
+        self.shared.known_view()
+    }
+
+    /// Where this node listens for others.
+    pub fn address(&self) -> String {
+        self.shared.performer.address()
+    }
+
+    /// Resolves when the node must stop before its data is open, with the reason.
+    pub async fn failed(&self) -> Stop {
+        self.shared.failed().await
+    }
+
+    /// Serves other nodes and this one's clients from `replica`, whose directory has the identity by now.
+    pub async fn serve(self, replica: Arc<dyn Replica>) -> Result<Arc<Node>, Error> {
+        let Boot { shared, mut running, directory } = self;
+        let Shared { options, performer, .. } = &*shared;
+        let (vfs, settings) = (shared.vfs.clone(), options.hints.clone());
+        let store = performer.run(Thread::Any, move || crate::hints::Store::open(vfs, settings)).await?;
+        let session = Session::new(shared.stranger.run.starts, (options.random)() as u32);
+        let ((repair, for_repair), (bootstrap, for_bootstrap)) =
+            (mpsc::channel(NOTICES_MAX), mpsc::channel(NOTICES_MAX));
+        let data = Data {
+            replica: replica.clone(),
+            receiver: Receiver::default(),
+            dictionary: Arc::new(Dictionary::new(directory.shards)),
+            session,
+            described: Mutex::default(),
+            reading: Arc::default(),
+            hints: Arc::new(Hints::new(store.map_err(Stop::from)?)),
+            repair,
+            repaired: Mutex::default(),
+            bootstrap,
+            filled: Mutex::default(),
+        };
+        shared.open(data).await?;
+        shared.inputs.send(Input::Identified).await.map_err(|_| Error::Stopped)?;
+
+        let first_token = || (options.random)() as u64 >> 1;
+        let most = Most::of_frame(options.bounds.frame_bytes_max);
+        let delivery = Delivery::new(Terms { session, replica, most, age_max_ms: options.hints.age_max_ms });
+        let (bootstrap, repair) =
+            (Bootstrap::new(options.bootstrap, first_token()), Repair::new(options.repair, first_token()));
+        running.background = vec![
+            performer.task(background::run(shared.clone(), bootstrap, for_bootstrap)),
+            performer.task(background::run(shared.clone(), repair, for_repair)),
+            performer.task(background::run(shared.clone(), delivery, mpsc::channel(1).1)),
+            performer.task(clocks::run(shared.clone())),
+        ];
+        Ok(Arc::new(Node { shared, running: Mutex::new(Some(running)) }))
+    }
+}

@@ -1,0 +1,186 @@
+//! The performer that ships: tokio, threads and the [`Transport`]. It decides nothing.
+
+mod handler;
+mod places;
+
+use crate::node::performer::{Ask, EachChunk, Pending, Performer, Thread, Work};
+use crate::node::{self, Directory, Options, Port, Starting};
+use crate::placement::NodeId;
+use crate::stop::Stop;
+use crate::transport::{
+    self, Bounds, Error, Identity, Kind, Listener, PeerAddress, Queues, Snapshot, Stranger, Transport,
+    Waiting,
+};
+use bytes::Bytes;
+use handler::Calls;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
+
+/// Starts a node on the current tokio runtime. See [`node::start`].
+///
+/// # Errors
+/// As there, and when the address cannot be listened on.
+pub async fn start(
+    options: Options,
+    vfs: Arc<dyn disk::Vfs>,
+    existing: Option<Directory>,
+) -> Result<Starting, node::Error> {
+    let listener = Listener::bind(&options.listen)
+        .await
+        .map_err(|error| node::Error::Listen { address: options.listen.clone(), why: error.to_string() })?;
+    let runtime = Runtime {
+        tokio: Handle::current(),
+        began: Instant::now(),
+        raft_log: start_thread("raft-log")?,
+        hints: start_thread("hints")?,
+        bounds: options.bounds,
+        address: listener.address().to_string(),
+        listener: Mutex::new(Some(listener)),
+        waiting: Mutex::default(),
+        transport: OnceLock::new(),
+    };
+    node::start(options, vfs, existing, Arc::new(runtime)).await
+}
+
+/// A thread that works in order, and ends with its sender.
+fn start_thread(name: &str) -> Result<mpsc::Sender<Work>, Stop> {
+    let (sender, queue) = mpsc::channel::<Work>();
+    let started =
+        std::thread::Builder::new().name(name.into()).spawn(|| queue.into_iter().for_each(|work| work()));
+    started
+        .map(|_| sender)
+        .map_err(|error| Stop::other(format!("the thread {name} cannot be started: {error}")))
+}
+
+struct Runtime {
+    tokio: Handle,
+    began: Instant,
+    raft_log: mpsc::Sender<Work>,
+    hints: mpsc::Sender<Work>,
+    bounds: Bounds,
+    address: String,
+    /// Until the transport takes it.
+    listener: Mutex<Option<Listener>>,
+    waiting: Mutex<Option<Waiting>>,
+    transport: OnceLock<Arc<Transport>>,
+}
+
+impl Runtime {
+    fn transport(&self, node: NodeId) -> Result<&Arc<Transport>, Error> {
+        self.transport
+            .get()
+            .ok_or_else(|| Error::Unreachable { node, why: "this node is starting".to_owned() })
+    }
+
+    fn chunks(&self, ask: Ask) -> impl Future<Output = Result<transport::Chunks, Error>> + use<> {
+        let transport = self.transport(ask.to).cloned();
+        async move { transport?.stream(ask.to, ask.kind, ask.body, Duration::from_millis(ask.timeout_ms)).await }
+    }
+}
+
+impl Performer for Runtime {
+    fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
+    fn wake_at(&self, at_ms: u64) -> Pending<()> {
+        Box::pin(sleep_until(self.began + Duration::from_millis(at_ms)))
+    }
+
+    fn spawn(&self, task: Pending<()>) {
+        self.tokio.spawn(task);
+    }
+
+    fn work(&self, thread: Thread, work: Work) {
+        // A thread ends early only by a panic, which stops the node.
+        match thread {
+            Thread::Any => drop(self.tokio.spawn_blocking(work)),
+            Thread::RaftLog => drop(self.raft_log.send(work)),
+            Thread::Hints => drop(self.hints.send(work)),
+        }
+    }
+
+    fn address(&self) -> String {
+        self.address.clone()
+    }
+
+    fn wait(&self, stranger: Stranger) {
+        let listener = self.listener.lock().clone();
+        *self.waiting.lock() = listener.map(|listener| Waiting::start(listener, stranger, self.bounds));
+    }
+
+    fn open(&self, identity: Identity, join: Vec<String>, port: Port) {
+        let listener = self.listener.lock().take().expect("BUG: the port is opened twice");
+        self.waiting.lock().take();
+        let (seed, calls) = (identity.run.boot as u64, Arc::new(Calls::new(port.clone())));
+        let (transport, mut noticed) = Transport::start(listener, identity, join, self.bounds, seed, calls);
+        self.transport.get_or_init(|| transport);
+        self.tokio.spawn(async move {
+            while let Some(event) = noticed.recv().await {
+                port.notice(event).await;
+            }
+        });
+    }
+
+    fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, removed: &BTreeSet<NodeId>) {
+        if let Some(transport) = self.transport.get() {
+            transport.set_peers(peers, removed);
+        }
+    }
+
+    fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error> {
+        self.transport(to)?.send(to, kind, body)
+    }
+
+    fn ask(&self, ask: Ask) -> Pending<Result<Bytes, Error>> {
+        let (node, within) = (ask.to, Duration::from_millis(ask.timeout_ms));
+        if ask.kind.is_streamed() {
+            let (chunks, empty) =
+                (self.chunks(ask), move || Err(Error::Failed { node, why: "nothing".to_owned() }));
+            return Box::pin(async move { chunks.await?.next().await.unwrap_or_else(empty) });
+        }
+        let reply = self.transport(node).map(|transport| transport.call(node, ask.kind, ask.body, within));
+        Box::pin(async { reply?.await })
+    }
+
+    fn stream(&self, ask: Ask, mut each: EachChunk) -> Pending<()> {
+        let chunks = self.chunks(ask);
+        Box::pin(async move {
+            match chunks.await {
+                Ok(mut chunks) => while chunks.next().await.is_some_and(|chunk| each(chunk).is_continue()) {},
+                Err(error) => _ = each(Err(error)),
+            }
+        })
+    }
+
+    fn ask_address(
+        &self,
+        address: String,
+        me: Stranger,
+        body: Bytes,
+        timeout_ms: u64,
+    ) -> Pending<Result<Bytes, Error>> {
+        let (bounds, within) = (self.bounds, Duration::from_millis(timeout_ms));
+        Box::pin(async move { transport::join(&address, &me, body, &bounds, within).await })
+    }
+
+    fn close(&self) -> Pending<()> {
+        let transport = self.transport.get().cloned();
+        Box::pin(async {
+            if let Some(transport) = transport {
+                transport.stop().await;
+            }
+        })
+    }
+
+    fn traffic(&self) -> (Snapshot, BTreeMap<NodeId, Queues>) {
+        self.transport
+            .get()
+            .map(|transport| (transport.counters().snapshot(), transport.queues()))
+            .unwrap_or_default()
+    }
+}

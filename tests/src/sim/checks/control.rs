@@ -1,0 +1,76 @@
+//! What must be so at every step of a control plane.
+
+use crate::sim::node::{Host, Process};
+use crate::sim::safe::Claim;
+use crate::sim::world::Out;
+use cluster::control::Controller;
+use cluster::node::performer::Moment;
+use cluster::placement::NodeId;
+use cluster::view::View;
+use model::Replica;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What was last seen of a process's controller.
+#[derive(Default)]
+pub struct Observed {
+    /// The nodes that vote; `None` while it joins.
+    pub voters: Option<BTreeSet<NodeId>>,
+    /// The last term in which it led.
+    led: u64,
+    view: Option<Arc<View>>,
+    /// After how many changes of the state that view is.
+    applied: u64,
+}
+
+impl Observed {
+    /// Plans the checks of a moment.
+    pub fn note(&mut self, host: &Host, moment: Moment<'_>) {
+        match moment {
+            Moment::Stepped(controller) => self.note_step(host, controller),
+            Moment::Accepted(view) => {
+                let view = view.clone();
+                host.later(|process, out| check_accepted(process, out, view));
+            }
+        }
+    }
+
+    fn note_step(&mut self, host: &Host, controller: &Controller) {
+        let Some(state) = controller.state() else { return };
+        self.voters = Some(controller.voters());
+        if controller.leads()
+            && let (term, Some(leader)) = controller.leader()
+            && std::mem::replace(&mut self.led, term) != term
+        {
+            host.later(move |_, out| out.env.leads(term, leader));
+        }
+        let is_new = |view: &&Arc<View>| !self.view.as_ref().is_some_and(|known| Arc::ptr_eq(known, view));
+        let Some(view) = controller.view().filter(is_new).cloned() else { return };
+        let (before, applied) = (self.applied, state.applied());
+        (self.view, self.applied) = (Some(view.clone()), applied);
+        host.later(move |_, out| {
+            if applied < before {
+                out.violated(format_args!("has a view that goes back from change {before} to {applied}"));
+            }
+            let now_ms = out.now_ms();
+            out.env.ledger.note_deletions(&view, now_ms);
+            super::is_news(out.env, &view, applied);
+        });
+    }
+}
+
+fn check_accepted(process: &mut Process, out: &mut Out<'_>, view: Arc<View>) {
+    out.note(format_args!("sees epoch {}, leader {:?}", view.epoch(), view.leader));
+    if process.node().is_some() && process.replica().is_some_and(|engine| engine.deleted() < view.deleted) {
+        out.violated(format_args!(
+            "works under epoch {} and has not made deletion {}",
+            view.epoch(),
+            view.deleted
+        ));
+    }
+    let before = process.program.view.replace(view.clone());
+    super::follows(out, before.as_deref(), &view);
+    process.program.claim = Claim::of(&view);
+    let now_ms = out.now_ms();
+    out.env.ledger.sees(view.me, &view, now_ms);
+}

@@ -1,0 +1,185 @@
+//! What must be so of every answer to a reader.
+
+use crate::sim::clients::Answer;
+use crate::sim::values::rows;
+use crate::sim::world::Out;
+use cluster::quorum::Consistency;
+use cluster::read::What;
+use cluster::view::View;
+use model::{Error, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a client wants to know.
+pub struct Wanted {
+    /// What to look up; samples without it.
+    pub what: Option<What>,
+    /// For `Values::matchers`.
+    pub which: u64,
+    /// From and to.
+    pub range: (i64, i64),
+    /// How many replicas must answer; `None` for a majority.
+    pub consistency: Option<Consistency>,
+    /// Whether a part of it will do.
+    pub partial: bool,
+}
+
+/// What a node has read.
+pub enum Found {
+    /// Series with their samples.
+    Samples(Box<dyn SeriesSet>),
+    /// What was looked up, each as text.
+    Texts(Vec<String>),
+}
+
+/// Checks a read that began at `since_ms` under this view, and gives what its client is told.
+pub fn answer(
+    out: &mut Out<'_>,
+    view: &View,
+    wanted: &Wanted,
+    since_ms: u64,
+    found: Result<Found, Error>,
+) -> Answer {
+    // One copy alone may lag behind, and a clock that is far off may hide what is there.
+    let may_lack = wanted.consistency == Some(Consistency::One) || since_ms <= out.env.clocks_since_ms;
+    let since_ms = if may_lack { 0 } else { since_ms };
+    let checked = match found {
+        Ok(Found::Samples(set)) => check(out, view, &*set, wanted, since_ms),
+        Ok(Found::Texts(texts)) => {
+            check_found(out, &texts.into_iter().collect(), wanted, since_ms).map_err(Wrong::Violation)
+        }
+        Err(error) => {
+            named(out, view, &error);
+            Err(Wrong::Unreadable(error.to_string()))
+        }
+    };
+    match checked {
+        Ok(rows) => Answer::Read { rows },
+        Err(Wrong::Unreadable(why)) => Answer::Failed(why),
+        Err(Wrong::Violation(what)) => {
+            out.env.violated(format!("read at {}: {what}", out.me));
+            Answer::Failed(what)
+        }
+    }
+}
+
+/// An error that says that copies are missing names shards that there are.
+fn named(out: &mut Out<'_>, view: &View, error: &Error) {
+    if let Error::Unavailable { shards, have, need, .. } = error {
+        let there = shards.iter().all(|shard| u32::from(*shard) < view.shards());
+        if shards.is_empty() || !there || have >= need {
+            out.env.violated(format!("an error that names no shard or makes no sense: {error:?}"));
+        }
+    }
+}
+
+enum Wrong {
+    /// The read has failed; the client is told.
+    Unreadable(String),
+    Violation(String),
+}
+
+/// Holds what was looked up against the truth.
+fn check_found(
+    out: &Out<'_>,
+    found: &BTreeSet<String>,
+    wanted: &Wanted,
+    since_ms: u64,
+) -> Result<usize, String> {
+    let (values, ledger) = (&out.env.values, &out.env.ledger);
+    let mut rest = found.clone();
+    for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {
+        let labels = values.labels(number);
+        // What a series puts into the answer, and whether nothing else does.
+        let (texts, alone): (Vec<String>, bool) = match &wanted.what {
+            Some(What::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
+            Some(What::Values(name)) => (labels.get(name).map(str::to_owned).into_iter().collect(), true),
+            _ => (vec![labels.to_string()], true),
+        };
+        for text in texts {
+            let is_found = found.contains(&text);
+            if alone || !is_found {
+                ledger.check_found(values, number, wanted.range, since_ms, is_found)?;
+            }
+            rest.remove(&text);
+        }
+    }
+    match rest.first() {
+        Some(text) => Err(format!("found {text}, which is of no series that was asked for")),
+        None => Ok(found.len()),
+    }
+}
+
+/// The shards that warnings name: what is missing of others is not said.
+fn named_in(warnings: &[String]) -> ShardSet {
+    let numbers = |warning: &String| -> Vec<Shard> {
+        let words = warning.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let numbers = words.skip_while(|word| !["shard", "shards"].contains(word)).skip(1);
+        numbers.map_while(|word| word.parse().ok().map(Shard)).collect()
+    };
+    warnings.iter().flat_map(numbers).collect()
+}
+
+/// Holds everything that was read against the truth. Of shards that a warning names, samples may be missing.
+fn check(
+    out: &Out<'_>,
+    view: &View,
+    set: &dyn SeriesSet,
+    wanted: &Wanted,
+    since_ms: u64,
+) -> Result<usize, Wrong> {
+    let values = &out.env.values;
+    let (min, max) = wanted.range;
+    let range = TimeRange { min: Timestamp(min), max: Timestamp(max) };
+    let mut read: BTreeMap<u16, Samples> = BTreeMap::new();
+    let mut count = 0;
+    for index in 0..set.len() {
+        let labels = set.labels(index);
+        let number = values
+            .number_of(&labels)
+            .filter(|number| values.matches(wanted.which, *number))
+            .ok_or_else(|| Wrong::Violation(format!("a series that nobody asked for: {labels}")))?;
+        let mut samples = Samples::default();
+        set.read(index, range, &mut samples).map_err(|e| Wrong::Unreadable(e.to_string()))?;
+        count += samples.timestamps.len() + samples.histograms.len();
+        if read.insert(number, samples).is_some() {
+            return Err(Wrong::Violation(format!("series {number} twice")));
+        }
+    }
+    let named = named_in(set.warnings());
+    // A copy with gaps is better than none where there is no other.
+    let has_others = |shard: Shard| view.placement.replicas(shard).len() > 1;
+    if named.iter().any(has_others) && !wanted.partial {
+        return Err(Wrong::Violation(format!("a part, although all was asked for: {:?}", set.warnings())));
+    }
+    let none = Samples::default();
+    for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {
+        let samples = read.get(&number).unwrap_or(&none);
+        let shard = view.key.id(values.labels(number).as_bytes()).shard(view.shards());
+        let since_ms = if named.contains(shard) { 0 } else { since_ms };
+        let checked =
+            out.env.ledger.check(values, number, (min, max), (since_ms, view.deleted), rows(samples));
+        checked.map_err(Wrong::Violation)?;
+    }
+    Ok(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_taken_at_their_word() {
+        let lack = Error::Unavailable {
+            shards: vec![1, 5],
+            have: 1,
+            need: 2,
+            missing: vec!["n7:1 (timed out)".into()],
+        };
+        let warnings = [
+            format!("samples may be missing: {lack}"),
+            "shard 3: samples may be missing: node 9 has damaged data".to_owned(),
+            "samples may be missing: a page fails its checksum".to_owned(),
+        ];
+        assert_eq!(named_in(&warnings).iter().map(|shard| shard.0).collect::<Vec<_>>(), [1, 3, 5]);
+    }
+}

@@ -1,0 +1,107 @@
+//! What must be so of a replica's answers to its peers.
+
+use crate::sim::node::Process;
+use crate::sim::world::Out;
+use bytes::Bytes;
+use cluster::node::Declined;
+use cluster::placement::NodeId;
+use cluster::read::{Body, Question, serve};
+use cluster::transport::Kind;
+use cluster::view::View;
+use cluster::{repair, write};
+use model::{Replica, ShardSet};
+use std::sync::Arc;
+
+/// A request of a peer.
+pub struct Served {
+    /// The peer, unless it is a stranger.
+    pub from: Option<NodeId>,
+    /// What it is about.
+    pub kind: Kind,
+    /// Its bytes.
+    pub body: Bytes,
+    /// The view that its answer must fit: at first that of its arrival.
+    pub view: Option<Arc<View>>,
+}
+
+impl Served {
+    /// The node is about to serve it.
+    pub fn begins(mut self, process: &Process, out: &mut Out<'_>) -> Served {
+        let (Some(view), Some(engine)) = (&self.view, process.replica()) else { return self };
+        if self.kind == Kind::Read
+            && let Some(what) = answers_damaged(view, &**engine, &self.body)
+        {
+            out.violated(format_args!("{what}"));
+        }
+        // Rows count under the placement of the moment in which they enter the engine.
+        if self.kind == Kind::Write && process.view().is_some_and(|now| now.epoch() != view.epoch()) {
+            self.view = process.view().cloned();
+        }
+        self
+    }
+
+    /// A replica serves only under its own placement, and takes no rows from a removed node.
+    pub fn check(&self, out: &mut Out<'_>, answer: &Result<Vec<Bytes>, Declined>) {
+        let kind = self.kind;
+        if let Err(Declined::Malformed(why)) = answer {
+            out.violated(format_args!("gets a question of kind {kind:?} that makes no sense: {why}"));
+        }
+        let (Some(view), Ok(chunks)) = (&self.view, answer) else { return };
+        let Some(asked) = self.epoch_if_served(chunks) else { return };
+        if asked != view.epoch() {
+            out.violated(format_args!("knows epoch {} and serves {kind:?} under {asked}", view.epoch()));
+        }
+        if let Some(from) = self.from.filter(|from| kind == Kind::Write && view.gone.contains_key(from)) {
+            out.violated(format_args!("knows that {from} was removed, and takes rows from it"));
+        }
+    }
+
+    /// The epoch that the request names, unless the answer is a refusal.
+    fn epoch_if_served(&self, chunks: &[Bytes]) -> Option<u64> {
+        let (body, first) = (&self.body, chunks.first()?);
+        let (epoch, is_served) = match self.kind {
+            Kind::Write => {
+                let (_, reply) = write::Reply::decode(first).ok()?;
+                // A reply that asks for series may have taken no rows.
+                let is_taken = matches!(reply, write::Reply::Appended { missing, .. } if missing.is_empty());
+                (write::Header::decode(body).ok()?.0.epoch, is_taken)
+            }
+            Kind::Repair => {
+                let reply = repair::Reply::decode(first).ok()?;
+                let is_refused = matches!(reply, repair::Reply::Stale { .. } | repair::Reply::Behind { .. });
+                (repair::Request::decode(body).ok()?.epoch, !is_refused)
+            }
+            // A refusal is one piece, and an answer has at least a beginning and an end.
+            Kind::Read => (Question::decode(body).ok()?.epoch, chunks.len() > 1),
+            _ => return None,
+        };
+        is_served.then_some(epoch)
+    }
+}
+
+/// Whether a node gives samples of shards that it knows to be damaged, unless it was asked to.
+fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<String> {
+    let damage = replica.damage();
+    if damage.is_empty() {
+        return None;
+    }
+    let Ok(mut request) = Question::decode(body) else { return None };
+    let Body::Select { selection, damaged: false, summaries, .. } = &mut request.body else { return None };
+    summaries.clear();
+    let asked = selection.shards.take()?;
+    let hurt = damage.iter().filter(|d| d.range.overlaps(&selection.range) && asked.contains(d.shard));
+    let hurt: ShardSet = hurt.map(|d| d.shard).collect();
+    if hurt.is_empty() || request.epoch != view.epoch() {
+        return None;
+    }
+    let text = format!("answers for {hurt:?}, of which it knows that samples may be missing");
+    selection.shards = Some(hurt);
+    let mut chunks = 0;
+    let mut emit = |_| {
+        chunks += 1;
+        Ok(())
+    };
+    let _ = serve(view, replica, &request.encode(), 1, &|| 0, &mut emit);
+    // A header that refuses all of them, and the end.
+    (chunks > 2).then_some(text)
+}

@@ -1,0 +1,112 @@
+//! What must be so when a write is acknowledged.
+
+use crate::sim::clients::Answer;
+use crate::sim::values::Row;
+use crate::sim::world::Out;
+use cluster::placement::{self, ReplicaState};
+use cluster::quorum::Consistency;
+use cluster::view::View;
+use model::{Batch, Rejection};
+use std::sync::Arc;
+
+/// One append that has become durable.
+pub struct Accepted {
+    /// Its series, by their index in the batch.
+    pub series: Vec<u32>,
+    /// For each series of the batch the view under which it was written.
+    pub views: Vec<Option<Arc<View>>>,
+    /// What was refused for good.
+    pub rejected: Vec<Rejection>,
+}
+
+/// Checks that the rows that a client sent at `since_ms` are kept, and gives what it is told.
+pub fn acknowledge(
+    out: &mut Out<'_>,
+    (rows, batch): (&[Row], &Batch),
+    appends: &[Accepted],
+    consistency: Option<Consistency>,
+    since_ms: u64,
+) -> Answer {
+    let (now, values) = (out.now_ms(), &out.env.values);
+    let (mut kept, mut rejected) = (Vec::new(), Vec::new());
+    for append in appends {
+        for &index in &append.series {
+            let series = &batch.series[index as usize];
+            let Some(view) = &append.views[index as usize] else { continue };
+            for row in rows.iter().filter(|row| batch.labels(series) == values.labels(row.series).as_bytes())
+            {
+                let is_refused =
+                    append.rejected.iter().any(|r| r.series == index && (r.rows > 1 || r.timestamp == row.t));
+                if is_refused { rejected.push(*row) } else { kept.push((*row, series.id, view)) }
+            }
+        }
+    }
+    // Only what others may rely on. Clients that are content with one copy have been warned.
+    for (row, id, view) in &kept {
+        let env = &mut *out.env;
+        if env.ledger.may_be_gone(&env.values, row.series, row.t, since_ms) {
+            env.ledger.acknowledged(&env.values, *row, since_ms, now);
+            continue;
+        }
+        let consistency = consistency.unwrap_or(view.namespace().write);
+        let value = out.env.values.value(*row);
+        let replicas = view.placement.replicas(id.shard(view.shards()));
+        let has = |replica: &&placement::Replica| {
+            // A replica that acknowledged had it, although its disk may be gone by now.
+            out.env.ghost(replica.node).is_some_and(|ghost| ghost.has(*id, row.t, &value))
+        };
+        // Before the move and after it: the product's own idea of the two is not asked.
+        let before = |r: &&placement::Replica| {
+            !matches!(r.state, ReplicaState::Initializing { .. } | ReplicaState::Arrived)
+        };
+        let after = |r: &&placement::Replica| r.state != ReplicaState::Leaving;
+        let of = |set: &dyn Fn(&&placement::Replica) -> bool| {
+            let all: Vec<&placement::Replica> = replicas.iter().filter(|r| set(r)).collect();
+            (all.iter().filter(|r| has(r)).count(), all.len())
+        };
+        let sets = [of(&before), of(&after)];
+        let is_enough = |consistency: Consistency| match consistency {
+            Consistency::One => sets.iter().any(|(have, _)| *have > 0),
+            Consistency::Majority => sets.iter().all(|(have, all)| *have > all / 2),
+            Consistency::All => sets.iter().all(|(have, all)| have == all && *all > 0),
+        };
+        // A replica that knew, when the client asked, that this node was removed cannot have agreed.
+        let agrees = |r: &&placement::Replica| {
+            let told = out.env.informed.get(&(r.node, view.me));
+            told.is_none_or(|told_ms| *told_ms > since_ms)
+        };
+        let could = |set: &dyn Fn(&&placement::Replica) -> bool| {
+            let all: Vec<&placement::Replica> = replicas.iter().filter(|r| set(r)).collect();
+            all.iter().filter(|r| agrees(r)).count() > all.len() / 2
+        };
+        if consistency != Consistency::One && !(could(&before) && could(&after)) {
+            let me = out.me;
+            out.env.violated(format!("{me} was removed, and acknowledges {row:?}, whose replicas know that"));
+        }
+        let kept = is_enough(Consistency::Majority);
+        if !is_enough(consistency) {
+            let shard = id.shard(view.shards());
+            out.env.violated(format!(
+                "acknowledged at {}: {row:?} of {shard:?} is durable on so many of the old and of the new replicas: {sets:?} ({consistency})",
+                out.me
+            ));
+        }
+        if kept {
+            out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now);
+            // Also when the cluster has gone on in the meantime, and a replica that acknowledged belongs to it no more.
+            let shard = id.shard(view.shards());
+            if let Some(why) = super::unreadable(out.env, shard, (*id, row.t), &value) {
+                out.env.violated(format!(
+                    "acknowledged at {} by no majority that counts: {row:?}, {why}",
+                    out.me
+                ));
+            }
+        }
+    }
+    // By the true time clients send nothing too old and nothing of the future.
+    if let Some(row) = rejected.first() {
+        let (me, shown) = (out.me, out.clock.shown());
+        out.env.violated(format!("{me}, whose clock shows {shown}, refuses {row:?} for good"));
+    }
+    Answer::Written { rows: kept.len() }
+}

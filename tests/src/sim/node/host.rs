@@ -1,0 +1,143 @@
+//! The simulator's [`Performer`]. Tasks cannot reach the world, so each effect waits in a queue until its task has yielded.
+
+use super::calls::{Chunks, Target};
+use super::{Act, Process, Timer, address};
+use crate::sim::checks::control::Observed;
+use crate::sim::network::Machine;
+use crate::sim::world::Out;
+use bytes::Bytes;
+use cluster::node::Port;
+use cluster::node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};
+use cluster::placement::NodeId;
+use cluster::transport::{Error, Identity, Kind, PeerAddress, Stranger};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
+use tokio::sync::oneshot;
+
+/// What the tasks of a process see of their machine. Clones share it.
+#[derive(Clone)]
+pub struct Host(pub(super) Arc<Shared>);
+
+#[derive(Default)]
+pub(super) struct Shared {
+    pub machine: Machine,
+    pub now_ms: AtomicU64,
+    pub acts: Mutex<VecDeque<Act>>,
+    pub observed: Mutex<Observed>,
+}
+
+impl Host {
+    /// Acts on the world when the running task has yielded.
+    pub fn later(&self, act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static) {
+        self.0.acts.lock().push_back(Box::new(act));
+    }
+
+    /// The same, with a result.
+    pub async fn with<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut Process, &mut Out<'_>) -> T + Send + 'static,
+    ) -> T {
+        let (done, result) = oneshot::channel();
+        self.later(|process, out| drop(done.send(act(process, out))));
+        result.await.expect("BUG: a task outlives its process")
+    }
+
+    fn call(
+        &self,
+        to: Target,
+        kind: Kind,
+        body: Bytes,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Chunks, Error>> + use<> {
+        let (done, answer) = oneshot::channel();
+        self.later(move |process, out| process.call(out, to, (kind, body), timeout_ms, done));
+        async { answer.await.expect("BUG: a task outlives its process") }
+    }
+}
+
+impl Performer for Host {
+    fn now_ms(&self) -> u64 {
+        self.0.now_ms.load(Relaxed)
+    }
+
+    fn wake_at(&self, at_ms: u64) -> Pending<()> {
+        let (host, mut is_set) = (self.clone(), false);
+        Box::pin(poll_fn(move |context| {
+            let left_ms = at_ms.saturating_sub(host.now_ms());
+            if left_ms > 0 && !std::mem::replace(&mut is_set, true) {
+                let waker = context.waker().clone();
+                host.later(move |_, out| out.timer(left_ms, Timer::Wake(waker)));
+            }
+            if left_ms > 0 { Poll::Pending } else { Poll::Ready(()) }
+        }))
+    }
+
+    fn spawn(&self, task: Pending<()>) {
+        self.later(|process, _| process.executor.spawn(task));
+    }
+
+    fn work(&self, thread: Thread, work: Work) {
+        self.later(move |process, out| process.work(out, thread, work));
+    }
+
+    fn address(&self) -> String {
+        address(self.0.machine)
+    }
+
+    /// A process without a port refuses all calls anyway.
+    fn wait(&self, _: Stranger) {}
+
+    fn open(&self, _: Identity, _: Vec<String>, port: Port) {
+        self.later(|process, _| process.calls.port = Some(port));
+    }
+
+    /// Removed nodes are not refused, as on a connection that was open before.
+    fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, _: &BTreeSet<NodeId>) {
+        let peers = peers.iter().map(|(node, at)| (*node, super::machine_of(&at.address))).collect();
+        self.later(|process, _| process.calls.peers = peers);
+    }
+
+    fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error> {
+        self.later(move |process, out| _ = process.send(out, Target::Node(to), (kind, body), None));
+        Ok(())
+    }
+
+    fn ask(&self, Ask { to, kind, body, timeout_ms }: Ask) -> Pending<Result<Bytes, Error>> {
+        let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
+        Box::pin(async { Ok(chunks.await?.pop().unwrap_or_default()) })
+    }
+
+    fn stream(&self, Ask { to, kind, body, timeout_ms }: Ask, mut each: EachChunk) -> Pending<()> {
+        let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
+        Box::pin(async move {
+            let _ = match chunks.await {
+                Ok(chunks) => chunks.into_iter().map(Ok).try_for_each(each),
+                Err(error) => each(Err(error)),
+            };
+        })
+    }
+
+    fn ask_address(
+        &self,
+        address: String,
+        _: Stranger,
+        body: Bytes,
+        timeout_ms: u64,
+    ) -> Pending<Result<Bytes, Error>> {
+        let chunks = self.call(Target::Machine(super::machine_of(&address)), Kind::Control, body, timeout_ms);
+        Box::pin(async { Ok(chunks.await?.pop().unwrap_or_default()) })
+    }
+
+    fn close(&self) -> Pending<()> {
+        self.later(|process, _| process.calls.port = None);
+        Box::pin(async {})
+    }
+
+    fn observe(&self, moment: Moment<'_>) {
+        self.0.observed.lock().note(self, moment);
+    }
+}

@@ -1,0 +1,194 @@
+//! The engine and its threads: syncs that take time, and maintenance.
+
+use super::{DATA, Program};
+use crate::random::mix;
+use crate::sim::ghost::Ghosted;
+use crate::sim::node::Process;
+use crate::sim::swarm::FaultKind;
+use crate::sim::values::rows;
+use crate::sim::world::Out;
+use cluster::node::Directory;
+use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
+use std::sync::Arc;
+use storage::block::{Files, Reader};
+use storage::{Engine as Storage, Options, identity::Identity};
+
+/// Between two looks of the engine at what there is to flush.
+const MAINTAIN_MS: u64 = 2_000;
+/// Bytes of blocks that are scrubbed each time.
+const SCRUB_BYTES: u64 = 64 << 10;
+
+/// The engine of a process.
+pub struct Engine {
+    /// As it is.
+    pub replica: Arc<Storage>,
+    /// The same, watched.
+    pub ghosted: Arc<Ghosted>,
+    syncing: bool,
+}
+
+/// See [`crate::sim::ghost::Owed`].
+fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64) -> bool {
+    let (rots, values, ledger) = (out.env.rots == Some(out.me), &out.env.values, &out.env.ledger);
+    move |id, t| {
+        let is_it = |number: &u16| key.id(values.labels(*number).as_bytes()) == id;
+        !rots || (0..values.len()).find(is_it).is_some_and(|number| ledger.is_acknowledged(number, t))
+    }
+}
+
+impl Engine {
+    /// Everything that was durable is there by the true time, or is known as damaged.
+    fn look(&self, out: &mut Out<'_>) {
+        let check = || self.ghosted.check(&out.env.values, &owed(out, self.replica.key()));
+        let there = out.clock.by_true_time(out.now_ms(), check);
+        if let Err(what) = there {
+            out.env.violated(format!("{} says that it has no other damage and {what}", out.me));
+        }
+    }
+}
+
+impl Program {
+    /// A sync on its way gets there, or does not; a crash decides how much of it.
+    pub fn interrupt(&self) {
+        if let Some(engine) = self.engine.as_ref().filter(|engine| engine.syncing) {
+            // The process is gone before it could see an error.
+            let _ = engine.replica.commit();
+        }
+    }
+}
+
+impl Process {
+    /// Its engine, once it has one.
+    pub fn replica(&self) -> Option<&Arc<Storage>> {
+        self.program.engine.as_ref().map(|engine| &engine.replica)
+    }
+
+    /// Whether its engine takes no writes.
+    pub fn is_read_only(&self) -> bool {
+        self.replica().is_some_and(|engine| engine.stats().read_only.is_some())
+    }
+
+    pub(super) fn open_engine(
+        &mut self,
+        out: &mut Out<'_>,
+        directory: Directory,
+    ) -> Result<Arc<Ghosted>, storage::Error> {
+        let Directory { cluster, node, disk, shards } = directory;
+        let mut options = Options::new(DATA, out.random_bits(2));
+        options.identity = Some(Identity { cluster, node, disk, shards });
+        options.disk_reserve_bytes = 0;
+        // Small, so that segments turn over and blocks are written all the time; and so small that there are some when a node joins early.
+        let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
+        let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
+        if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) {
+            // So that merges are due: five of these are a window that replicas compare.
+            options.block_window_ms = 1_440_000;
+            options.compaction_quiet_ms = 3_000;
+        }
+        options.retention_ms = out.env.swarm.retention_ms;
+        // Where bits rot, every byte comes from the disk each time, so that the rot is seen.
+        let may_rot = out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
+        options.block_cache_bytes = if may_rot { 1 } else { 1 << 20 };
+        options.wal_bytes_max = 3 * segment_bytes;
+        options.wal = disk::log::Options { segment_bytes, preallocate: true, ..Default::default() };
+        let replica = Storage::open(out.disk.vfs(), options, self.program.clock.clone(), &|_| ())?;
+        let ghosted = Arc::new(Ghosted::new(
+            replica.clone(),
+            out.env.ghosts[out.me].clone(),
+            &out.env.values,
+            self.host.clone(),
+        ));
+        let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()));
+        let there = out.clock.by_true_time(out.now_ms(), check);
+        if let Err(what) = there {
+            out.env.violated(format!("{} has started again and {what}", out.me));
+        }
+        // Nothing but rot damages what is written as it must be.
+        let rots = out.env.rots == Some(out.me);
+        let lost = model::Replica::damage(&*replica);
+        if let Some(block) = lost.iter().find(|damage| !rots && damage.what.contains(".block")) {
+            let (me, what) = (out.me, &block.what);
+            out.env.violated(format!("a block of {me} is damaged, whose disk does not rot: {what}"));
+        }
+        let stats = replica.stats();
+        out.note(format_args!(
+            "opens {} samples in memory, {} in {} blocks",
+            stats.head_samples, stats.block_samples, stats.blocks
+        ));
+        self.program.engine = Some(Engine { replica, ghosted: ghosted.clone(), syncing: false });
+        self.after(out, MAINTAIN_MS, Process::maintain);
+        Ok(ghosted)
+    }
+
+    /// Rows were appended: the commit loop syncs them, which takes time.
+    pub fn sync_soon(&mut self, out: &mut Out<'_>) {
+        if self.program.engine.as_mut().is_some_and(|engine| !std::mem::replace(&mut engine.syncing, true)) {
+            let sync_ms = out.disk.sync_ms();
+            self.after(out, sync_ms, Process::sync);
+        }
+    }
+
+    fn sync(&mut self, out: &mut Out<'_>) {
+        let Some(engine) = &mut self.program.engine else { return };
+        engine.syncing = false;
+        if let Err(e) = engine.ghosted.commit() {
+            out.note(format_args!("commit: {e}"));
+        }
+    }
+
+    /// What the maintenance thread does.
+    fn maintain(&mut self, out: &mut Out<'_>) {
+        let Some(engine) = &self.program.engine else { return };
+        // A whole round of scrubbing, every few of these.
+        if let Err(e) = engine.replica.scrub_step(SCRUB_BYTES) {
+            out.note(format_args!("scrub: {e}"));
+        }
+        if out.env.rots == Some(out.me) {
+            engine.look(out);
+        }
+        match engine.replica.maintain() {
+            Ok(done) => out.note(format_args!("maintain: {done:?}")),
+            Err(e) => out.note(format_args!("maintain: {e}")),
+        }
+        match engine.replica.compact(&mut || true) {
+            Ok(done) => out.note(format_args!("compact: {done:?}")),
+            Err(e) => out.note(format_args!("compact: {e}")),
+        }
+        if out.clock.is_far_off() {
+            engine.look(out);
+        }
+        // A log that was replaced has been committed on the way.
+        let _ = engine.ghosted.commit();
+        self.check_status(out);
+        self.after(out, MAINTAIN_MS, Process::maintain);
+    }
+
+    /// Blocks besides the known ones have come from another node: they must be whole, and are durable from now on.
+    pub fn check_imports(&self, out: &mut Out<'_>, known: &[u128]) {
+        let Some(engine) = &self.program.engine else { return };
+        for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
+            out.env.imported += 1;
+            out.note(format_args!("imports {}", meta.path.display()));
+            let (vfs, key) = (out.disk.vfs(), engine.replica.key());
+            let content = || {
+                let block = Reader::open(&Files::new(vfs, 0), &meta.path)?;
+                block.verify(key)?;
+                let (mut samples, mut all) = (Samples::default(), Vec::new());
+                for series in 0..block.series_count() {
+                    let id = key.id(block.labels(series)?.as_bytes());
+                    samples.clear();
+                    block.read(series, TimeRange::ALL, &mut samples)?;
+                    all.extend(rows(&samples).into_iter().map(|(t, value)| (id, t, value)));
+                }
+                Ok::<_, storage::Error>(all)
+            };
+            match content() {
+                Ok(rows) => engine.ghosted.came(rows),
+                Err(e) => {
+                    let me = out.me;
+                    out.env.violated(format!("{me} shows a block of another node that is not whole: {e}"));
+                }
+            }
+        }
+    }
+}

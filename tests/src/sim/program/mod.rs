@@ -1,0 +1,204 @@
+//! What `sarsen server` does around a node, without HTTP and configuration: it starts the node, opens the engine, and passes on requests.
+
+mod engine;
+mod operations;
+mod requests;
+
+use super::clients::PATIENCE_MS;
+use super::node::{Host, Process, address};
+use super::safe::Claim;
+use super::world::Out;
+use crate::random::mix;
+use cluster::node::performer::Performer;
+use cluster::node::{self, Directory, Node, Options};
+use cluster::placement::NodeId;
+use cluster::state::Command;
+use cluster::view::{Namespace, View};
+use disk::Vfs;
+use model::{Clock, Timestamp};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::identity::{Identity, peek};
+
+/// The data directory.
+const DATA: &str = "/data";
+/// How far ahead of the wall clock a sample may be.
+const FUTURE_MS: u64 = 600_000;
+/// How long a read may take.
+const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// Bytes of hints for all nodes.
+const HINT_BYTES_MAX: u64 = 64 << 10;
+/// Between two checks of the node's claim that the data is safe.
+const CLAIM_MS: u64 = 250;
+
+/// The state of the program in a process.
+pub struct Program {
+    pub(super) me: Option<NodeId>,
+    /// The last view that the node has accepted.
+    pub(super) view: Option<Arc<View>>,
+    pub(super) claim: Claim,
+    /// The machine's clock, and how far it is believed.
+    clock: Clock,
+    engine: Option<engine::Engine>,
+    node: Option<Arc<Node>>,
+    stopped: Option<String>,
+}
+
+/// The defaults, with everything small and frequent enough to happen within a run.
+fn options(out: &Out<'_>, clock: Clock) -> Options {
+    let swarm = &out.env.swarm;
+    // The first machine makes the cluster; the others name all of them.
+    let founds = out.me == 0 && !out.env.has_lost_disk[0];
+    let mut options = Options {
+        listen: address(out.me),
+        join: (0..swarm.nodes).filter(|_| !founds).map(address).collect(),
+        zone: char::from(b'a' + swarm.zones[out.me] as u8).to_string().parse().expect("BUG: a zone's name"),
+        standby: swarm.is_fetched(out.me),
+        replication_factor: swarm.replication_factor,
+        shards: swarm.shards,
+        write_timeout: Duration::from_secs(5),
+        read_timeout: READ_TIMEOUT,
+        read_threads: 1,
+        reserve_bytes: 0,
+        future_max: Duration::from_millis(FUTURE_MS),
+        clock,
+        ..Options::new(DATA, out.random_bits(1), || Timestamp(0))
+    };
+    let Options { control, hints, repair, bootstrap, bounds, .. } = &mut options;
+    control.loss.grace_ms = swarm.loss_grace_ms;
+    (hints.bytes_max, hints.node_bytes_max, hints.segment_bytes) =
+        (HINT_BYTES_MAX, HINT_BYTES_MAX / 2, 4 << 10);
+    (repair.recent_interval_ms, repair.old_interval_ms, repair.settle_ms) = (10_000, 30_000, 2_000);
+    (repair.timeout_ms, bootstrap.timeout_ms) = (5_000, 5_000);
+    (bootstrap.piece_bytes, bootstrap.forget_after_ms) = (model::BLOCK_PAGE, PATIENCE_MS);
+    if mix(swarm.seed ^ mix(11)).is_multiple_of(4) {
+        bounds.frame_bytes_max = 512;
+    }
+    options
+}
+
+/// Starts the node, and resolves with the reason when it must stop.
+async fn main(
+    host: &Host,
+    options: Options,
+    vfs: Arc<dyn Vfs>,
+    opening_ms: u64,
+) -> anyhow::Result<std::convert::Infallible> {
+    vfs.create_dir_all(Path::new(DATA))?;
+    let existing = peek(&*vfs, Path::new(DATA))?;
+    let existing =
+        existing.map(|Identity { cluster, node, disk, shards }| Directory { cluster, node, disk, shards });
+    let performer: Arc<dyn Performer> = Arc::new(host.clone());
+    let starting = node::start(options, vfs, existing, performer.clone()).await?;
+    let me = starting.handle().facts().node;
+    host.later(move |process, _| process.program.me = Some(me));
+    let boot = starting.joined().await?;
+    if let Some(stop) = performer.within(opening_ms, boot.failed()).await {
+        return Err(stop.into());
+    }
+    let directory = boot.directory();
+    let replica = host.with(move |process, out| process.open_engine(out, directory)).await?;
+    let node = boot.serve(replica).await?;
+    let serving = node.clone();
+    host.later(|process, out| process.begin_serving(out, serving));
+    Err(node.failed().await.into())
+}
+
+impl Process {
+    /// Starts with what is on the disk.
+    ///
+    /// # Errors
+    /// When it cannot start, and what would fix it.
+    pub fn start(out: &mut Out<'_>) -> Result<Process, String> {
+        let clock = out.clock.reader(FUTURE_MS as i64 / 2);
+        let (options, vfs, mut lots) = (options(out, clock.clone()), out.disk.vfs(), out.dice(5));
+        let opening_ms = if lots.percent(30) { lots.below(3_000) } else { 0 };
+        let program = Program {
+            me: None,
+            view: None,
+            claim: Claim::default(),
+            clock,
+            engine: None,
+            node: None,
+            stopped: None,
+        };
+        let mut process = Process::new(out, program);
+        let host = process.host.clone();
+        process.host.spawn(Box::pin(async move {
+            let Err(why) = main(&host, options, vfs, opening_ms).await;
+            host.later(move |process, _| process.program.stopped = Some(why.to_string()));
+        }));
+        process.turn(out, Process::check_claim);
+        out.note(format_args!("starts as {:?}", process.program.me));
+        process.program.stopped.take().map_or(Ok(process), Err)
+    }
+
+    fn begin_serving(&mut self, out: &mut Out<'_>, node: Arc<Node>) {
+        let (wanted, known) = (out.env.swarm.retention_ms, node.view().retention_ms());
+        out.env.served.insert(node.me());
+        self.program.node = Some(node);
+        if let (Some(retention_ms), None) = (wanted, known) {
+            let namespace = Namespace { retention_ms: retention_ms as u64, ..Namespace::default() };
+            self.command(Command::ApplyNamespace { name: "default".into(), namespace });
+        }
+    }
+
+    fn check_claim(&mut self, out: &mut Out<'_>) {
+        if let Some(why) = self.view().and_then(|view| self.program.claim.is_wrong(out, view)) {
+            out.violated(format_args!("{why}"));
+        }
+        self.after(out, CLAIM_MS, Process::check_claim);
+    }
+
+    /// The hints keep their bound, and the node claims no newer placement than it works under.
+    fn check_status(&self, out: &mut Out<'_>) {
+        let Some(node::Status { hints, health, view, .. }) = self.node().map(|node| node.status()) else {
+            return;
+        };
+        if hints.counts.bytes > 2 * HINT_BYTES_MAX {
+            out.violated(format_args!(
+                "has {} bytes of hints, and {HINT_BYTES_MAX} are allowed",
+                hints.counts.bytes
+            ));
+        }
+        if let Some((_, own)) =
+            health.iter().find(|(node, seen)| *node == view.me && seen.beat.epoch > view.epoch())
+        {
+            out.violated(format_args!("works under epoch {} and claims {}", view.epoch(), own.beat.epoch));
+        }
+    }
+
+    /// Stops in good order, as for an upgrade.
+    pub fn terminate(&mut self) {
+        let (host, Some(node)) = (self.host.clone(), self.program.node.clone()) else { return };
+        self.host.spawn(Box::pin(async move {
+            node.leave().await;
+            node.stop().await;
+            host.later(|process, _| {
+                let closed = process.replica().map(|engine| engine.close());
+                process.program.stopped = Some(format!("it was asked to, and closed its data: {closed:?}"));
+            });
+        }));
+    }
+
+    /// Why it must stop.
+    pub fn stopped(&self) -> Option<&str> {
+        self.program.stopped.as_deref()
+    }
+
+    /// The node's id.
+    pub fn id(&self) -> NodeId {
+        self.program.me.expect("BUG: a process runs without an id")
+    }
+
+    /// The cluster as it sees it.
+    pub fn view(&self) -> Option<&Arc<View>> {
+        self.program.view.as_ref()
+    }
+
+    /// Its node, once that serves.
+    pub fn node(&self) -> Option<&Arc<Node>> {
+        self.program.node.as_ref()
+    }
+}

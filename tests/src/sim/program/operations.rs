@@ -1,0 +1,70 @@
+//! Changes of the cluster that the administrator and the operator ask for.
+
+use crate::sim::clients::Answer;
+use crate::sim::node::{Host, Process};
+use crate::sim::operator::{self, Order};
+use crate::sim::world::Out;
+use cluster::control::ControlError;
+use cluster::jobs::Kind;
+use cluster::node::performer::Performer;
+use cluster::node::{Error, Node};
+use cluster::state::{Command, Outcome};
+use cluster::view::Health;
+
+impl Process {
+    /// Proposes a change. The administrator looks for the result itself.
+    pub fn command(&self, command: Command) {
+        if let Some(node) = self.node().cloned() {
+            self.host.spawn(Box::pin(async move { drop(node.propose(command).await) }));
+        }
+    }
+
+    /// Proposes a job in the same way.
+    pub fn start_job(&self, out: &Out<'_>, kind: Kind) {
+        let (at_ms, by) = (out.now_ms(), "the administrator".into());
+        self.command(Command::StartJob { kind, lost: false, epoch: None, at_ms, by, copies: 0, bytes: 0 });
+    }
+}
+
+/// What a client is told of a change.
+pub fn answer<T>(result: Result<T, Error>) -> Answer {
+    match result {
+        Ok(_) => Answer::Administered,
+        Err(Error::Control(ControlError::Refused(refusal))) => Answer::Refused(refusal.text),
+        Err(error) => Answer::Failed(error.to_string()),
+    }
+}
+
+/// Starts an operation as the HTTP API does: after catching up, and never with a node as lost that answers.
+pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
+    if let Err(error) = node.catch_up().await {
+        return Answer::Failed(error.to_string());
+    }
+    let (Order { kind, lost, epoch, .. }, view) = (order, node.view());
+    let leaving = kind.leaving().filter(|_| lost).and_then(|leaving| view.nodes.get(&leaving));
+    if leaving.is_some_and(|peer| peer.health != Health::Down) {
+        return Answer::Refused("it answers".into());
+    }
+    // The checks recognise an order's job by its time.
+    let register = move |_: &mut Process, out: &mut Out<'_>| {
+        let at_ms = (out.now_ms()..).find(|at_ms| !out.env.orders.contains_key(at_ms)).unwrap_or(0);
+        out.env.orders.insert(at_ms, order);
+        at_ms
+    };
+    let (at_ms, by) = (host.with(register).await, operator::NAME.into());
+    let result = node
+        .propose(Command::StartJob { kind, lost, epoch: Some(epoch), at_ms, by, copies: 0, bytes: 0 })
+        .await;
+
+    let view = node.view();
+    let began = |id: &u64| view.jobs.get(id).is_some_and(|job| job.created_ms == at_ms);
+    let is_new = matches!(&result, Ok(Outcome::Record { id, .. }) if began(id))
+        || view.gone.values().any(|gone| gone.at_ms == at_ms);
+    let is_repeated = result.is_ok() && !is_new;
+    let is_stale = result.as_ref().is_err_and(|error| error.to_string().contains("decided on under epoch"));
+    host.later(move |_, out| {
+        out.env.operated.repeated += u64::from(is_repeated);
+        out.env.operated.stale += u64::from(is_stale);
+    });
+    answer(result)
+}

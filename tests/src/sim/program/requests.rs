@@ -1,0 +1,159 @@
+//! Requests of clients: each goes to the node as the HTTP API would pass it on, and its answer goes through the checks.
+
+use super::READ_TIMEOUT;
+use super::operations::{answer, operate};
+use crate::sim::checks::reads::{self, Found, Wanted};
+use crate::sim::checks::writes::{self, Accepted};
+use crate::sim::clients::{Answer, Operation, Request};
+use crate::sim::node::{Host, Process, perform_read};
+use crate::sim::values::Row;
+use crate::sim::world::Out;
+use cluster::node::performer::Performer;
+use cluster::node::{Node, ReadOptions, Witness};
+use cluster::quorum::Consistency;
+use cluster::read::What;
+use cluster::state::Command;
+use cluster::view::Namespace;
+use model::{Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// What a request works with.
+struct Api {
+    host: Host,
+    node: Arc<Node>,
+    replica: Arc<dyn Replica>,
+    clock: Clock,
+}
+
+impl Process {
+    /// Takes a client's request.
+    pub fn take_request(&mut self, out: &mut Out<'_>, operation: Operation) {
+        let (Some(node), Some(engine)) = (self.node().cloned(), &self.program.engine) else {
+            return out.answer(&operation, Answer::Failed("starting".into()));
+        };
+        let api = Api {
+            host: self.host.clone(),
+            node,
+            replica: engine.ghosted.clone(),
+            clock: self.program.clock.clone(),
+        };
+        self.host.spawn(Box::pin(async move {
+            let answer = api.serve(operation.request.clone(), operation.since_ms).await;
+            api.host.later(move |_, out| out.answer(&operation, answer));
+        }));
+    }
+}
+
+impl Api {
+    async fn serve(&self, request: Request, since_ms: u64) -> Answer {
+        match request {
+            Request::Write { rows, consistency } => {
+                let written = self.write(rows, consistency, since_ms).await;
+                written.unwrap_or_else(|error| Answer::Failed(error.to_string()))
+            }
+            Request::Read { which, range, consistency, partial } => {
+                self.read(Wanted { what: None, which, range, consistency, partial }).await
+            }
+            Request::Look { what, which, range, consistency } => {
+                self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
+            }
+            Request::Delete { which, range: (min, max) } => {
+                answer(self.node.delete(vec![self.matchers(which).await], TimeRange::new(min, max)).await)
+            }
+            Request::Operate(order) => operate(&self.host, &self.node, order).await,
+            Request::Administer { retention_ms } => {
+                let namespace = Namespace { retention_ms, ..Namespace::default() };
+                answer(self.node.propose(Command::ApplyNamespace { name: "other".into(), namespace }).await)
+            }
+        }
+    }
+
+    async fn matchers(&self, which: u64) -> Vec<Matcher> {
+        self.host.with(move |_, out| out.env.values.matchers(which)).await
+    }
+
+    /// Writes as `ingest` does: first all rows as they are, then the unknown series with labels that were checked.
+    async fn write(
+        &self,
+        rows: Vec<Row>,
+        consistency: Option<Consistency>,
+        since_ms: u64,
+    ) -> Result<Answer, Error> {
+        let (key, sent) = (self.replica.key(), rows.clone());
+        let mut batch = Arc::new(self.host.with(move |_, out| out.env.values.batch(key, &sent, false)).await);
+        self.clock.compare(&batch, None)?;
+        let mut appends = Vec::new();
+        let mut only: Vec<u32> = (0..batch.series.len() as u32).collect();
+        while !only.is_empty() {
+            assert!(appends.len() < 2, "a series with checked labels is unknown to the sink");
+            let write = self.node.begin_write(consistency, &batch, (!appends.is_empty()).then_some(&only));
+            self.host.wake_at(self.host.with(|process, out| out.now_ms() + process.stall_ms()).await).await;
+            let ((show, views), shown) = (oneshot::channel(), batch.clone());
+            let witness: Witness = Box::new(move |request| {
+                let _ = show.send(
+                    shown.series.iter().map(|series| request.view_of(series.id).cloned()).collect::<Vec<_>>(),
+                );
+            });
+            let appended = write.append(Some(witness))?;
+            only.retain(|index| !appended.unknown.contains(index));
+            appends.push((std::mem::replace(&mut only, appended.unknown.clone()), appended, views));
+            if !only.is_empty() {
+                let mut checked = Batch::clone(&batch);
+                only.iter().for_each(|index| checked.series[*index as usize].checked = true);
+                batch = Arc::new(checked);
+            }
+        }
+        let mut accepted = Vec::new();
+        for (series, appended, views) in appends {
+            appended.durable.await?;
+            let views = views.await.expect("BUG: a write is durable without an answer");
+            accepted.push(Accepted { series, views, rejected: appended.rejected });
+        }
+        Ok(self
+            .host
+            .with(move |_, out| writes::acknowledge(out, (&rows, &batch), &accepted, consistency, since_ms))
+            .await)
+    }
+
+    async fn read(&self, wanted: Wanted) -> Answer {
+        let (since_ms, view) = (self.host.now_ms(), self.node.view());
+        let found = self.find(&wanted).await;
+        self.host.with(move |_, out| reads::answer(out, &view, &wanted, since_ms, found)).await
+    }
+
+    async fn find(&self, wanted: &Wanted) -> Result<Found, Error> {
+        let Api { host, node, replica, .. } = self;
+        let (matchers, range) =
+            (self.matchers(wanted.which).await, TimeRange::new(wanted.range.0, wanted.range.1));
+        node.before_read(READ_TIMEOUT).await?;
+        let source = node.cluster_source(ReadOptions {
+            consistency: wanted.consistency,
+            partial: wanted.partial,
+            timeout: None,
+        });
+        let Some(what) = &wanted.what else {
+            let selections = [Selection { matchers, range, series_max: 100_000, shards: None }];
+            let Some(source) = source else { return replica.select(&selections[0]).map(Found::Samples) };
+            let readers = perform_read(host, node, replica.clone(), source.begin_selects(&selections)).await;
+            return Ok(Found::Samples(Box::new(source.finish_selects(&selections, readers)?.remove(0))));
+        };
+        let query = LabelQuery { selectors: vec![matchers], range, limit: None, shards: None };
+        let lookup = match source {
+            Some(source) => {
+                perform_read(host, node, replica.clone(), source.begin_lookup(what.clone(), &query))
+                    .await
+                    .pop()
+            }
+            None => None,
+        };
+        let texts = |series: Limited<Labels>| series.items.iter().map(ToString::to_string).collect();
+        Ok(Found::Texts(match (lookup, what) {
+            (Some(lookup), What::Series) => texts(lookup.series()?),
+            (Some(lookup), _) => lookup.texts()?.items,
+            (None, What::Series) => texts(replica.series(&query)?),
+            (None, What::Names) => replica.label_names(&query)?.items,
+            (None, What::Values(name)) => replica.label_values(name, &query)?.items,
+        }))
+    }
+}
