@@ -13,6 +13,7 @@ use crate::process;
 use crate::query_log::QueryLog;
 use crate::reload::InForce;
 use crate::security::Security;
+use crate::systemd;
 use ingest::remote_write::Seen;
 use model::Batch;
 use parking_lot::RwLock;
@@ -245,7 +246,10 @@ impl App {
     /// Tells how far opening has come. Once the node is ready or stopping it changes nothing.
     pub fn progress(&self, step: &str, done_bytes: u64, total_bytes: u64) {
         let mut phase = self.phase.write();
-        if matches!(*phase, Phase::Starting { .. }) {
+        if let Phase::Starting { step: before, .. } = &*phase {
+            if before != step {
+                systemd::notify(&[systemd::Status(step)]);
+            }
             *phase = Phase::Starting { step: step.to_string(), done_bytes, total_bytes };
         }
     }

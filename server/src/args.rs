@@ -69,6 +69,24 @@ pub enum Command {
     /// Check files without using them.
     #[command(subcommand)]
     Check(CheckCommand),
+    /// Make man pages and shell completions.
+    #[command(subcommand)]
+    Generate(GenerateCommand),
+}
+
+/// `sarsen generate …`
+#[derive(Debug, Subcommand)]
+pub enum GenerateCommand {
+    /// Print the completions for a shell.
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    Man {
+        /// A folder, such as /usr/local/share/man/man1
+        dir: PathBuf,
+    },
 }
 
 /// Flags of `sarsen server`.

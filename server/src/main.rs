@@ -6,7 +6,7 @@ use server::config::{self, Config, Sources};
 use server::security::Loaded;
 use server::security::files::Files;
 use server::security::web::Web;
-use server::{client, exit, log, node, stderr, surroundings};
+use server::{client, exit, generate, log, node, stderr, surroundings};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ fn main() -> ExitCode {
         Command::Tsdb(command) => client::tsdb::run(command),
         Command::Check(CheckCommand::Config { file }) => check_config(&file),
         Command::Check(CheckCommand::WebConfig { file }) => check_web_config(&file),
+        Command::Generate(command) => generate::run(command),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -5,6 +5,7 @@ mod deny;
 mod fuzz;
 mod manifests;
 mod monitoring;
+mod package;
 mod peers;
 mod process;
 mod promqltest;
@@ -38,6 +39,8 @@ enum Command {
     Fuzz(fuzz::Options),
     /// Measures ingest against Debian's VictoriaMetrics and Prometheus, in pairs
     Bench(bench::Options),
+    /// Makes a Debian package, a tarball and container images in target/package
+    Package(package::Options),
     /// Writes the files in operator/deploy that are printed: kinds, roles, Helm chart
     Manifests,
     /// Writes the Grafana dashboards and alert rules in docs/monitoring
@@ -67,6 +70,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Sim(options) => sim::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),
+        Command::Package(options) => package::run(&options),
         Command::Manifests => manifests::run(),
         Command::Monitoring => monitoring::run(),
         Command::Ui(options) => ui::run(&options),

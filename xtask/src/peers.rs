@@ -4,7 +4,7 @@
 //! What is not on the `PATH` is fetched and unpacked below the target directory: Debian packages, and for Kubernetes, which Debian does not have,
 //! those of conda-forge. Nothing is installed: no root is needed, no service is started, and `cargo clean` takes it all away again.
 
-use crate::process::{must, which};
+use crate::process::{must, output, which};
 use crate::workspace;
 use anyhow::{Context, Result, bail};
 use std::ffi::OsString;
@@ -73,23 +73,58 @@ const CHROMIUM_FONTS: &str = r#"<fontconfig>
 /// A Chromium: the one in `CHROMIUM`, the one on the `PATH`, or Debian's with the libraries that this machine lacks. `None` on other systems.
 pub fn chromium() -> Result<Option<PathBuf>> {
     let installed = std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| which("chromium"));
-    let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    if installed.is_some() || !system.lines().any(|line| line == "ID=debian") {
+    if installed.is_some() || !is_debian() {
         return Ok(installed);
     }
     let home = workspace::target_dir()?.join("peers/chromium");
     let script = home.join("chromium");
     // A target directory from another machine may lack libraries that were installed there.
     if !Command::new(&script).arg("--version").output().is_ok_and(|output| output.status.success()) {
-        let how = ["install", "--download-only", "--reinstall", "--no-install-recommends"];
-        fetch(&how, &["chromium-headless-shell", "chromium-common", "fonts-dejavu-core"], &home)
-            .context("fetching Chromium")?;
+        fetch(
+            &WITH_DEPENDENCIES,
+            &["chromium-headless-shell", "chromium-common", "fonts-dejavu-core"],
+            &home,
+        )
+        .context("fetching Chromium")?;
         fs::write(home.join("fonts.conf"), CHROMIUM_FONTS)?;
         fs::write(&script, CHROMIUM_SCRIPT)?;
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
         must(Command::new(&script).arg("--version"))?;
     }
     Ok(Some(script))
+}
+
+/// Has `apt-get` download packages and those of their dependencies that this machine lacks.
+const WITH_DEPENDENCIES: [&str; 4] = ["install", "--download-only", "--reinstall", "--no-install-recommends"];
+
+/// Whether this machine runs Debian itself.
+pub fn is_debian() -> bool {
+    fs::read_to_string("/etc/os-release").is_ok_and(|system| system.lines().any(|line| line == "ID=debian"))
+}
+
+/// The folder in which the packaging tools are unpacked.
+pub struct Unpacked(PathBuf);
+
+impl Unpacked {
+    /// Starts the program at this path below it, with the files that were unpacked beside it.
+    pub fn command(&self, program: &str) -> Command {
+        let (root, lib) = (self.0.display(), format!("lib/{}-linux-gnu", std::env::consts::ARCH));
+        let mut command = Command::new(self.0.join(program));
+        command.env("LD_LIBRARY_PATH", format!("{root}/usr/{lib}:{root}/{lib}"));
+        command.env("DEBOOTSTRAP_DIR", self.0.join("usr/share/debootstrap"));
+        command
+    }
+}
+
+/// buildah, which builds images without an engine, and debootstrap, which makes an empty Debian to test in.
+pub fn packaging() -> Result<Unpacked> {
+    let home = workspace::target_dir()?.join("peers/packaging");
+    let tools = Unpacked(home.join("root"));
+    if output(tools.command("usr/bin/buildah").arg("--version")).is_err() {
+        fetch(&WITH_DEPENDENCIES, &["buildah", "debootstrap"], &home)
+            .context("fetching the tools for packaging")?;
+    }
+    Ok(tools)
 }
 
 /// What the operator is tested on.

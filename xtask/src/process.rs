@@ -2,13 +2,22 @@
 
 use anyhow::{Context, Result};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Output};
 
 /// Runs a command that must succeed, its output going where ours goes.
 pub fn must(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("starting {command:?}"))?;
     anyhow::ensure!(status.success(), "{command:?} ended with {status}");
     Ok(())
+}
+
+/// Runs a command that must succeed, and gives its standard output.
+pub fn output(command: &mut Command) -> Result<String> {
+    let Output { status, stdout, stderr } =
+        command.output().with_context(|| format!("starting {command:?}"))?;
+    let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    anyhow::ensure!(status.success(), "{command:?} ended with {status}:\n{stdout}{stderr}");
+    Ok(stdout.into_owned())
 }
 
 /// Runs a command whose exit code becomes ours.

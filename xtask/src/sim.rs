@@ -25,7 +25,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = workspace::cargo();
-    command.args(["run", "--quiet", "--package", "tests", "--bin", "sim", "--"]);
+    command.args(["run", "--quiet", "--package", "tests", "--example", "sim", "--"]);
     match options.seed {
         Some(seed) => command.arg("--seed").arg(seed.to_string()),
         None => command

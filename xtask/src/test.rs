@@ -3,7 +3,7 @@
 //! Tests that need a program from outside are marked `#[ignore = "needs …"]`, so that a plain `cargo test` works
 //! everywhere. Here they run too, unless `--without-peers` says otherwise, and then each one that is skipped is named.
 
-use crate::process::must;
+use crate::process::{must, output};
 use crate::tally::Tally;
 use crate::{peers, ui, workspace};
 use anyhow::{Context, Result};
@@ -31,6 +31,8 @@ pub const EVERYTHING: [&str; 3] = ["--workspace", "--features", "tests/planted-b
 const KUBERNETES_TESTS: [&str; 2] = ["kubernetes::operator::", "kubernetes::machines::"];
 /// How many of them run at a time, beside all others: they wait more than they compute.
 const KUBERNETES_THREADS: &str = "--test-threads=2";
+/// The module of the tests that install the packages.
+const PACKAGE_TESTS: &str = "package::tests::";
 
 pub fn run(options: &Options) -> Result<ExitCode> {
     let path = if options.without_peers { None } else { Some(peers::ensure()?) };
@@ -58,6 +60,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             let mut beside = tests(&["--test", "it"]);
             beside.args(["--", "--include-ignored", KUBERNETES_THREADS]).args(KUBERNETES_TESTS);
             runs.push(beside);
+        }
+        if !peers::is_debian() || output(Command::new("id").arg("-u"))?.trim() != "0" {
+            everything.args(["--skip", PACKAGE_TESTS]);
+            tally.ignored.push(format!("{PACKAGE_TESTS}*: need root on Debian"));
         }
         let path = kubernetes.unwrap_or(path);
         runs.push(everything);

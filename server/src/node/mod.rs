@@ -24,7 +24,7 @@ use crate::app::{App, Database};
 use crate::config::{Config, Listen, Sources};
 use crate::http::serve;
 use crate::latency::Foreground;
-use crate::{clock, http, reload, security, self_scrape, surroundings};
+use crate::{clock, http, reload, security, self_scrape, surroundings, systemd};
 use anyhow::Context;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -79,6 +79,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         listen = %address,
         "ready"
     );
+    systemd::notify(&[systemd::Ready, systemd::Status("ready")]);
     banner::print(&app.config, app.security.web().scheme(), address, &cluster.view(), &token);
     let background = [
         tokio::spawn(self_scrape::run(app.clone(), http_address, until(stopped.clone()))),
@@ -93,6 +94,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         stop = cluster.failed() => Some(stop),
     };
     app.stop();
+    systemd::notify(&[systemd::Stopping, systemd::Status("stopping")]);
     tracing::info!("stopping: requests under way finish");
     if failure.is_none() {
         cluster.leave().await;

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that texts name, by the program.
-const OTHERS: [(&str, &[&str]); 10] = [
+const OTHERS: [(&str, &[&str]); 11] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr"]),
-    ("cargo", &["release", "bin", "features", "locked", "path"]),
+    ("cargo", &["release", "bin", "example", "features", "locked", "path"]),
     ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots"]),
     ("curl", &["data-binary"]),
     (
@@ -30,6 +30,7 @@ const OTHERS: [(&str, &[&str]); 10] = [
         ],
     ),
     ("helm", &["create-namespace", "set-string"]),
+    ("systemctl", &["now"]),
     ("unshare", &["mount", "net"]),
     ("the simulation", &["seed", "seeds", "first", "planted", "plant", "trace"]),
     (

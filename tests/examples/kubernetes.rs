@@ -1,7 +1,7 @@
 //! A cluster of Kubernetes to try things by hand: the real control plane, machines that are played, and real databases in their pods.
 //!
 //! ```console
-//! $ unshare --net --mount target/debug/kubernetes bash
+//! $ unshare --net --mount target/debug/examples/kubernetes bash
 //! ```
 //!
 //! starts it in namespaces of its own, and then the program that is named, with `KUBECONFIG` set. It ends with that.
@@ -14,7 +14,7 @@ use tests::process::{binary, operator_binary};
 fn main() -> Result<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     let program = arguments.next().context(
-        "name a program to start in the cluster: `unshare --net --mount target/debug/kubernetes bash`",
+        "name a program to start in the cluster: `unshare --net --mount target/debug/examples/kubernetes bash`",
     )?;
     let dir = tempfile::tempdir().context("making a temporary folder")?;
     tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));

@@ -1,0 +1,196 @@
+//! Installs and runs each package outside the checkout, by the commands of the manual.
+//!
+//! The packages are made of the debug programs. With `PACKAGES=target/package` the finished, static ones are tested instead.
+
+use super::*;
+use serde_json::Value;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
+use std::process::{Child, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
+use tempfile::TempDir;
+
+static TOOLS: LazyLock<peers::Unpacked> = LazyLock::new(|| peers::packaging().unwrap());
+
+static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
+    finished().unwrap_or_else(|| {
+        let programs = workspace::target_dir().unwrap().join("debug");
+        package(&programs, &TOOLS, &programs.join("package")).unwrap();
+        programs.join("package")
+    })
+});
+
+fn finished() -> Option<PathBuf> {
+    std::env::var_os("PACKAGES").map(|folder| workspace::root().join(folder))
+}
+
+/// A process that ends with its owner.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// A root folder with a network of its own, so that the default ports are free.
+struct Machine {
+    root: TempDir,
+    network: Running,
+}
+
+impl Machine {
+    fn new() -> Machine {
+        let root = tempfile::tempdir().unwrap();
+        fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
+        let mut holder = Command::new("unshare");
+        holder.args(["--net", "sh", "-ec", "ip link set lo up; echo; exec cat"]);
+        let mut network = Running(holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        network.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        Machine { root, network }
+    }
+
+    fn path(&self, inside: &str) -> PathBuf {
+        self.root.path().join(inside.trim_start_matches('/'))
+    }
+
+    /// Takes a program and its arguments, and runs it inside as this user, in this folder.
+    fn enter(&self, user: &str, folder: &str) -> Command {
+        let (uid, gid) = user.split_once(':').unwrap();
+        let mut command = Command::new("nsenter");
+        command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin").stdin(Stdio::null());
+        command.arg(format!("--target={}", self.network.0.id())).args(["--net", "unshare", "--mount-proc"]);
+        command.arg("--root").arg(self.root.path()).args(["--wd", folder, "--setuid", uid, "--setgid", gid]);
+        command
+    }
+
+    fn shell(&self, script: &str) -> String {
+        output(self.enter("0:0", "/").args(["bash", "-ec", &format!("sudo() {{ \"$@\"; }}\n{script}")]))
+            .unwrap()
+    }
+
+    /// Starts a server, and waits as systemd does until it says that it is ready.
+    fn serve(&self, server: &mut Command) -> Running {
+        let path = self.path("notify");
+        let socket = UnixDatagram::bind(&path).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+        let running = Running(server.env("NOTIFY_SOCKET", "/notify").stdout(Stdio::null()).spawn().unwrap());
+        let mut message = [0; 4096];
+        while !message.starts_with(b"READY=1") {
+            socket.recv(&mut message).expect("the server does not say that it is ready");
+        }
+        must(Command::new("rm").arg(path)).unwrap();
+        running
+    }
+}
+
+/// The commands of a page's first code block after these words.
+fn commands(page: &str, after: &str) -> String {
+    let page = fs::read_to_string(workspace::root().join(page)).unwrap();
+    let block = page.split_once(after).unwrap().1.split("```").nth(1).unwrap();
+    block.trim_start_matches("console").replace("\n$ ", "\n")
+}
+
+#[test]
+#[ignore = "needs root on Debian"]
+fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() {
+    let (debian, page) = (Machine::new(), "docs/start/install.md");
+    // The machine's own release has the libraries that the debug programs need.
+    let release =
+        output(Command::new("sh").args(["-c", ". /etc/os-release; printf %s $VERSION_CODENAME"])).unwrap();
+    let mut debootstrap = TOOLS.command("usr/sbin/debootstrap");
+    debootstrap.args(["--variant=minbase", "--include=systemd,curl", &release]);
+    output(debootstrap.arg(debian.root.path())).unwrap();
+    must(Command::new("cp").arg("-rT").args([&PACKAGES, debian.root.path()])).unwrap();
+
+    // In a chroot systemctl enables a unit and does not start it.
+    debian.shell(&commands(page, "## Debian"));
+    assert_eq!(debian.shell("systemctl is-enabled sarsen"), "enabled\n");
+    assert_eq!(debian.shell("systemd-analyze verify --man=no sarsen.service 2>&1"), "");
+    let exposure = debian.shell("systemd-analyze security --offline=yes --threshold=29 sarsen.service");
+    println!("{}", exposure.lines().last().unwrap());
+    assert!(debian.shell("zcat /usr/share/man/man1/sarsen-server.1.gz").contains(r"data\-dir"));
+    let complete = "COMP_WORDS=(sarsen clu) COMP_CWORD=1; _sarsen sarsen clu sarsen; echo $COMPREPLY";
+    assert_eq!(debian.shell(&format!(". /usr/share/{}; {complete}", COMPLETIONS[0].1)), "cluster\n");
+
+    let user = debian.shell("printf %s:%s $(id -u sarsen) $(id -g sarsen)");
+    let start = debian.shell("sed -n s/^ExecStart=//p /lib/systemd/system/sarsen.service");
+    let server = debian.serve(debian.enter(&user, "/").args(start.split_whitespace()));
+    assert!(debian.shell(&commands("README.md", "write a sample")).contains("21.5"));
+    drop(server);
+
+    debian.shell("echo 'retention: 1d' >> /etc/sarsen/sarsen.yaml; dpkg -i sarsen_*.deb; grep 1d /etc/sarsen/sarsen.yaml");
+    debian.shell("dpkg --purge sarsen");
+    assert!(!debian.path("/usr/bin/sarsen").exists() && !debian.path("/etc/sarsen").exists());
+
+    // The tarball's program finds the data that the package has left.
+    debian.shell(&commands(page, "## Any Linux"));
+    let _server =
+        debian.serve(debian.enter(&user, "/").args(["sarsen", "server", "--data-dir", "/var/lib/sarsen"]));
+    assert!(debian.shell("sarsen query instant 'room_temperature_celsius[1h]'").contains("21.5"));
+}
+
+/// Unpacks an image as an engine would, and gives its configuration.
+fn unpack(image: &str) -> (Machine, Value) {
+    let (container, archive) = (Machine::new(), tempfile::tempdir().unwrap());
+    let untar =
+        |file: PathBuf, to: &Path| must(Command::new("tar").arg("-xf").arg(file).arg("-C").arg(to)).unwrap();
+    let json =
+        |name: &str| serde_json::from_slice::<Value>(&fs::read(archive.path().join(name)).unwrap()).unwrap();
+    untar(PACKAGES.join(format!("{image}-{VERSION}-image.tar")), archive.path());
+    let manifest = &json("manifest.json")[0];
+    assert_eq!(manifest["RepoTags"][0], format!("docker.io/library/{image}:{VERSION}"));
+    for layer in manifest["Layers"].as_array().unwrap() {
+        untar(archive.path().join(layer.as_str().unwrap()), container.root.path());
+    }
+    fs::create_dir_all(container.path("/proc")).unwrap();
+    fs::write(container.path("/etc/hosts"), "127.0.0.1 database\n").unwrap();
+    if finished().is_none() {
+        let libraries =
+            output(Command::new("ldd").arg(container.path("/usr/local/bin").join(image))).unwrap();
+        for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
+            install("755", Path::new(library), &container.path(library)).unwrap();
+        }
+    }
+    (container, json(manifest["Config"].as_str().unwrap())["config"].take())
+}
+
+fn entrypoint(container: &Machine, config: &Value, arguments: &str) -> Command {
+    let mut command =
+        container.enter(config["User"].as_str().unwrap(), config["WorkingDir"].as_str().unwrap());
+    command.arg(config["Entrypoint"][0].as_str().unwrap()).args(arguments.split(' '));
+    command
+}
+
+#[test]
+#[ignore = "needs root on Debian"]
+fn the_images_run_without_rights_and_resolve_names() {
+    let (container, config) = unpack("sarsen");
+    assert_eq!(config["User"], "65532:65532");
+    for server in ["server", "server --data-dir /var/lib/sarsen --http-listen database:7420"] {
+        let _server = container.serve(&mut entrypoint(&container, &config, server));
+        let mut query = entrypoint(&container, &config, "query instant 1200+34.5 --url http://database:7420");
+        assert!(output(&mut query).unwrap().contains("234.5"));
+    }
+    let (container, config) = unpack("sarsen-operator");
+    assert!(output(&mut entrypoint(&container, &config, "manifests")).unwrap().contains("kind: Deployment"));
+}
+
+#[test]
+fn cargo_install_is_offered_only_the_database_and_the_operator() {
+    let metadata = workspace::metadata().unwrap();
+    let targets = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|package| package["targets"].as_array().unwrap());
+    let mut programs: Vec<_> = targets
+        .filter(|target| target["kind"][0] == "bin")
+        .map(|target| target["name"].as_str().unwrap())
+        .collect();
+    programs.sort_by_key(|name| PROGRAMS.iter().position(|program| program == name));
+    assert_eq!(programs, PROGRAMS);
+}
