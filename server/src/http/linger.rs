@@ -8,6 +8,8 @@
 
 use super::target::Place;
 use axum::body::HttpBody;
+use axum::http::header::{CONNECTION, HeaderValue};
+use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
 use std::future::Future;
@@ -26,7 +28,7 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// And this many bytes: many times what any limit allows.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Whether the body of some request of a connection was left unread.
+/// Whether some of the body of a connection's last request is unread.
 #[derive(Clone, Debug, Default)]
 pub struct Unread(Arc<AtomicBool>);
 
@@ -34,14 +36,23 @@ impl Unread {
     /// The same body, watched.
     pub fn watch(&self, body: Incoming, place: Place) -> Watched {
         let ended = body.is_end_stream();
+        self.0.store(!ended, Ordering::Relaxed);
         if ended {
             place.behind_request();
         }
         Watched { body, ended, unread: self.clone(), place }
     }
+
+    /// Announces that the connection closes after an early answer. Otherwise the client would send its next request into it.
+    pub fn announce(&self, mut response: Response) -> Response {
+        if self.0.load(Ordering::Relaxed) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
 }
 
-/// A body that tells, when it is dropped, that there was more.
+/// A body that tells when it has ended.
 #[derive(Debug)]
 pub struct Watched {
     body: Incoming,
@@ -62,6 +73,7 @@ impl HttpBody for Watched {
         // After an error nothing more can be read either.
         self.ended = !matches!(frame, Some(Ok(_))) || self.body.is_end_stream();
         if self.ended {
+            self.unread.0.store(false, Ordering::Relaxed);
             self.place.behind_request();
         }
         Poll::Ready(frame)
@@ -73,14 +85,6 @@ impl HttpBody for Watched {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-impl Drop for Watched {
-    fn drop(&mut self) {
-        if !self.ended {
-            self.unread.0.store(true, Ordering::Relaxed);
-        }
     }
 }
 

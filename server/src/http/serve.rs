@@ -121,7 +121,9 @@ pub async fn serve(
                 if let Some(query) = place.take_query() {
                     request.extensions_mut().insert(query);
                 }
-                router.call(request.map(|body| unread.watch(body, place.clone())))
+                let answering = router.call(request.map(|body| unread.watch(body, place.clone())));
+                let unread = unread.clone();
+                async move { answering.await.map(|response| unread.announce(response)) }
             });
             let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
             let ended = tokio::select! {
@@ -188,7 +190,7 @@ impl Places {
 mod tests {
     use super::*;
     use axum::body::Body;
-    use axum::routing::get;
+    use axum::routing::{get, post};
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -241,6 +243,29 @@ mod tests {
         assert!(answer.ends_with("answer"), "an older one was answered before it was closed: {answer:?}");
     }
 
+    #[tokio::test]
+    async fn an_answer_before_the_end_of_the_body_announces_that_the_connection_closes() {
+        let router = Router::new().route("/reads", post(async |_: bytes::Bytes| ()));
+        let address =
+            listen(router.route("/ignores", post(async || ())), Options::of(&Config::default())).await;
+        for (path, rest, closes) in [
+            ("/ignores", "Content-Length: 2\r\n\r\n", true),
+            ("/ignores", "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n", true),
+            ("/unknown", "Content-Length: 2\r\n\r\na", true),
+            ("/ignores", "Content-Length: 0\r\n\r\n", false),
+            ("/reads", "Content-Length: 2\r\n\r\nab", false),
+            ("/reads", "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n", false),
+        ] {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            client.write_all(format!("POST {path} HTTP/1.1\r\nHost: x\r\n{rest}").as_bytes()).await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(client.read_u8().await.unwrap().into());
+            }
+            assert_eq!(head.contains("connection: close"), closes, "{path} with {rest:?}: {head}");
+        }
+    }
+
     /// How many requests are under way that end with their client, once the client has closed its half.
     async fn left_after_the_client(is_needed: bool) -> usize {
         let count = Arc::new(AtomicUsize::new(0));
@@ -270,7 +295,7 @@ mod tests {
     }
 
     /// A client that gets a large answer, and how many such answers are in memory.
-    async fn asked() -> (TcpStream, Arc<AtomicUsize>) {
+    async fn ask_for_large_answer() -> (TcpStream, Arc<AtomicUsize>) {
         let count = Arc::new(AtomicUsize::new(0));
         let counted = count.clone();
         let large = move || async move {
@@ -285,14 +310,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_nobody_reads_is_not_kept_for_ever() {
-        let (_client, count) = asked().await;
+        let (_client, count) = ask_for_large_answer().await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(count.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_slowly_gets_everything() {
-        let (mut client, _) = asked().await;
+        let (mut client, _) = ask_for_large_answer().await;
         let (mut piece, mut seen) = (vec![0; 64 << 10], 0);
         while seen < BYTES {
             let read = client.read(&mut piece).await.unwrap();
