@@ -73,7 +73,7 @@ pub enum Event {
     Request {
         /// The caller. `None` if it has only the token, as a joining node does.
         from: Option<NodeId>,
-        /// Chosen by the shell.
+        /// Chosen by the node.
         id: u64,
         /// As in [`Effect::Call`].
         body: Vec<u8>,
@@ -96,21 +96,21 @@ pub enum Event {
     Unwelcome(Stop),
     /// A caller on this node wants a change. Answered by [`Effect::Done`].
     Local {
-        /// Chosen by the shell.
+        /// Chosen by the node.
         token: u64,
         /// What.
         command: Command,
     },
     /// A caller wants this node, which waits for a cluster to join, to make one instead. Answered by [`Effect::Done`].
     Create {
-        /// Chosen by the shell, not in use otherwise.
+        /// Chosen by the node, not in use otherwise.
         token: u64,
         /// 128 random bits: the cluster, if it is made.
         cluster: u128,
     },
     /// A caller on this node wants to read what was agreed on before now. Answered by [`Effect::Done`]; the view is up to date then.
     Read {
-        /// Chosen by the shell, not in use for a [`Event::Local`].
+        /// Chosen by the node, not in use for a [`Event::Local`].
         token: u64,
     },
     /// How this node is; the last one is told to the leader.
@@ -145,7 +145,7 @@ pub enum Target {
     Address(String),
 }
 
-/// What the shell has to do, in order.
+/// What the node has to do, in order.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Write this to the Raft log, one batch after the other, and say so with [`Event::Persisted`].

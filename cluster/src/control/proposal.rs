@@ -238,7 +238,7 @@ impl Controller {
     pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
         self.count += 1;
         let (id, timeout_ms) = (self.count, self.options.call_timeout_ms);
-        // Longer than the shell's: this is for a shell that forgets one.
+        // Longer than the call's own time-out, in case its end is never reported.
         self.calls.insert(id, (purpose, self.now_ms + 2 * timeout_ms));
         self.out.push(Effect::Call { to, id, body, timeout_ms });
     }

@@ -243,8 +243,12 @@ impl Boot {
             bootstrap,
             filled: Mutex::default(),
         };
+        // The node file must have the epoch before any rows are taken under it. The control plane answers in order.
+        let _ = shared.inputs.send(Input::Identified).await;
+        if shared.state().await.is_err() && shared.has_failed() {
+            return Err(shared.failed().await.into());
+        }
         shared.open(data).await?;
-        shared.inputs.send(Input::Identified).await.map_err(|_| Error::Stopped)?;
 
         let first_token = || (options.random)() as u64 >> 1;
         let most = Most::of_frame(options.bounds.frame_bytes_max);

@@ -22,4 +22,6 @@ pub const ALL: &[Regression] = &[
     ("a node that has not heard of the first data does not read alone", 1605),
     // A snapshot that failed on the way had left a segment, and the power went while it and the one before it were removed.
     ("a Raft log that begins in the middle of what was said anew is read", 2085),
+    // Its view stood still, and with it the health of the other nodes.
+    ("a node that cannot make a deletion does not go on saying SAFE", 983),
 ];

@@ -699,6 +699,24 @@ fn a_start_without_an_identity_or_with_two_halves_is_refused() {
 }
 
 #[test]
+fn any_number_of_starts_may_end_before_the_directory_has_its_identity() {
+    let mut network = Network::new(1);
+    network.add(1, &[]);
+    network.until("it leads", |network| network.leader().is_some());
+    let (vfs, dir) = (network::copy(&network.machines[&1].vfs), std::path::Path::new(network::DIR));
+    let file = NodeFile::read(&vfs, dir).unwrap().unwrap();
+    let (_, log) = crate::raft::Store::open(std::sync::Arc::new(vfs), &raft_dir(dir), None).unwrap();
+    for phase in [Phase::Creating, Phase::Joining] {
+        let mut file = NodeFile { phase, member: 0, ..file };
+        for _ in 0..3 {
+            let start = decide(&Flags::default(), None, Some(&file), &log, &mut || 1).unwrap();
+            assert_eq!(start.how, How::Open);
+            file = start.file;
+        }
+    }
+}
+
+#[test]
 fn the_node_file_round_trips_and_every_damaged_byte_is_noticed() {
     let file = NodeFile {
         phase: Phase::Member,

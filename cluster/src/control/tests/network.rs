@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-const DIR: &str = "/data";
+pub const DIR: &str = "/data";
 const TICK: u64 = 100;
 pub const LOSS_GRACE_MS: u64 = 90_000;
 

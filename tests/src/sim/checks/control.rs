@@ -1,14 +1,16 @@
 //! What must be so at every step of a control plane.
 
 use crate::sim::node::{Host, Process};
+use crate::sim::program::DATA;
 use crate::sim::safe::Claim;
 use crate::sim::world::Out;
-use cluster::control::Controller;
+use cluster::control::{Controller, NodeFile};
 use cluster::node::performer::Moment;
 use cluster::placement::NodeId;
 use cluster::view::View;
 use model::Replica;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 /// What was last seen of a process's controller.
@@ -67,6 +69,12 @@ fn check_accepted(process: &mut Process, out: &mut Out<'_>, view: Arc<View>) {
             view.epoch(),
             view.deleted
         ));
+    }
+    if process.node().is_some() && process.view().is_some_and(|before| before.epoch() < view.epoch()) {
+        let file = NodeFile::read(&*out.disk.vfs(), Path::new(DATA));
+        if !matches!(file, Ok(Some(file)) if file.epoch >= view.epoch()) {
+            out.violated(format_args!("works under epoch {}, and its node file is {file:?}", view.epoch()));
+        }
     }
     let before = process.program.view.replace(view.clone());
     super::follows(out, before.as_deref(), &view);

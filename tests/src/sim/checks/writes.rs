@@ -13,6 +13,8 @@ use std::sync::Arc;
 pub struct Accepted {
     /// Its series, by their index in the batch.
     pub series: Vec<u32>,
+    /// The node's epoch when its own replica took the rows.
+    pub epoch: u64,
     /// For each series of the batch the view under which it was written.
     pub views: Vec<Option<Arc<View>>>,
     /// What was refused for good.
@@ -27,6 +29,15 @@ pub fn acknowledge(
     consistency: Option<Consistency>,
     since_ms: u64,
 ) -> Answer {
+    for Accepted { series, epoch, views, .. } in appends {
+        let mut views = series.iter().filter_map(|index| views[*index as usize].as_ref());
+        if let Some(older) = views.find(|view| view.epoch() < *epoch) {
+            out.violated(format_args!(
+                "appends under epoch {epoch} and acknowledges under {}",
+                older.epoch()
+            ));
+        }
+    }
     let (now, values) = (out.now_ms(), &out.env.values);
     let (mut kept, mut rejected) = (Vec::new(), Vec::new());
     for append in appends {

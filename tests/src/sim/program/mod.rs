@@ -22,7 +22,7 @@ use std::time::Duration;
 use storage::identity::{Identity, peek};
 
 /// The data directory.
-const DATA: &str = "/data";
+pub const DATA: &str = "/data";
 /// How far ahead of the wall clock a sample may be.
 const FUTURE_MS: u64 = 600_000;
 /// How long a read may take.

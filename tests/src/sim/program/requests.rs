@@ -95,9 +95,9 @@ impl Api {
                     shown.series.iter().map(|series| request.view_of(series.id).cloned()).collect::<Vec<_>>(),
                 );
             });
-            let appended = write.append(Some(witness))?;
+            let (epoch, appended) = (self.node.view().epoch(), write.append(Some(witness))?);
             only.retain(|index| !appended.unknown.contains(index));
-            appends.push((std::mem::replace(&mut only, appended.unknown.clone()), appended, views));
+            appends.push((std::mem::replace(&mut only, appended.unknown.clone()), epoch, appended, views));
             if !only.is_empty() {
                 let mut checked = Batch::clone(&batch);
                 only.iter().for_each(|index| checked.series[*index as usize].checked = true);
@@ -105,10 +105,10 @@ impl Api {
             }
         }
         let mut accepted = Vec::new();
-        for (series, appended, views) in appends {
+        for (series, epoch, appended, views) in appends {
             appended.durable.await?;
             let views = views.await.expect("BUG: a write is durable without an answer");
-            accepted.push(Accepted { series, views, rejected: appended.rejected });
+            accepted.push(Accepted { series, epoch, views, rejected: appended.rejected });
         }
         Ok(self
             .host
@@ -126,7 +126,14 @@ impl Api {
         let Api { host, node, replica, .. } = self;
         let (matchers, range) =
             (self.matchers(wanted.which).await, TimeRange::new(wanted.range.0, wanted.range.1));
+        let has_data =
+            host.with(|_, out| out.env.newest.as_ref().is_some_and(|(_, view)| view.has_data)).await;
         node.before_read(READ_TIMEOUT).await?;
+        if has_data && !node.view().has_data {
+            host.later(|_, out| {
+                out.violated(format_args!("reads without knowing that its cluster has data"))
+            });
+        }
         let source = node.cluster_source(ReadOptions {
             consistency: wanted.consistency,
             partial: wanted.partial,
