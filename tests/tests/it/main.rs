@@ -2,7 +2,6 @@
 //!
 //! `cargo xtask test` builds the binary and fetches the programs.
 
-mod backup;
 mod bootstrap;
 mod clocks;
 mod cluster;
@@ -12,6 +11,7 @@ mod deletion;
 mod exchange;
 mod expressions;
 mod kubernetes;
+mod manual;
 mod prometheus;
 mod promqltest;
 mod released;

@@ -60,21 +60,6 @@ fn an_empty_folder_is_ready_in_less_than_300_ms() {
 }
 
 #[test]
-fn the_first_write_of_the_readme_can_be_read_back() {
-    let dir = folder();
-    let sarsen = Sarsen::start(dir.path());
-    let text = b"room_temperature_celsius{room=\"kitchen\"} 21.5\n";
-    // What curl says of a body that it was given nothing about.
-    let headers = [("Content-Type", "application/x-www-form-urlencoded")];
-    let response =
-        sarsen.client.send("POST", "/api/v1/import/prometheus", &headers, text).expect("an answer");
-    assert_eq!(response.status, 204, "{response:?}");
-    let answer = sarsen.client.instant("room_temperature_celsius", now().as_secs_f64()).expect("an answer");
-    let points: Vec<f64> = answer.values().flatten().map(|point| point.1).collect();
-    assert_eq!(points, [21.5]);
-}
-
-#[test]
 fn a_node_at_rest_needs_less_than_60_mb() {
     let dir = folder();
     let sarsen = Sarsen::start(dir.path());

@@ -11,7 +11,6 @@ mod kill;
 mod majority;
 mod moves;
 mod operations;
-mod page;
 mod partition;
 mod restart;
 mod truth;

@@ -2,6 +2,7 @@
 
 use super::losses::go_on;
 use super::*;
+use crate::manual::{Page, Terminal};
 use tests::namespaces::inside;
 
 /// Loads write from a day ago on.
@@ -69,8 +70,15 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
     let check = json!({"age": "1d", "span": "1h"});
     case.under_load(|loads| {
         pass_the_range(loads);
-        case.create_drill("node", json!({"cluster": NAME, "lose": "Node", "group": "b", "check": check}));
-        let run = case.await_passed("node");
+        // The manual's example, for this database and the range that has samples.
+        let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/drills.md"));
+        case.kubernetes.control.kubeconfig(&terminal.path("kubeconfig"));
+        terminal.fill("-n sarsen", format!("-n {NAMESPACE}"));
+        terminal.fill("metrics", NAME);
+        terminal.fill("lose: Node", format!("lose: Node, group: b, check: {check}"));
+        terminal.run(page.through("apply"));
+        let run = case.await_passed("first");
+        terminal.run(page.rest());
         println!("REPORT drill of a node: {run:#}");
         assert_eq!((&run["instances"], &run["hadMajority"]), (&json!(["db-b-1"]), &json!(true)));
         assert!(run["secondsToSafety"].is_u64() && run["copiesMin"].as_u64() >= Some(2), "{run:#}");

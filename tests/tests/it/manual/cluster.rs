@@ -1,0 +1,83 @@
+//! The pages that need several nodes.
+
+use super::terminal::HTTP;
+use super::*;
+use std::time::{Duration, Instant};
+use tests::cluster::{Cluster, Member, Settings};
+
+/// Starts a node that waits to be told to create a cluster.
+pub fn waiting_node(terminal: &mut Terminal) -> Member {
+    let (join, token) = ([terminal.address("absent:7421")], "shared-by-all-nodes");
+    let mut node = Member::new(&terminal.path("waiting"), &Settings::default(), &join, Some(token));
+    node.spawn();
+    node
+}
+
+/// Waits until the control plane, too, survives the loss of a node.
+pub fn await_voters(terminal: &mut Terminal) {
+    terminal.check("test $(sarsen cluster nodes | grep -cE 'leader|voter') -ge 3", "");
+}
+
+#[test]
+fn three_nodes_are_safe_in_two_minutes_survive_a_kill_and_replace_a_dead_node() {
+    let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/start/cluster.md"));
+    let began = Instant::now();
+    terminal.run(page.through("sarsen status"));
+    assert!(began.elapsed() < Duration::from_secs(120), "{:?}", began.elapsed());
+    let printed = terminal.run(page.through("sarsen query"));
+    assert!(printed.contains(" 21.5 "), "{printed}");
+    await_voters(&mut terminal);
+
+    terminal.nodes[1].kill();
+    terminal.check("sarsen status", "DEGRADED: … is down…");
+    terminal.check("sarsen query instant room_temperature_celsius", "… 21.5 …");
+    terminal.run(page.through("sarsen server"));
+    terminal.check("sarsen status", "SAFE: …");
+    terminal.run(Page::open("docs/operate/monitoring.md").rest());
+    terminal.run(Page::open("docs/use/consistency.md").rest());
+
+    let mut losses = Page::open("docs/operate/losses.md");
+    let old = node_id(&terminal.client("127.0.0.1:7440"));
+    terminal.nodes[2].kill();
+    let first = terminal.address("127.0.0.1:7421");
+    terminal.route("10.0.0.1:7421", &first);
+    terminal.fill("TOKEN", "$(cat sarsen-data/join-token)");
+    terminal.fill(" /data", " new");
+    // The page's commands run on the new machine.
+    let http = terminal.address("10.0.0.4:7420");
+    terminal.route(HTTP, &http);
+    terminal.run(losses.through("sarsen server"));
+    let new = node_id(&terminal.client(HTTP));
+    terminal.fill("OLD-ID NEW-ID", format!("{old} {new}"));
+    terminal.run(losses.rest());
+    terminal.check("sarsen status", "SAFE: …");
+
+    let mut node = waiting_node(&mut terminal);
+    terminal.route("10.0.0.1:7420", node.client.url());
+    terminal.run(page.rest());
+    node.await_ready();
+}
+
+#[test]
+fn a_drain_is_previewed_and_all_addresses_change() {
+    let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/nodes.md"));
+    let mut cluster = Cluster::start(&terminal.path("cluster"), 4);
+    terminal.route(HTTP, cluster.nodes[0].client.url());
+    import(&cluster.nodes[0].client, &(0..200).map(|i| format!("m{i} 1\n")).collect::<String>());
+    terminal.fill("drain ID", format!("drain {}", node_id(&cluster.nodes[3].client)));
+    terminal.run(page.through("--dry-run"));
+
+    cluster.nodes.iter_mut().for_each(Member::kill);
+    terminal.fill(" /data", " cluster/node0/data");
+    let mut join = vec![terminal.address("10.1.0.2:7421")];
+    for (node, shown) in
+        cluster.nodes[1..].iter_mut().zip(["10.1.0.1:7421", "10.1.0.3:7421", "10.1.0.4:7421"])
+    {
+        *node = Member::new(&node.dir, &Settings::default(), &join, None);
+        node.spawn();
+        terminal.route(shown, &node.address);
+        join.push(node.address.clone());
+    }
+    terminal.run(page.rest());
+    terminal.check("sarsen status", "SAFE: …");
+}

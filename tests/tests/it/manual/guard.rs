@@ -1,0 +1,78 @@
+//! Every command in a code block is run by a test, or is listed here with the reason.
+
+use super::Terminal;
+use super::page::{examples, read, root};
+
+/// Commands that the suite cannot run, by how they begin.
+const EXEMPT: &[(&str, &str)] = &[
+    ("cargo install ", "a release build takes many minutes"),
+    ("cargo xtask test", "it is this suite"),
+    ("cargo xtask sim", "it builds with other features; the tests in `sim` run the simulator"),
+    ("cargo run -p tests ", "the same"),
+    ("cargo xtask bench ", "a long benchmark"),
+    ("cargo bench ", "a long benchmark"),
+    ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),
+    ("tsbench ", "a long benchmark, by a program from outside the repository"),
+    ("docker ", "it needs a container engine"),
+    ("kind ", "it needs a container engine"),
+    ("helm ", "the suite does not fetch Helm; the operator's tests check the chart"),
+    ("kubectl -n sarsen port-forward ", "the simulated kubelets forward no ports"),
+];
+
+/// The tests of `xtask` run this page, because it needs the packages.
+const INSTALL_PAGE: &str = "docs/start/install.md";
+
+pub fn is_exempt(command: &str) -> bool {
+    EXEMPT.iter().any(|(start, _)| command.starts_with(start))
+}
+
+/// The files at or below `path` whose names end in `suffix`.
+fn files(path: &str, suffix: &str) -> Vec<String> {
+    let Ok(entries) = root().join(path).read_dir() else {
+        return path.ends_with(suffix).then(|| path.to_owned()).into_iter().collect();
+    };
+    entries
+        .flatten()
+        .flat_map(|entry| files(&format!("{path}/{}", entry.file_name().display()), suffix))
+        .collect()
+}
+
+/// Every command, after the path of its page.
+fn commands() -> Vec<(String, String)> {
+    let places = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs", "operator/deploy"];
+    let mut found = Vec::new();
+    for page in places.iter().flat_map(|place| files(place, ".md")) {
+        found.extend(examples(&read(&page)).into_iter().map(|example| (page.clone(), example.command)));
+    }
+    found
+}
+
+#[test]
+fn every_command_is_run_by_a_test() {
+    let tests: String = files("tests/tests/it", ".rs").iter().map(|path| read(path)).collect();
+    let (exempt, mut others): (Vec<_>, Vec<_>) =
+        commands().into_iter().partition(|(_, command)| is_exempt(command));
+    println!("{} commands are run, and {} are exempt", others.len(), exempt.len());
+    others.retain(|(page, _)| page != INSTALL_PAGE && !tests.contains(&format!("Page::open({page:?})")));
+    assert!(others.is_empty(), "run these with `Page::open` in tests/tests/it/manual: {others:#?}");
+    for (start, _) in EXEMPT {
+        assert!(
+            exempt.iter().any(|(_, command)| command.starts_with(start)),
+            "no page has `{start}` any more"
+        );
+    }
+}
+
+/// An unknown flag or a bad value before `--help` is still an error.
+#[test]
+#[ignore = "needs the xtask program"]
+fn cargo_and_xtask_accept_the_flags_of_exempt_commands() {
+    let mut terminal = Terminal::new();
+    for (_, command) in commands().iter().filter(|(_, command)| is_exempt(command)) {
+        let Some((_, arguments)) = command.split_once("cargo ") else { continue };
+        let words: Vec<_> =
+            arguments.split_whitespace().take_while(|word| !["#", "--"].contains(word)).collect();
+        let cargo = if words[0] == "xtask" { "" } else { concat!("'", env!("CARGO"), "'") };
+        terminal.check(&format!("{cargo} {} --help", words.join(" ")), "Usage: …");
+    }
+}

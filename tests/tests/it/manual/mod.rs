@@ -1,0 +1,33 @@
+//! Runs the commands of the README and the manual.
+//!
+//! A test opens a [`Page`] and runs its commands in a [`Terminal`]. It fails if it leaves one out, and `guard` fails
+//! if no test opens a page. The pages on Kubernetes run in `kubernetes::operator`.
+
+mod api;
+mod backup;
+mod cluster;
+mod guard;
+mod node;
+mod page;
+mod terminal;
+
+pub use page::Page;
+pub use terminal::Terminal;
+
+use tests::client::Client;
+use tests::process::BOUND;
+use tests::until::until;
+
+fn import(client: &Client, text: &str) {
+    until("samples to be stored", BOUND, || {
+        let answer = client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes())?;
+        if answer.status == 204 { Ok(()) } else { Err(answer.body) }
+    });
+}
+
+fn node_id(client: &Client) -> String {
+    until("the id of a node", BOUND, || {
+        let answer = client.get("/api/v1/status/node")?;
+        answer.json()["data"]["node"].as_str().map(str::to_owned).ok_or(answer.body)
+    })
+}
