@@ -14,6 +14,11 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     if let Some(to) = to.filter(|to| to.exists()) {
         bail!("{} exists already; name a folder that does not", to.display());
     }
+    // Before the snapshot is taken: one that cannot be moved stays behind.
+    if let Some(parent) = to.and_then(Path::parent) {
+        std::fs::create_dir_all(parent)
+            .with_context(|| format!("the folder {} cannot be made", parent.display()))?;
+    }
     let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?.data;
     if let Some(to) = to {
         let from = read::<api::Snapshot>(&taken)?.path;

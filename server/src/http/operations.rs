@@ -172,8 +172,8 @@ fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
         Some(peer) if peer.health == Health::Up => Err(ApiError::new(
             Kind::Conflict,
             format!(
-                "node {node} ({}) answers, and only one that does not is lost: leave `lost` out, and the node's copies are \
-                 taken over before it goes; or stop the node first",
+                "node {node} ({}) answers, and only one that does not is lost: drain it, or remove or replace it without `lost`, so \
+                 that its copies are taken over first; or stop the node first",
                 peer.address
             ),
         )),

@@ -110,7 +110,8 @@ impl Terminal {
         let script = self.filled(&script);
         // With `--release`, only the database comes from another folder than this test's `target/debug/deps`.
         let test = std::env::current_exe().expect("this program has a path");
-        let folders = [binary().with_file_name(""), test.with_file_name("..")];
+        let folders =
+            [binary().with_file_name(""), test.with_file_name(".."), test.with_file_name("../examples")];
         let programs = std::env::join_paths(folders).expect("folders without a colon");
         let mut shell = Command::new("bash");
         shell.args(["-o", "pipefail", "-ec", &format!("set -a; . ~/.variables\n{script}")]);
