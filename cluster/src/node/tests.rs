@@ -9,10 +9,12 @@ use crate::transport::{Kind, Listener};
 use crate::view::{Health, Namespace};
 use disk::CrashVfs;
 use model::{
-    Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, TimeRange, Timestamp,
+    Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, Source as _, TimeRange,
+    Timestamp,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, interval, timeout};
 
 /// Nothing here takes so long.
@@ -604,7 +606,7 @@ async fn who_joins_waits_until_somebody_answers_and_says_for_whom() {
         ..joiner.options()
     };
     let vfs: Arc<dyn disk::Vfs> = Arc::new(joiner.vfs.clone());
-    let joining = tokio::spawn(boot(options, vfs, None));
+    let joining = tokio::spawn(crate::runtime::start(options, vfs, None).await.unwrap().joined());
     until(|| said.lock().iter().any(|text| text.contains(&address))).await;
     let first = machine.start(|options| options.listen = address).await;
     let boot = timeout(LONG, joining).await.expect("it waits for ever").unwrap().unwrap();
