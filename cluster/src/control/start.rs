@@ -139,9 +139,9 @@ pub fn decide(
         (_, Some(found)) if whole => {
             // A member without an identity would count as wiped at its next start.
             if directory.is_some() {
-                next.phase = Phase::Member;
+                (next.phase, next.member) = (Phase::Member, found.member);
             }
-            (next.cluster, next.member) = (found.cluster, found.member);
+            next.cluster = found.cluster;
             How::Open
         }
         (Phase::Creating | Phase::Adopting, _) => How::Create,

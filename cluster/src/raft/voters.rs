@@ -92,7 +92,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
             step(Change::Promote { member: new.member }, "the voters would be farther from each other")
         }
         // Two stay two: with one voter there would be a single copy that counts.
-        (_, Some(old)) if voters.len() > count.max(2) => {
+        (_, Some(old)) if voters.len() > count.max(2) && spared(old) => {
             let change = Change::AddLearner { member: old.member, incarnation: old.incarnation };
             step(change, "there are enough voters without it")
         }
@@ -112,4 +112,36 @@ fn common(a: &Candidate, b: &Candidate) -> usize {
 fn nearness(nodes: &[&Candidate]) -> usize {
     let pairs = nodes.iter().enumerate().flat_map(|(i, a)| nodes[..i].iter().map(move |b| common(a, b)));
     pairs.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_step_leaves_the_voters_that_answer_without_a_majority() {
+        // Every choice of voters that are silent, and of voters that leave.
+        for (count, silent, leaving) in
+            (3..=6u64).flat_map(|count| (0..1024).map(move |bits| (count, bits % 32, bits / 32)))
+        {
+            let is_in = |set: u64, member: u64| member > 1 && set >> (member - 2) & 1 == 1;
+            let node = |member| Candidate {
+                member,
+                incarnation: 1,
+                zone: Vec::new(),
+                gone: false,
+                lost: false,
+                leaves: is_in(leaving, member),
+                well: !is_in(silent, member),
+            };
+            let nodes: Vec<Candidate> = (1..=count).map(node).collect();
+            let current = Membership { voters: (1..=count).collect(), ..Membership::default() };
+            if let Some(Step { change: Change::AddLearner { member, .. }, why }) =
+                choose_voters(&nodes, &current, 1)
+            {
+                let answering = nodes.iter().filter(|node| node.well && node.member != member).count() as u64;
+                assert!(2 * answering > count - 1, "{member} loses its vote, since {why}: {nodes:?}");
+            }
+        }
+    }
 }

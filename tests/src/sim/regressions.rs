@@ -24,4 +24,6 @@ pub const ALL: &[Regression] = &[
     ("a Raft log that begins in the middle of what was said anew is read", 2085),
     // Its view stood still, and with it the health of the other nodes.
     ("a node that cannot make a deletion does not go on saying SAFE", 983),
+    // Two of the four voters that were left were dead.
+    ("a voter that the majority needs keeps its vote", 1487),
 ];

@@ -711,7 +711,7 @@ fn any_number_of_starts_may_end_before_the_directory_has_its_identity() {
         for _ in 0..3 {
             let start = decide(&Flags::default(), None, Some(&file), &log, &mut || 1).unwrap();
             assert_eq!(start.how, How::Open);
-            file = start.file;
+            file = NodeFile::parse(&start.file.render()).unwrap();
         }
     }
 }
