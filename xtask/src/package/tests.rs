@@ -61,6 +61,7 @@ impl Machine {
         let (uid, gid) = user.split_once(':').unwrap();
         let mut command = Command::new("nsenter");
         command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin").stdin(Stdio::null());
+        command.env("SYSTEMD_OFFLINE", "1");
         command.arg(format!("--target={}", self.network.0.id())).args(["--net", "unshare", "--mount-proc"]);
         command.arg("--root").arg(self.root.path()).args(["--wd", folder, "--setuid", uid, "--setgid", gid]);
         command
