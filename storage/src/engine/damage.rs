@@ -233,6 +233,13 @@ impl Ledger {
         self.add(finding);
     }
 
+    /// Forgets an entry that has this finding's source and another description, so that the finding is news.
+    pub fn withdraw_outgrown(&mut self, finding: &Finding) {
+        if self.entries.iter().any(|entry| entry.source == finding.source && entry.what != finding.what) {
+            self.withdraw(&finding.source);
+        }
+    }
+
     /// After opening: mended damage of the log that was not found again is forgotten for good.
     pub fn forget_gone(&mut self, found: &[String]) {
         let before = self.entries.len();

@@ -181,6 +181,11 @@ impl Engine {
         if planted(Mistake::TakeMissingForEmpty) {
             missing.clear();
         }
+        // A gap that has grown by a segment begins where it did, and may hold the rows that mended it.
+        missing
+            .iter()
+            .filter(|finding| finding.shard.is_none())
+            .for_each(|gap| ledger.withdraw_outgrown(gap));
         // Without a list it was accepted already, or an older program went on with it.
         if options.alone && list.is_some() && matches!(usage, Use::Serve(_)) {
             let news = missing.iter().filter(|finding| !ledger.knows(&finding.source));

@@ -143,6 +143,29 @@ fn a_segment_that_is_missing_is_noticed_wherever_it_was() {
 }
 
 #[test]
+fn a_gap_that_grows_after_it_was_mended_is_damage_again() {
+    for is_at_the_end in [true, false] {
+        let Filled { mut world, .. } = filled();
+        world.options.alone = false;
+        for round in 0..2 {
+            let segments = files(&world.options.dir.join("wal"));
+            fs::remove_file(&segments[if is_at_the_end { segments.len() - 1 } else { 1 }]).unwrap();
+            let engine = world.open();
+            let damages = engine.damage();
+            assert!(
+                damages.iter().any(|damage| damage.what.contains("wal/: missing")),
+                "{is_at_the_end} {round}"
+            );
+            damages.iter().for_each(|damage| engine.mended(damage.number).unwrap());
+            Rows::default()
+                .floats(&engine, &labels("m", 0), &[(WINDOW + 1_000 + round, 1.0)])
+                .append(&engine);
+            engine.commit().unwrap();
+        }
+    }
+}
+
+#[test]
 fn blocks_that_are_missing_are_noticed() {
     check("the folder", "blocks/", |dir| fs::remove_dir_all(dir.join("blocks")).unwrap());
     check("one", "1 blocks of shard 2", |dir| remove(&files(&dir.join("blocks/default/2"))[..1]));

@@ -26,4 +26,6 @@ pub const ALL: &[Regression] = &[
     ("a node that cannot make a deletion does not go on saying SAFE", 983),
     // Two of the four voters that were left were dead.
     ("a voter that the majority needs keeps its vote", 1487),
+    // The second missing segment had the rows that mended the first.
+    ("a gap of the log that grows by a segment is damage again", 2113),
 ];
