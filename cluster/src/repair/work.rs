@@ -118,6 +118,8 @@ fn try_perform(replica: &dyn Replica, local: Local) -> Result<Done, Error> {
         }
         Local::Damage => Done::Damage(replica.damage()),
         Local::Mend { number } => {
+            // Digests count rows that are only in memory, as after a failed sync.
+            replica.commit()?;
             replica.mended(number)?;
             Done::Mended
         }

@@ -28,4 +28,6 @@ pub const ALL: &[Regression] = &[
     ("a voter that the majority needs keeps its vote", 1487),
     // The second missing segment had the rows that mended the first.
     ("a gap of the log that grows by a segment is damage again", 2113),
+    // Their sync had failed, and the next comparison found nothing to fetch.
+    ("damage is mended only when the rows are durable", 2399),
 ];
