@@ -945,3 +945,13 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     net.run(40_000);
     assert_eq!(net.nodes[to].repair.progress(net.now()).copied, 1);
 }
+
+#[test]
+fn rows_are_durable_before_their_damage_is_crossed_out() {
+    let (replica, batch) =
+        (Memory::new(SHARDS), testing::batch(&[(testing::labels("m", &[]), vec![(1, 1.0)])]));
+    replica.damage_at(damage(5, 1, TimeRange::ALL));
+    replica.append_replicated(&batch, None, i64::MAX).unwrap();
+    assert_eq!(perform(&replica, Local::Mend { number: 5 }), Done::Mended);
+    assert!(replica.has_durably(batch.series[0].id, 1, 1.0));
+}

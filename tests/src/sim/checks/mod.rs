@@ -190,16 +190,15 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
                 && !readers(then.replicas(shard), Consistency::Majority).0.contains(node)
         };
         let have = count(now, &|node| view.nodes.contains_key(node) || came_and_went(node));
-        // A node that has skipped epochs may have missed a lower replication factor.
-        let missed = out
+        let wanted = view.replication_factor.min(before.replication_factor);
+        // A node that has skipped epochs may have missed a lower replication factor. The other nodes check those steps.
+        let was_lowered = out
             .env
             .swarm
             .replication
             .iter()
-            .filter(|_| epoch > before.epoch() + 1)
-            .map(|(_, factor)| *factor);
-        let wanted = missed.fold(view.replication_factor.min(before.replication_factor), u8::min);
-        if have < had.min(usize::from(wanted)) {
+            .any(|(at_ms, factor)| *at_ms <= now_ms && *factor < before.replication_factor);
+        if have < had.min(usize::from(wanted)) && !(was_lowered && epoch > before.epoch() + 1) {
             out.env.violated(format!(
                 "{me} sees {have} whole copies of shard {number} in epoch {epoch}, and {had} before"
             ));
