@@ -10,8 +10,8 @@ data_dir: /var/lib/sarsen
 # Set up credentials before you listen beyond this machine.
 # http_listen: 127.0.0.1:7420
 
-# To join a cluster, set these before the first start.
+# To join a cluster, set these before the first start. The token is in /var/lib/sarsen/join-token on every member.
 # cluster_listen: 10.0.0.2:7421
-# join: [10.0.0.1:7421]
-# join_token: the content of /var/lib/sarsen/join-token on the first node
+# join: 10.0.0.1:7421
+# join_token: COPY-THE-TOKEN-HERE
 # zone: b

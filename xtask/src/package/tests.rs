@@ -117,6 +117,10 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     let complete = "COMP_WORDS=(sarsen clu) COMP_CWORD=1; _sarsen sarsen clu sarsen; echo $COMPREPLY";
     assert_eq!(debian.shell(&format!(". /usr/share/{}; {complete}", COMPLETIONS[0].1)), "cluster\n");
 
+    // The examples in the configuration's comments are valid.
+    debian
+        .shell(r"sed -E 's/^# (\w+:)/\1/' /etc/sarsen/sarsen.yaml > all.yaml; sarsen check config all.yaml");
+
     let user = debian.shell("printf %s:%s $(id -u sarsen) $(id -g sarsen)");
     let start = debian.shell("sed -n s/^ExecStart=//p /lib/systemd/system/sarsen.service");
     let server = debian.serve(debian.enter(&user, "/").args(start.split_whitespace()));
