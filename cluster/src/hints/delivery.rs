@@ -17,8 +17,6 @@ use std::sync::Arc;
 const COMMIT_MS: u64 = 1_000;
 /// How often old hints are removed.
 const EXPIRE_MS: u64 = 60_000;
-/// The shortest pause between two ticks: a hint takes a few milliseconds.
-const PAUSE_MS_MIN: u64 = 10;
 /// How long a node may take for a hint.
 const REPLY_MS: u32 = 10_000;
 /// The rate at which a node gets its hints.
@@ -136,7 +134,7 @@ impl Delivery {
     /// When the next tick is due.
     pub fn wake_at_ms(&self, now_ms: u64) -> u64 {
         let ready = self.replays.values().filter_map(|replay| replay.wake_at_ms(self.view.as_deref()?));
-        ready.fold(self.commit_at_ms, u64::min).max(now_ms + PAUSE_MS_MIN)
+        ready.fold(self.commit_at_ms, u64::min).max(now_ms + 1)
     }
 
     fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {

@@ -83,8 +83,10 @@ pub(super) struct Control {
 pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::UnboundedReceiver<Batch>) {
     let (store, mut waiting) = (Arc::new(store), Vec::new());
     while log.recv_many(&mut waiting, INPUTS_MAX).await > 0 {
-        let (batches, store, node) = (std::mem::take(&mut waiting), store.clone(), shared.clone());
+        let (mut batches, store, node) = (std::mem::take(&mut waiting), store.clone(), shared.clone());
         let last = batches[batches.len() - 1].sequence;
+        // One sync serves all batches that wait for one.
+        batches.iter_mut().rev().filter(|batch| batch.sync).skip(1).for_each(|batch| batch.sync = false);
         let writing = shared.performer.run(Thread::RaftLog, move || {
             let _watched = node.watch("the thread of the Raft log");
             batches.iter().try_for_each(|batch| store.persist(batch))

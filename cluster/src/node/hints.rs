@@ -16,6 +16,7 @@ use crate::write::Missed;
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Hints that may wait for the disk. Further ones are left to repair.
 const BACKLOG_MAX: usize = 1024;
@@ -29,6 +30,7 @@ pub(super) struct Hints {
     replayed: Mutex<Replayed>,
     /// The last error of the disk that was logged.
     logged: Mutex<String>,
+    is_closed: AtomicBool,
 }
 
 /// Hints that wait for the disk.
@@ -72,7 +74,13 @@ pub struct HintStatus {
 
 impl Hints {
     pub fn new(store: Store) -> Hints {
-        Hints { store, backlog: Mutex::default(), replayed: Mutex::default(), logged: Mutex::default() }
+        Hints {
+            store,
+            backlog: Mutex::default(),
+            replayed: Mutex::default(),
+            logged: Mutex::default(),
+            is_closed: false.into(),
+        }
     }
 
     pub fn status(&self) -> HintStatus {
@@ -81,8 +89,14 @@ impl Hints {
         HintStatus { counts, waiting, queued_bytes: bytes as u64, replayed: *self.replayed.lock(), lost }
     }
 
+    /// Makes the hints durable and takes no more, since the directory is about to be unlocked. Blocks.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.log_failure(&self.store.commit());
+    }
+
     /// Logs an error of the disk, unless it repeats the last one.
-    pub fn log_failure<T>(&self, result: &Result<T, disk::Error>) {
+    fn log_failure<T>(&self, result: &Result<T, disk::Error>) {
         let Err(error) = result else { return };
         let why = error.to_string();
         if std::mem::replace(&mut *self.logged.lock(), why.clone()) != why {
@@ -99,7 +113,9 @@ pub(super) fn keep(shared: &Arc<Shared>, missed: Missed) {
     let node = shared.clone();
     let add = move || {
         let (_watched, hints) = (node.watch(Delivery::NAME), &node.open_data().hints);
-        hints.log_failure(&hints.store.add(node.now().wall, &missed));
+        if !hints.is_closed.load(Ordering::Relaxed) {
+            hints.log_failure(&hints.store.add(node.now().wall, &missed));
+        }
         hints.backlog.lock().release(missed.sections.len());
     };
     shared.performer.work(Thread::Hints, Box::new(add));

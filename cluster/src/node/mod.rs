@@ -255,8 +255,7 @@ impl Node {
         self.shared.performer.close().await;
         let hints = self.data().hints.clone();
         // Each step fails only if its part of the node has ended already.
-        let _ =
-            self.shared.performer.run(Thread::Hints, move || hints.log_failure(&hints.store.commit())).await;
+        let _ = self.shared.performer.run(Thread::Hints, move || hints.close()).await;
         let _ = self.shared.inputs.send(Input::Stop).await;
         let _ = (&mut running.log_closed).await;
     }
