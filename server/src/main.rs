@@ -1,5 +1,8 @@
 //! The `sarsen` binary.
 
+#[path = "../../packaging/resolver.rs"]
+mod resolver;
+
 use clap::Parser;
 use server::args::{CheckCommand, Cli, Command, ServerArgs};
 use server::config::{self, Config, Sources};
@@ -16,6 +19,7 @@ use std::time::Duration;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    resolver::use_built_in_sources();
     let command = match parse() {
         Ok(command) => command,
         Err(error) => return fail(&error, exit::USAGE),

@@ -103,7 +103,7 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     let release =
         output(Command::new("sh").args(["-c", ". /etc/os-release; printf %s $VERSION_CODENAME"])).unwrap();
     let mut debootstrap = TOOLS.command("usr/sbin/debootstrap");
-    debootstrap.args(["--variant=minbase", "--include=systemd,curl", &release]);
+    debootstrap.args(["--variant=minbase", "--include=systemd,curl,libnss-myhostname", &release]);
     output(debootstrap.arg(debian.root.path())).unwrap();
     must(Command::new("cp").arg("-rT").args([&PACKAGES, debian.root.path()])).unwrap();
 
@@ -136,6 +136,8 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     let _server =
         debian.serve(debian.enter(&user, "/").args(["sarsen", "server", "--data-dir", "/var/lib/sarsen"]));
     assert!(debian.shell("sarsen query instant 'room_temperature_celsius[1h]'").contains("21.5"));
+    // A static program that loaded this module would end by a signal.
+    debian.shell("echo 'hosts: myhostname' > /etc/nsswitch.conf; sarsen status --url http://a.localhost:1 || [ $? = 1 ]");
 }
 
 /// Unpacks an image as an engine would, and gives its configuration.
