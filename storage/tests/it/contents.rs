@@ -158,7 +158,7 @@ fn a_gap_that_grows_after_it_was_mended_is_damage_again() {
             );
             damages.iter().for_each(|damage| engine.mended(damage.number).unwrap());
             Rows::default()
-                .floats(&engine, &labels("m", 0), &[(WINDOW + 1_000 + round, 1.0)])
+                .floats(&*engine, &labels("m", 0), &[(WINDOW + 1_000 + round, 1.0)])
                 .append(&engine);
             engine.commit().unwrap();
         }
