@@ -135,11 +135,12 @@ fn nodes_that_have_all_moved_find_each_other_by_join() {
     nodes.iter_mut().for_each(Member::await_ready);
     cluster.nodes = nodes;
     cluster.await_safe();
+    // Nodes reach each other before the cluster has agreed on their new addresses.
     for node in &cluster.nodes {
-        let status = node.status().expect("an answer");
-        for other in &cluster.nodes {
-            assert!(status["nodes"].to_string().contains(&other.address), "{status}");
-        }
+        until("every node to know the new addresses", BOUND, || {
+            let known = node.status()?["nodes"].to_string();
+            cluster.nodes.iter().all(|other| known.contains(&other.address)).then_some(()).ok_or(known)
+        });
     }
     check_all(&loads, &cluster.clients());
     // From now on they know it by themselves.

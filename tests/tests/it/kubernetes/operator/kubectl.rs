@@ -53,7 +53,10 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
     case.done("wait --for=condition=SpecValid=False sarsencluster/metrics --timeout=60s", "");
     case.await_ready();
     insta::assert_snapshot!("refused", case.done("get sarsenclusters -o wide", ""));
-    insta::assert_snapshot!("refused_described", told(&case.done("describe sarsencluster metrics", "")));
+    insta::assert_snapshot!(
+        "refused_described",
+        status_part(&case.done("describe sarsencluster metrics", ""))
+    );
     until("an Event to be there", HEALED, || match case.done("describe sarsencluster metrics", "") {
         text if text.contains("SpecInvalid  AGE") => Ok(()),
         text => Err(text),
@@ -70,7 +73,7 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
     case.done("wait --for=condition=Applied sarsennamespace/metrics-default --timeout=60s", "");
     insta::assert_snapshot!("ready", case.done("get sarsenclusters", ""));
     insta::assert_snapshot!("ready_wide", case.done("get sarsen -o wide", ""));
-    insta::assert_snapshot!("ready_described", told(&case.done("describe sarsencluster metrics", "")));
+    insta::assert_snapshot!("ready_described", status_part(&case.done("describe sarsencluster metrics", "")));
     insta::assert_snapshot!("namespaces", case.done("get sarsennamespaces", ""));
     insta::assert_snapshot!("objects", case.done("get pods,pdb -l sarsen.dev/cluster=metrics", ""));
     // Which columns there are of claims depends on the version of Kubernetes.
@@ -80,7 +83,7 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
 }
 
 /// What a description says of the status: the rest is what was applied, and Events come when they come.
-fn told(text: &str) -> &str {
+fn status_part(text: &str) -> &str {
     let from = text.find("Status:\n").expect("there is a status");
     let to = text.find("Events:").expect("there are Events, or none");
     &text[from..to]

@@ -318,7 +318,7 @@ impl Case {
         );
     }
 
-    fn told(&self) -> impl Iterator<Item = Event> {
+    fn own_events(&self) -> impl Iterator<Item = Event> {
         let api: Api<Event> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let list = self.kubernetes.must(async move { api.list(&ListParams::default()).await });
         list.items.into_iter().filter(|event| event.involved_object.name.as_deref() == Some(NAME))
@@ -326,12 +326,12 @@ impl Case {
 
     /// The reasons of all Events about the cluster.
     fn events(&self) -> Vec<String> {
-        self.told().filter_map(|event| event.reason).collect()
+        self.own_events().filter_map(|event| event.reason).collect()
     }
 
     /// What all Events about the cluster say that have this reason.
     fn notes(&self, reason: &str) -> Vec<String> {
-        let ours = self.told().filter(|event| event.reason.as_deref() == Some(reason));
+        let ours = self.own_events().filter(|event| event.reason.as_deref() == Some(reason));
         ours.filter_map(|event| event.message).collect()
     }
 
