@@ -30,7 +30,7 @@ const OTHERS: [(&str, &[&str]); 11] = [
         ],
     ),
     ("helm", &["create-namespace", "set-string"]),
-    ("systemctl", &["now", "no-block"]),
+    ("systemctl", &["no-block"]),
     ("unshare", &["mount", "net"]),
     ("the simulation", &["seed", "seeds", "first", "planted", "plant", "trace"]),
     (

@@ -153,7 +153,9 @@ fn unpack(image: &str) -> (Machine, Value) {
     for layer in manifest["Layers"].as_array().unwrap() {
         untar(archive.path().join(layer.as_str().unwrap()), container.root.path());
     }
-    fs::create_dir_all(container.path("/proc")).unwrap();
+    // What every engine adds.
+    let devices = "mkdir -p proc dev; mknod -m 444 dev/random c 1 8; mknod -m 444 dev/urandom c 1 9";
+    must(Command::new("sh").args(["-ec", devices]).current_dir(&container.root)).unwrap();
     fs::write(container.path("/etc/hosts"), "127.0.0.1 database\n").unwrap();
     if finished().is_none() {
         let libraries =
