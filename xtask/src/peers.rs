@@ -79,7 +79,7 @@ pub fn chromium() -> Result<Option<PathBuf>> {
     let home = workspace::target_dir()?.join("peers/chromium");
     let script = home.join("chromium");
     // A target directory from another machine may lack libraries that were installed there.
-    if !Command::new(&script).arg("--version").output().is_ok_and(|output| output.status.success()) {
+    if output(Command::new(&script).arg("--version")).is_err() {
         fetch(
             &WITH_DEPENDENCIES,
             &["chromium-headless-shell", "chromium-common", "fonts-dejavu-core"],
@@ -170,10 +170,8 @@ pub fn kubernetes(path: &OsString) -> Result<Result<OsString, String>> {
 
 /// Whether there is a kubectl that is new enough: 1.25 was the first that lets the server check fields.
 fn has_kubectl() -> bool {
-    let Ok(output) = Command::new("kubectl").args(["version", "--client", "--output=json"]).output() else {
-        return false;
-    };
-    output.status.success() && is_new(&String::from_utf8_lossy(&output.stdout))
+    output(Command::new("kubectl").args(["version", "--client", "--output=json"]))
+        .is_ok_and(|version| is_new(&version))
 }
 
 fn is_new(version: &str) -> bool {
@@ -227,14 +225,7 @@ fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
 
 /// Whether the program starts at all; a library may be missing where it was only unpacked.
 fn works(program: &str, path: &OsString) -> Result<()> {
-    let output = Command::new("env")
-        .env("PATH", path)
-        .args([program, "--version"])
-        .output()
-        .with_context(|| format!("starting {program}"))?;
-    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    anyhow::ensure!(output.status.success(), "`{program} --version` ended with {}: {text}", output.status);
-    Ok(())
+    output(Command::new("env").env("PATH", path).args([program, "--version"])).map(drop)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Where things are.
 
+use crate::process::output;
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -28,16 +29,8 @@ fn is_of_package(variable: &str) -> bool {
 
 /// What `cargo metadata --no-deps` says about the workspace.
 pub fn metadata() -> Result<Value> {
-    let output = cargo()
-        .args(["metadata", "--no-deps", "--format-version", "1"])
-        .output()
-        .context("starting cargo metadata")?;
-    anyhow::ensure!(
-        output.status.success(),
-        "cargo metadata failed:\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    serde_json::from_slice(&output.stdout).context("reading the answer of cargo metadata")
+    let json = output(cargo().args(["metadata", "--no-deps", "--format-version", "1"]))?;
+    serde_json::from_str(&json).context("reading the answer of cargo metadata")
 }
 
 /// Where cargo puts what it builds.

@@ -6,8 +6,8 @@
 //!
 //! From the boot on the directory is locked.
 
+use super::random;
 use super::token::{self, Token};
-use super::{random, settings};
 use crate::app::{App, VERSION};
 use crate::config::{Auto, Bytes, Config, Durability, Listen, Retention, Secret};
 use crate::{namespaces, process, time};
@@ -76,7 +76,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: directory.disk,
         shards: directory.shards,
     };
-    let namespace = settings::default_of(&boot.view());
+    let namespace = boot.view().namespace();
     let opening = {
         let app = app.clone();
         // With one copy of each shard no other node has what is here.

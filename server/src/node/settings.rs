@@ -8,7 +8,7 @@ use crate::config::{Auto, Config, Durability};
 use crate::namespaces::{self, DEFAULT};
 use cluster::node::Node;
 use cluster::state::Command;
-use cluster::view::{Namespace, View};
+use cluster::view::Namespace;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,6 @@ fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
     (wanted != *now).then_some(wanted)
 }
 
-/// What the cluster has agreed on for the one namespace.
-pub fn default_of(view: &View) -> Namespace {
-    view.namespaces.get(DEFAULT).copied().unwrap_or_default()
-}
-
 /// Brings the configuration and the namespace together, or says that they differ.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
@@ -41,7 +36,7 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
             "`retention_bytes` does not count in a cluster of several nodes; set a retention with `sarsen ns apply`"
         );
     }
-    let now = default_of(&view);
+    let now = view.namespace();
     let Some(wanted) = configured(config, &now) else { return };
     let differ = |setting| (namespaces::get(&wanted, setting), namespaces::get(&now, setting));
     let told: Vec<String> = namespaces::SETTINGS
@@ -79,7 +74,7 @@ pub struct Follower {
 impl Follower {
     /// The engine is as the namespace says when this returns.
     pub fn new(config: &Config, cluster: &Arc<Node>, engine: &Arc<storage::Engine>) -> Follower {
-        let in_force = default_of(&cluster.view());
+        let in_force = cluster.view().namespace();
         let retention_bytes = config.retention_bytes.0;
         let follower =
             Follower { cluster: cluster.clone(), engine: engine.clone(), in_force, retention_bytes };
@@ -108,7 +103,7 @@ impl Follower {
                 () = &mut stopped => return,
             }
             self.bound_bytes();
-            let now = default_of(&self.cluster.view());
+            let now = self.cluster.view().namespace();
             if now != self.in_force {
                 let of = |namespace: &Namespace| {
                     namespaces::SETTINGS

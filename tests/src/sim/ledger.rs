@@ -178,12 +178,12 @@ impl Ledger {
                 missing(at, cell)?;
             }
             let Some((_, cell)) = known.next_if(|((_, at), _)| *at == t) else {
-                return Err(format!("invented: series {series} has a row at {t} that nobody sent"));
+                return Err(format!("invented: series {series} has a row at {t} that no client sent"));
             };
             let of = |version: u8| values.value(Row { series, t, version });
             let sent = (0..VERSIONS as u8).filter(|v| cell.sent >> v & 1 == 1);
             if !sent.into_iter().any(|version| of(version).cmp_conflict(&value).is_eq()) {
-                return Err(format!("wrong: series {series} at {t} is {value:?}, which nobody sent"));
+                return Err(format!("wrong: series {series} at {t} is {value:?}, which no client sent"));
             }
             let is_over = |made: &Made| cell.tries.0 == cell.tries.1 && cell.last_ms < made.asked_ms;
             if let Some((number, made)) = self
@@ -231,7 +231,7 @@ impl Ledger {
                 Err(format!("lost: series {series} is not found, which has a row at {t}"))
             }
             (true, _) if !sent => {
-                Err(format!("invented: series {series} is found, of which nobody sent a row"))
+                Err(format!("invented: series {series} is found, of which no client sent a row"))
             }
             _ => Ok(()),
         }

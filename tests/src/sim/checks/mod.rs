@@ -319,7 +319,8 @@ pub fn content(world: &World) -> Result<(), String> {
             for index in 0..set.len() {
                 let mut samples = Samples::default();
                 set.read(index, TimeRange::ALL, &mut samples).map_err(|e| e.to_string())?;
-                let series = env.values.number_of(&set.labels(index)).ok_or("a series that nobody wrote")?;
+                let series =
+                    env.values.number_of(&set.labels(index)).ok_or("a series that no client wrote")?;
                 if !samples.is_empty() {
                     all.insert(series, samples);
                 }

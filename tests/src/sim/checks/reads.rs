@@ -137,7 +137,7 @@ fn check(
         let number = values
             .number_of(&labels)
             .filter(|number| values.matches(wanted.which, *number))
-            .ok_or_else(|| Wrong::Violation(format!("a series that nobody asked for: {labels}")))?;
+            .ok_or_else(|| Wrong::Violation(format!("a series that the reader did not ask for: {labels}")))?;
         let mut samples = Samples::default();
         set.read(index, range, &mut samples).map_err(|e| Wrong::Unreadable(e.to_string()))?;
         count += samples.timestamps.len() + samples.histograms.len();
