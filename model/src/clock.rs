@@ -215,7 +215,7 @@ impl Clock {
     }
 
     /// The first and the last moment that is let in. Only a confirmed clock refuses what is too old, and a doubted one nothing that another clock
-    /// could show.
+    /// could show. Without a majority for this clock, the present of a peer is not refused either.
     pub fn bounds(&self, retention_ms: Option<i64>, future_max_ms: i64) -> (i64, i64) {
         let (now, standing) = (self.now().0, self.standing());
         let oldest = match (standing, retention_ms) {
@@ -224,9 +224,19 @@ impl Clock {
         };
         let most = match standing {
             Standing::Doubted(_) => future_max_ms.max(PLAUSIBLE_MS),
-            Standing::Confirmed | Standing::Unconfirmed => future_max_ms,
+            Standing::Confirmed | Standing::Unconfirmed => future_max_ms.saturating_add(self.lag_ms()),
         };
         (oldest, now.saturating_add(most))
+    }
+
+    /// How far it is behind its peers, if as many nodes differ from it as agree. A sender that catches up may have confirmed a clock that is behind.
+    fn lag_ms(&self) -> i64 {
+        let lag = |evidence: &mut Evidence, now, running| {
+            let peers = || evidence.recent_peers(now, running).map(|(_, ahead_ms, _)| ahead_ms);
+            let differing = peers().filter(|ahead_ms| ahead_ms.abs() > self.0.tolerance_ms).count();
+            peers().max().filter(|_| 2 * differing > peers().count())
+        };
+        self.with(lag).flatten().unwrap_or(0).max(0)
     }
 
     /// The data directory was in use at this time.
@@ -542,6 +552,17 @@ mod tests {
         assert_eq!(machine.clock.standing(), Standing::Confirmed);
         machine.wait(MINUTE);
         assert!(machine.clock.nodes().is_empty(), "they are silent");
+    }
+
+    #[test]
+    fn only_a_majority_refuses_the_present_of_a_peer() {
+        let behind = Machine::new(-30 * MINUTE);
+        behind.clock.hear(2, behind.clock.now(), true);
+        (3..5).for_each(|node| behind.clock.hear(node, Timestamp(behind.truth()), false));
+        assert_eq!(behind.clock.standing(), Standing::Confirmed);
+        assert_eq!((behind.write(0), behind.write(-DAY)), (Some(true), Some(false)));
+        behind.clock.hear(4, behind.clock.now(), false);
+        assert_eq!(behind.write(0), Some(false));
     }
 
     #[test]
