@@ -7,9 +7,10 @@
 //!
 //! Afterwards a call proves nothing, since callers without the token can say anything: it is logged, and the node goes on.
 
-use super::shared::{Current, Shared};
+use super::shared::Shared;
 use crate::placement::NodeId;
 use crate::stop::{Reason, Stop};
+use crate::view::View;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
@@ -18,18 +19,18 @@ const LISTENS_MS: u64 = 3_000;
 
 impl Shared {
     /// Whether this node may have founded a cluster by mistake: it was given no other addresses, and its cluster has no other nodes and no data.
-    fn may_be_mistaken(&self, current: &Current) -> bool {
+    fn may_be_mistaken(&self, view: &View) -> bool {
         let options = &self.options;
         let own =
             |address: &String| *address == options.listen || Some(address) == options.advertise.as_ref();
-        options.join.iter().all(own) && current.view.nodes.len() == 1 && !current.view.has_data
+        options.join.iter().all(own) && view.nodes.len() == 1 && !view.has_data
     }
 
     /// Before the first data of a cluster is acknowledged. `Err`: the node ends.
     pub async fn await_callers(&self) -> Result<(), ()> {
         // An address that the operating system has just chosen is known to no other node.
         let is_known = self.options.advertise.is_some() || !self.options.listen.ends_with(":0");
-        if is_known && self.current().is_some_and(|current| self.may_be_mistaken(&current)) {
+        if is_known && self.view().is_some_and(|view| self.may_be_mistaken(&view)) {
             let since_ms = self.reachable_ms.get().copied().unwrap_or_else(|| self.performer.now_ms());
             self.performer.wake_at(since_ms + LISTENS_MS).await;
         }
@@ -38,11 +39,11 @@ impl Shared {
 
     /// A caller expects another node, of another cluster, at this address.
     pub fn mistaken(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
-        let Some(current) = self.current() else { return };
+        let Some(view) = self.view() else { return };
         let cluster = cluster.map_or("another cluster".to_owned(), |id| format!("cluster {id:032x}"));
         let known = format!("{from} calls this address for node {node} of {cluster}");
-        if self.may_be_mistaken(&current) {
-            let id = current.view.cluster;
+        if self.may_be_mistaken(&view) {
+            let id = view.cluster;
             self.fail(Stop::new(
                 Reason::Wiped,
                 format!(

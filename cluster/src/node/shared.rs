@@ -23,14 +23,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// A view and what follows from it.
-#[derive(Clone)]
-pub(super) struct Current {
-    pub view: Arc<View>,
-    /// Whether this node alone holds everything: then no other node has to be asked.
-    pub alone: bool,
-}
-
 /// How the nodes are, which of them vote, and the copies that they make.
 #[derive(Clone, Default)]
 pub(super) struct Health {
@@ -50,7 +42,7 @@ pub(super) struct Shared {
     pub stranger: Stranger,
     pub inputs: mpsc::Sender<Input>,
     pub facts: Mutex<Facts>,
-    current: watch::Sender<Option<Current>>,
+    current: watch::Sender<Option<Arc<View>>>,
     pub health: Mutex<Health>,
     pub outlook: Mutex<Arc<Outlook>>,
     /// For how long shards had fewer copies than are wanted, since the start, as far as this node saw.
@@ -174,7 +166,7 @@ impl Shared {
 
     /// `None` while the node joins.
     pub fn view(&self) -> Option<Arc<View>> {
-        self.current().map(|current| current.view)
+        self.current.borrow().clone()
     }
 
     /// The view of a node that has joined.
@@ -185,19 +177,13 @@ impl Shared {
     /// Resolves with the first accepted view that satisfies the condition.
     pub async fn view_where(&self, holds: impl Fn(&Arc<View>) -> bool) -> Arc<View> {
         let mut views = self.views();
-        let current =
-            views.wait_for(|current| current.as_ref().is_some_and(|current| holds(&current.view))).await;
-        current.ok().and_then(|current| current.clone()).expect("BUG: the sender lives as long as this").view
+        let current = views.wait_for(|current| current.as_ref().is_some_and(&holds)).await;
+        current.ok().and_then(|current| current.clone()).expect("BUG: the sender lives as long as this")
     }
 
     /// Resolves with the view that has replaced this one.
     pub async fn view_after(&self, known: &Arc<View>) -> Arc<View> {
         self.view_where(|view| !Arc::ptr_eq(view, known)).await
-    }
-
-    /// `None` while the node joins.
-    pub fn current(&self) -> Option<Current> {
-        self.current.borrow().clone()
     }
 
     /// Forgets what is here of a shard that this node has given up at that epoch, if that is still so. As long as the view is looked at, no other
@@ -206,7 +192,7 @@ impl Shared {
         let Some(data) = self.data() else { return };
         let outcome = {
             let current = self.current.borrow();
-            let given_up = |current: &Current| bootstrap::is_given_up(&current.view, shard, since);
+            let given_up = |view: &Arc<View>| bootstrap::is_given_up(view, shard, since);
             if !current.as_ref().is_some_and(given_up) {
                 return;
             }
@@ -228,14 +214,14 @@ impl Shared {
         }
     }
 
-    pub fn views(&self) -> watch::Receiver<Option<Current>> {
+    pub fn views(&self) -> watch::Receiver<Option<Arc<View>>> {
         self.current.subscribe()
     }
 
     /// Works under this view from now on, and makes first what was deleted under it.
     pub async fn accept_view(&self, view: Arc<View>) -> Result<(), Error> {
         let _alone = self.deleting.lock().await;
-        let is_news = self.current().is_none_or(|current| current.view.deleted < view.deleted);
+        let is_news = self.view().is_none_or(|current| current.deleted < view.deleted);
         if let (Some(data), true) = (self.data(), is_news) {
             if planted(Mistake::ViewBeforeDeletion) {
                 self.set_view(view.clone());
@@ -276,8 +262,7 @@ impl Shared {
 
     fn set_view(&self, view: Arc<View>) {
         self.performer.observe(Moment::Accepted(&view));
-        let alone = view.is_alone();
-        self.current.send_replace(Some(Current { view, alone }));
+        self.current.send_replace(Some(view));
     }
 
     /// A peer is new or back after an absence, and may not know every metric family.
@@ -289,7 +274,7 @@ impl Shared {
 
     /// So much time has gone by under the view there is.
     pub fn note_safety(&self, elapsed_ms: u64) {
-        if self.current().is_some_and(|current| current.view.under_replicated().0 > 0) {
+        if self.view().is_some_and(|current| current.under_replicated().0 > 0) {
             self.short_ms.fetch_add(elapsed_ms, Ordering::Relaxed);
         }
     }
@@ -399,7 +384,7 @@ impl Shared {
 
     /// Logs the moment, so that the user can look it up later.
     fn tell_settled(&self) {
-        let Some(Current { view, .. }) = self.current() else { return };
+        let Some(view) = self.view() else { return };
         let copies = view.placement.shards().iter().map(Vec::len).min().unwrap_or(0);
         let (nodes, wanted) = (view.nodes.len(), view.replication_factor);
         tracing::info!(

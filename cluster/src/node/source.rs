@@ -1,7 +1,7 @@
 //! Reads of this node's clients.
 
 use super::performer::Ask;
-use super::shared::{Current, Shared};
+use super::shared::Shared;
 use super::{Node, ReadOptions};
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
@@ -47,8 +47,8 @@ impl Node {
 
     /// The source that asks peers; `None` when this node alone holds everything.
     pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
-        let Current { view, alone } = self.shared.current()?;
-        if alone
+        let view = self.shared.view()?;
+        if view.is_alone()
             || planted(Mistake::ReadOwnCopy) && view.held_by(view.me).iter().count() == view.shards() as usize
         {
             return None;
