@@ -215,11 +215,10 @@ impl Plan {
         let mut state = self.state.lock();
         let State { rules, calls, injected, lots } = &mut *state;
         count(calls, operation, path.as_os_str());
-        let text = path.to_string_lossy();
         let mut found = None;
         for rule in rules {
             let touched = bytes.start < rule.bytes.end && rule.bytes.start < bytes.end;
-            if rule.operation != operation || !touched || !text.contains(&rule.path) {
+            if rule.operation != operation || !touched || !path.to_string_lossy().contains(&rule.path) {
                 continue;
             }
             rule.seen += 1;

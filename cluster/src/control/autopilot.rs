@@ -317,7 +317,7 @@ impl Controller {
             well: self.is_well(*id, node),
         };
         let candidates: Vec<Candidate> = state.nodes().iter().map(candidate).collect();
-        let Some(step) = choose_voters(&candidates, &member.membership(), member.identity().member) else {
+        let Some(step) = choose_voters(&candidates, member.membership(), member.identity().member) else {
             return;
         };
         self.count += 1;

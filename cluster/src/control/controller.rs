@@ -293,8 +293,9 @@ impl Controller {
     }
 
     /// The voters and learners, by their member numbers.
-    pub fn membership(&self) -> Membership {
-        self.member.as_ref().map(Member::membership).unwrap_or_default()
+    pub fn membership(&self) -> &Membership {
+        static NONE: Membership = Membership { voters: Vec::new(), learners: Vec::new() };
+        self.member.as_ref().map_or(&NONE, Member::membership)
     }
 
     /// The nodes that vote.
@@ -410,7 +411,7 @@ impl Controller {
         if !member.leads() {
             return;
         }
-        let voters = member.membership().voters;
+        let voters = &member.membership().voters;
         let fit = |(id, node): &(&NodeId, &crate::state::Node)| {
             **id != self.file.node
                 && node.state == NodeState::Up
@@ -798,8 +799,8 @@ impl Controller {
         };
         let same = |view: &Arc<View>| {
             view.nodes.iter().all(|(id, peer)| {
-                let told = (peer.is_read_only, peer.is_damaged);
-                peer.health == health(*id) && told == (report(*id).is_read_only(), report(*id).damage > 0)
+                let (told, report) = ((peer.is_read_only, peer.is_damaged), report(*id));
+                peer.health == health(*id) && told == (report.is_read_only(), report.damage > 0)
             })
         };
         if !self.stale && self.view.as_ref().is_some_and(same) {

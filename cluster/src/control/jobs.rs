@@ -72,7 +72,7 @@ impl Controller {
         if let Some(heal) = self.next_healing(state, &ahead.plan) {
             return Some(heal);
         }
-        let voters = self.membership().voters;
+        let voters = &self.membership().voters;
         let votes = |node: NodeId| {
             let node = state.nodes().get(&node).filter(|node| node.state != NodeState::Gone);
             node.is_some_and(|node| voters.contains(&node.member))

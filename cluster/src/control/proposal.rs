@@ -173,7 +173,7 @@ impl Controller {
 
     /// Why no leader took something: that there can be none, if so few voters answer.
     fn no_leader(&self, why: String) -> ControlError {
-        let voters = self.membership().voters;
+        let voters = &self.membership().voters;
         let state = self.state.as_ref();
         let is_away = |id: &NodeId| {
             let shown = self.watch.shown(self.now_ms, *id, self.leads(), &self.options);

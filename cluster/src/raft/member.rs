@@ -110,6 +110,15 @@ pub struct Membership {
     pub learners: Vec<u64>,
 }
 
+impl Membership {
+    fn of(node: &RawNode<History>) -> Membership {
+        let ConfState { mut voters, mut learners, .. } = node.raft.prs().conf().to_conf_state();
+        voters.sort_unstable();
+        learners.sort_unstable();
+        Membership { voters, learners }
+    }
+}
+
 /// What the owner of a member has to do, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -193,6 +202,8 @@ pub struct Member {
     identity: Identity,
     options: Options,
     node: RawNode<History>,
+    /// A copy of the library's, which is slow to read.
+    membership: Membership,
     lots: u64,
     sequence: u64,
     waiting: Option<Waiting>,
@@ -271,6 +282,7 @@ impl Member {
         let mut member = Member {
             identity,
             options,
+            membership: Membership::of(&node),
             node,
             lots: options.seed ^ identity.incarnation,
             sequence: 0,
@@ -312,13 +324,8 @@ impl Member {
     }
 
     /// The members of the group, as far as delivery has come.
-    pub fn membership(&self) -> Membership {
-        let members = self.node.raft.prs().conf().to_conf_state();
-        let sorted = |mut ids: Vec<u64>| {
-            ids.sort_unstable();
-            ids
-        };
-        Membership { voters: sorted(members.voters), learners: sorted(members.learners) }
+    pub fn membership(&self) -> &Membership {
+        &self.membership
     }
 
     /// Whether a member has all but the newest entries, as far as the leader knows.
@@ -363,9 +370,13 @@ impl Member {
         let message = message::open(&self.identity, &self.incarnations, &self.node, from, bytes)?;
         // For the same reason as in `tick`.
         let campaign_now = message.get_msg_type() == MessageType::MsgTimeoutNow;
+        let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if self.waiting.is_none() || !campaign_now {
             // What the library refuses is late or from a removed member.
             let _ = self.node.step(message);
+        }
+        if is_snapshot {
+            self.membership = Membership::of(&self.node);
         }
         Ok(self.finish())
     }
@@ -444,7 +455,7 @@ impl Member {
     /// Leads at once if this member is the only voter, since there is no vote to wait for. Does nothing otherwise, or while something has to reach the disk.
     pub fn lead_alone(&mut self) -> Vec<Effect> {
         let raft = &self.node.raft;
-        let alone = raft.prs().conf().to_conf_state().voters == [self.identity.member];
+        let alone = self.membership.voters == [self.identity.member];
         if alone && raft.state == StateRole::Follower && self.waiting.is_none() {
             // Refused only to members that may not campaign.
             let _ = self.node.campaign();
@@ -570,7 +581,7 @@ impl Member {
         self.delivered = snapshot.index;
         self.incarnations = snapshot.incarnations;
         self.effects.push(Effect::Restore { index: snapshot.index, state: snapshot.state });
-        self.effects.push(Effect::Changed { token: None, membership: self.membership() });
+        self.effects.push(Effect::Changed { token: None, membership: self.membership.clone() });
         // What was proposed at places that the snapshot covers was agreed on or not.
         let later = self.proposals.split_off(&(self.delivered + 1));
         let covered = std::mem::replace(&mut self.proposals, later);
@@ -691,13 +702,13 @@ impl Member {
                 }
             }
         }
-        let membership = self.membership();
-        if self.leads() && !membership.voters.contains(&self.identity.member) {
+        self.membership = Membership::of(&self.node);
+        if self.leads() && !self.membership.voters.contains(&self.identity.member) {
             // An earlier leader began this. The library would go on to lead a group that it is not in.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, 0);
         }
-        self.effects.push(Effect::Changed { token, membership });
+        self.effects.push(Effect::Changed { token, membership: self.membership.clone() });
     }
 
     fn answer(&mut self, states: Vec<ReadState>) {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 pub struct Schedule<E> {
     now_ms: u64,
     planned: u64,
-    events: BTreeMap<(u64, u64), E>,
+    /// Boxed, since the map moves its neighbours at every change.
+    events: BTreeMap<(u64, u64), Box<E>>,
 }
 
 impl<E> Default for Schedule<E> {
@@ -24,7 +25,7 @@ impl<E> Schedule<E> {
     /// Plans something for later.
     pub fn after(&mut self, delay_ms: u64, event: E) {
         self.planned += 1;
-        self.events.insert((self.now_ms + delay_ms, self.planned), event);
+        self.events.insert((self.now_ms + delay_ms, self.planned), Box::new(event));
     }
 
     /// The next thing to happen before `end_ms`; it is its time now. Without any, it is `end_ms`.
@@ -32,7 +33,7 @@ impl<E> Schedule<E> {
         match self.events.first_entry() {
             Some(first) if first.key().0 < end_ms => {
                 self.now_ms = first.key().0;
-                Some(first.remove())
+                Some(*first.remove())
             }
             _ => {
                 self.now_ms = self.now_ms.max(end_ms);

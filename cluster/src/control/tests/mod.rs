@@ -205,7 +205,7 @@ fn a_node_that_is_away_for_too_long_is_lost_and_gets_its_share_when_it_is_back()
         let whole = view.placement.shards().iter().all(|replicas| replicas.len() == 3);
         whole && holds(network, leader, id) == 0 && view.placement.moving().next().is_none()
     });
-    let membership = network.at(leader).membership();
+    let membership = network.at(leader).membership().clone();
     assert!(
         !membership.voters.contains(&4),
         "it votes no more: {membership:?} {:?}",
@@ -615,7 +615,7 @@ fn a_lost_raft_log_is_refused_and_the_node_joins_again_as_a_new_member() {
     network.until("three agree", |network| network.agree(3));
     assert_eq!(network.at(3).me(), id);
     network.until("it votes with another number", |network| {
-        let members = network.at(1).membership();
+        let members = network.at(1).membership().clone();
         members.voters.len() == 3 && members.voters.contains(&4) && members.learners.is_empty()
     });
 }

@@ -536,7 +536,7 @@ impl Network {
         let voters = count - 1 + count % 2;
         self.until("there are voters enough", |network| {
             let leader = network.leader().unwrap();
-            let members = network.at(leader).membership();
+            let members = network.at(leader).membership().clone();
             // Two stay two, and an even number is left for later if a node would be lost.
             members.voters.len() >= voters && members.voters.len() + members.learners.len() == count
         });

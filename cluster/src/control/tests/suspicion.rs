@@ -37,10 +37,13 @@ fn a_node_that_says_nothing_is_suspected_by_all_within_two_seconds_and_no_longer
 fn a_suspicion_decides_nothing() {
     let (mut network, frozen) = frozen(41, |network| (1..=3).find(|n| !network.at(*n).leads()).unwrap());
     let leader = network.leader().unwrap();
-    let before = (network.view(leader).unwrap().placement.clone(), network.at(leader).membership());
+    let before = (network.view(leader).unwrap().placement.clone(), network.at(leader).membership().clone());
     network.run(9_000);
     assert_eq!(shown(&network, frozen), [Health::Suspect; 2]);
-    assert_eq!((network.view(leader).unwrap().placement.clone(), network.at(leader).membership()), before);
+    assert_eq!(
+        (network.view(leader).unwrap().placement.clone(), network.at(leader).membership().clone()),
+        before
+    );
 }
 
 #[test]

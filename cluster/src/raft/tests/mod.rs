@@ -103,7 +103,7 @@ fn a_member_that_lost_its_log_is_refused_until_it_joins_under_a_new_number() {
     network.change(network.leader().unwrap(), Change::Remove { member: lost });
     network.nodes.remove(&lost);
     network.heal_and_check();
-    let membership = network.nodes[&network.leader().unwrap()].member().unwrap().membership();
+    let membership = network.nodes[&network.leader().unwrap()].member().unwrap().membership().clone();
     assert!(membership.voters.contains(&4) && !membership.voters.contains(&lost), "{membership:?}");
 }
 

@@ -357,7 +357,7 @@ impl Network {
         self.until("a new member votes", |network| {
             let Some(leader) = network.leader() else { return false };
             let member = network.nodes[&leader].member().unwrap();
-            let membership = member.membership();
+            let membership = member.membership().clone();
             let incarnation = network.nodes[&id].identity.incarnation;
             if membership.voters.contains(&id) {
                 return true;
@@ -385,7 +385,7 @@ impl Network {
             network.acknowledged.contains(&token)
         });
         let leader = self.leader().unwrap();
-        let members = self.nodes[&leader].member().unwrap().membership();
+        let members = self.nodes[&leader].member().unwrap().membership().clone();
         let all: Vec<u64> = members.voters.iter().chain(&members.learners).copied().collect();
         self.until("all members have the same", |network| {
             let newest = network.nodes[&leader].member().map(Member::delivered);
@@ -451,7 +451,7 @@ impl Network {
                         }
                         1 => network.change(leader, Change::Promote { member: id }),
                         _ => {
-                            let voters = network.nodes[&leader].member().unwrap().membership().voters;
+                            let voters = network.nodes[&leader].member().unwrap().membership().voters.clone();
                             if voters.len() > 2 {
                                 network.change(leader, Change::Remove { member: id });
                             }

@@ -7,6 +7,7 @@ use crate::sim::world::Out;
 use cluster::control::{Controller, NodeFile};
 use cluster::node::performer::Moment;
 use cluster::placement::NodeId;
+use cluster::raft::Membership;
 use cluster::view::View;
 use model::Replica;
 use std::collections::BTreeSet;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub struct Observed {
     /// The nodes that vote; `None` while it joins.
     pub voters: Option<BTreeSet<NodeId>>,
+    /// The change of the state and the members from which `voters` follows.
+    counted: (u64, Membership),
     /// The last term in which it led.
     led: u64,
     view: Option<Arc<View>>,
@@ -39,7 +42,12 @@ impl Observed {
 
     fn note_step(&mut self, host: &Host, controller: &Controller) {
         let Some(state) = controller.state() else { return };
-        self.voters = Some(controller.voters());
+        if self.voters.is_none()
+            || (self.counted.0, &self.counted.1) != (state.applied(), controller.membership())
+        {
+            self.counted = (state.applied(), controller.membership().clone());
+            self.voters = Some(controller.voters());
+        }
         if controller.leads()
             && let (term, Some(leader)) = controller.leader()
             && std::mem::replace(&mut self.led, term) != term
