@@ -8,19 +8,48 @@ use crate::Result;
 use crate::postings::{self, Values};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
-use model::labels;
+use model::{labels, varint};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// One label, its bytes and its series.
-struct Label {
-    at: u32,
-    len: u32,
-    /// Most labels are those of one pod or one host, which has few series in a shard. Four take no more room here than a pointer to them.
-    slots: SmallVec<[u32; 4]>,
+/// Byte strings, one after the other, by their numbers.
+#[derive(Default)]
+struct Strings {
+    bytes: Vec<u8>,
+    ends: Vec<u32>,
 }
+
+impl Strings {
+    #[inline]
+    fn get(&self, number: u32) -> &[u8] {
+        let from = number.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
+        &self.bytes[from as usize..self.ends[number as usize] as usize]
+    }
+
+    fn len(&self) -> u32 {
+        u32::try_from(self.ends.len()).expect("BUG: more series or labels than u32 can count")
+    }
+
+    fn push(&mut self, string: &[u8]) {
+        if self.bytes.len() + string.len() > self.bytes.capacity() {
+            self.bytes.reserve_exact(string.len() + more(self.bytes.len() + string.len()));
+        }
+        self.bytes.extend_from_slice(string);
+        push(
+            &mut self.ends,
+            u32::try_from(self.bytes.len()).expect("BUG: over 4 GiB of labels in one shard"),
+        );
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes.capacity() + self.ends.capacity() * size_of::<u32>()
+    }
+}
+
+/// The series of one label. Most labels are those of one pod or host, which has few series in a shard. Four take no more room than a pointer to them.
+type Slots = SmallVec<[u32; 4]>;
 
 /// One label name and its values.
 struct Name {
@@ -32,14 +61,16 @@ struct Name {
 /// The labels of one head.
 #[derive(Default)]
 pub struct Index {
-    /// The canonical bytes of every label, one after the other.
-    bytes: Vec<u8>,
-    labels: Vec<Label>,
+    /// By label its canonical bytes.
+    labels: Strings,
+    /// By label its series.
+    slots: Vec<Slots>,
+    /// By slot the numbers of its labels, as varints.
+    series: Strings,
     by_bytes: HashTable<u32>,
     names: Vec<Name>,
     by_name: HashTable<u32>,
     hasher: RandomState,
-    series: u32,
     postings: usize,
     number: Number,
 }
@@ -57,7 +88,7 @@ impl Default for Number {
 /// Splits canonical label bytes into the bytes of its labels.
 fn split(mut canonical: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let (len, rest) = model::varint::take(canonical.get(1..)?)?;
+        let (len, rest) = varint::take(canonical.get(1..)?)?;
         let end = canonical.len() - rest.len() + len as usize;
         let (label, after) = canonical.split_at(end);
         canonical = after;
@@ -68,9 +99,11 @@ fn split(mut canonical: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// How many labels of the series before are compared with a label. Two series of a target differ in two or three labels in a row at most.
 const NEAR: usize = 4;
 
-/// Room to add to a list of this length. Doubling would leave a quarter to a half of all memory empty.
+/// Room to add to a list of this length. Doubling would leave a quarter to a half of all memory empty. The allocator has four sizes for each
+/// doubling, and this reaches the next.
 fn more(len: usize) -> usize {
-    (len / 4).max(4)
+    let step = ((len + 1).next_power_of_two() / 8).max(4);
+    step - len % step
 }
 
 fn push<T>(list: &mut Vec<T>, element: T) {
@@ -81,48 +114,52 @@ fn push<T>(list: &mut Vec<T>, element: T) {
 }
 
 impl Index {
-    /// Adds the series in `slot`, which must be above all slots so far, and appends the numbers of its labels to `refs`.
+    /// Adds a series and gives its slot.
     ///
-    /// The labels from `refs[like]` on are those of the series before. Series of one target come together and share most labels. Comparing finds
-    /// these without hashing them.
-    pub fn insert(&mut self, slot: u32, canonical: &[u8], mut like: usize, refs: &mut Vec<u32>) {
-        let end = refs.len();
+    /// Series of one target come together and share most labels. Comparing with the series before finds these without hashing them.
+    pub fn insert(&mut self, canonical: &[u8]) -> u32 {
+        let slot = self.series.len();
+        let before: SmallVec<[u32; 32]> =
+            slot.checked_sub(1).map(|last| self.labels_in(last).collect()).unwrap_or_default();
+        let (mut like, mut numbers) = (0, Vec::with_capacity(64));
         for label in split(canonical) {
-            let near = &refs[like..end.min(like + NEAR)];
-            let number = match near.iter().position(|&number| self.label(number) == label) {
-                Some(at) => {
-                    like += at + 1;
-                    refs[like - 1]
-                }
-                None => self.intern(label),
-            };
-            let slots = &mut self.labels[number as usize].slots;
-            debug_assert!(slots.last().is_none_or(|&last| last < slot), "BUG: slots must ascend");
+            let number =
+                match before[like..].iter().take(NEAR).position(|&number| self.label(number) == label) {
+                    Some(at) => {
+                        like += at + 1;
+                        before[like - 1]
+                    }
+                    None => self.intern(label),
+                };
+            let slots = &mut self.slots[number as usize];
             if slots.len() == slots.capacity() {
                 slots.reserve_exact(more(slots.len()));
             }
             slots.push(slot);
-            push(refs, number);
+            varint::put(&mut numbers, number.into());
             self.postings += 1;
         }
-        self.series = slot + 1;
+        self.series.push(&numbers);
+        slot
+    }
+
+    /// The numbers of the labels of a series, in the canonical order.
+    pub fn labels_in(&self, slot: u32) -> impl Iterator<Item = u32> {
+        let numbers =
+            std::iter::successors(varint::take(self.series.get(slot)), |(_, rest)| varint::take(rest));
+        numbers.map(|(number, _)| number as u32)
     }
 
     fn intern(&mut self, label: &[u8]) -> u32 {
-        let Index { bytes, labels, by_bytes, hasher, .. } = self;
-        let text = |l: &Label| &bytes[l.at as usize..(l.at + l.len) as usize];
+        let Index { labels, by_bytes, hasher, .. } = self;
         let hash = hasher.hash_one(label);
-        if let Some(&number) = by_bytes.find(hash, |&n| text(&labels[n as usize]) == label) {
+        if let Some(&number) = by_bytes.find(hash, |&n| labels.get(n) == label) {
             return number;
         }
-        let number = u32::try_from(labels.len()).expect("BUG: more labels than u32 can count");
-        by_bytes.insert_unique(hash, number, |&n| hasher.hash_one(text(&labels[n as usize])));
-        let at = u32::try_from(bytes.len()).expect("BUG: over 4 GiB of labels in one shard");
-        push(labels, Label { at, len: label.len() as u32, slots: SmallVec::new() });
-        if bytes.len() + label.len() > bytes.capacity() {
-            bytes.reserve_exact(bytes.len() / 4 + label.len());
-        }
-        bytes.extend_from_slice(label);
+        let number = labels.len();
+        by_bytes.insert_unique(hash, number, |&n| hasher.hash_one(labels.get(n)));
+        labels.push(label);
+        push(&mut self.slots, Slots::new());
         let (name, _) = labels::Iter::new(label).next().expect("BUG: a label without a name");
         let name = self.intern_name(name);
         push(&mut self.names[name as usize].labels, number);
@@ -143,8 +180,7 @@ impl Index {
 
     /// The canonical bytes of one label.
     pub fn label(&self, number: u32) -> &[u8] {
-        let label = &self.labels[number as usize];
-        &self.bytes[label.at as usize..(label.at + label.len) as usize]
+        self.labels.get(number)
     }
 
     /// The value of one label.
@@ -155,7 +191,7 @@ impl Index {
     /// Every label name with its values, each value with its series.
     pub fn names(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = (&str, &[u32])>)> {
         self.names.iter().map(|name| {
-            let values = name.labels.iter().map(|&n| (self.value(n), &self.labels[n as usize].slots[..]));
+            let values = name.labels.iter().map(|&n| (self.value(n), self.slots(n)));
             (&*name.name, values)
         })
     }
@@ -178,12 +214,12 @@ impl Index {
 
     /// The series that have a label.
     pub fn slots(&self, number: u32) -> &[u32] {
-        &self.labels[number as usize].slots
+        &self.slots[number as usize]
     }
 
     /// How many labels there are; their numbers are below this.
     pub fn label_count(&self) -> usize {
-        self.labels.len()
+        self.slots.len()
     }
 
     /// The numbers of the labels of one name, in the order of their first appearance.
@@ -199,25 +235,24 @@ impl Index {
         labels::push(&mut label, name.as_bytes(), value.as_bytes());
         let hash = self.hasher.hash_one(&label[..]);
         match self.by_bytes.find(hash, |&n| self.label(n) == label) {
-            Some(&number) => &self.labels[number as usize].slots,
+            Some(&number) => &self.slots[number as usize],
             None => &[],
         }
     }
 
     /// Bytes of memory.
     pub fn bytes(&self) -> usize {
-        self.bytes.capacity()
-            + self.labels.capacity() * size_of::<Label>()
+        self.labels.memory() + self.series.memory() + self.slots.capacity() * size_of::<Slots>()
             + self.by_bytes.capacity() * 5
-            + self.labels.len() * 4
-            // Lists that grow by a quarter are nine tenths full on average.
+            + self.slots.len() * 4
+            // Lists are nine tenths full on average.
             + self.postings * 40 / 9
     }
 }
 
 impl postings::Index for Index {
     fn all(&self) -> Result<Vec<u32>> {
-        Ok((0..self.series).collect())
+        Ok((0..self.series.len()).collect())
     }
 
     fn postings(&self, name: &str, value: &str) -> Result<Cow<'_, [u32]>> {
@@ -225,7 +260,7 @@ impl postings::Index for Index {
     }
 
     fn having(&self, name: &str) -> Result<Cow<'_, [u32]>> {
-        let lists = self.labels_of(name).iter().map(|&n| Cow::from(&self.labels[n as usize].slots[..]));
+        let lists = self.labels_of(name).iter().map(|&n| Cow::from(self.slots(n)));
         Ok(postings::union(lists.collect()).into())
     }
 
@@ -236,7 +271,7 @@ impl postings::Index for Index {
             return Ok(lists.filter(|list| !list.is_empty()).collect());
         }
         let labels = labels.iter().filter(|&&n| values.contain(self.value(n)));
-        Ok(labels.map(|&n| Cow::from(&self.labels[n as usize].slots[..])).collect())
+        Ok(labels.map(|&n| Cow::from(self.slots(n))).collect())
     }
 }
 
@@ -255,11 +290,10 @@ mod tests {
             vec![("__name__", "up"), ("job", long.as_str())],
             vec![],
         ];
-        for (slot, pairs) in sets.into_iter().enumerate() {
+        for pairs in sets {
             let labels = Labels::from_pairs(pairs).unwrap();
-            let mut refs = Vec::new();
-            index.insert(slot as u32, labels.as_bytes(), 0, &mut refs);
-            let bytes: Vec<u8> = refs.iter().flat_map(|&r| index.label(r).to_vec()).collect();
+            let slot = index.insert(labels.as_bytes());
+            let bytes: Vec<u8> = index.labels_in(slot).flat_map(|r| index.label(r).to_vec()).collect();
             assert_eq!(bytes, labels.as_bytes());
         }
         assert_eq!(index.slots_of("__name__", "up"), [0, 1]);

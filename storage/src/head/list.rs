@@ -6,7 +6,7 @@ use super::series::Series;
 use std::ops::{Index, IndexMut};
 
 /// Series in a piece: 8 KiB, which jemalloc gives without a remainder. It adds a page to what is 16 KiB or longer.
-const PIECE: usize = 32;
+const PIECE: usize = 64;
 
 /// Series, by slot.
 #[derive(Default)]
@@ -33,11 +33,6 @@ impl SeriesList {
                 self.pieces.push(piece);
             }
         }
-    }
-
-    /// The one in the highest slot.
-    pub fn last(&self) -> Option<&Series> {
-        self.pieces.last()?.last()
     }
 
     /// The series in a slot, if there is one.
@@ -88,7 +83,7 @@ mod tests {
         let mut list = SeriesList::default();
         for slot in 0..3 * PIECE + 1 {
             assert_eq!((list.len(), list.get(slot).is_none()), (slot, true));
-            list.push(Series::new(SeriesId(slot as u128), 0, 0));
+            list.push(Series::new(SeriesId(slot as u128)));
             assert!((0..=slot).all(|slot| list[slot].id == SeriesId(slot as u128)));
         }
         assert!(list.iter().map(|series| series.id.0).eq(0..list.len() as u128));
@@ -96,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_takes_four_cache_lines() {
-        assert_eq!(size_of::<Series>(), 256);
+    fn a_series_takes_two_cache_lines() {
+        assert_eq!(size_of::<Series>(), 128);
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! id ──Table──▶ slot ──▶ Series { open rows | sealed chunks | side buffer }
-//!                          └─ refs ──▶ Index: label bytes, label ──▶ slots
+//!               └────▶ Index: its labels, their bytes, label ──▶ slots
 //! ```
 //!
-//! An in-order float goes into the open rows of its series and allocates nothing; every sixteenth packs them. All else
+//! An in-order float goes into the open rows of its series, and every 128th packs them. All else
 //! (late samples, histograms, start timestamps) goes to the side buffer, which most series never have.
 //!
 //! A head knows no files and no locks: its shard's lock protects it.
@@ -17,6 +17,7 @@ mod chunk;
 mod index;
 mod list;
 mod minutes;
+mod open;
 mod run;
 mod series;
 mod side;
@@ -39,13 +40,11 @@ pub struct Head {
     next: u32,
     /// By slot.
     pub series: SeriesList,
-    /// The numbers of the labels of all series, each series' together.
-    refs: Vec<u32>,
     /// The labels.
     pub index: Index,
     /// Working memory for packing.
     pub scratch: Scratch,
-    /// Memory behind the series' chunks and side buffers, roughly.
+    /// Memory behind the series' open rows, chunks and side buffers, roughly.
     pub sample_bytes: usize,
     /// The greatest timestamp ever appended.
     pub newest: Option<i64>,
@@ -86,20 +85,15 @@ impl Head {
 
     /// Adds a series that is not there. The bytes are canonical.
     pub fn create(&mut self, id: SeriesId, canonical: &[u8]) -> u32 {
-        let slot = u32::try_from(self.series.len()).expect("BUG: more series than u32 can count");
-        let labels_at = u32::try_from(self.refs.len()).expect("BUG: more labels than u32 can count");
-        let like = self.series.last().map_or(0, |last| last.labels_at as usize);
-        self.index.insert(slot, canonical, like, &mut self.refs);
-        self.series.push(Series::new(id, labels_at, self.refs.len() as u32 - labels_at));
+        let slot = self.index.insert(canonical);
+        self.series.push(Series::new(id));
         self.table.insert(id, slot);
         slot
     }
 
     /// Appends the canonical label bytes of a series.
     pub fn labels_bytes(&self, slot: u32, into: &mut Vec<u8>) {
-        let series = &self.series[slot as usize];
-        let at = series.labels_at as usize;
-        for &label in &self.refs[at..at + series.labels_len as usize] {
+        for label in self.index.labels_in(slot) {
             into.extend_from_slice(self.index.label(label));
         }
     }
@@ -113,10 +107,8 @@ impl Head {
 
     /// Whether a series has these very labels.
     pub fn has_labels(&self, slot: u32, canonical: &[u8]) -> bool {
-        let series = &self.series[slot as usize];
-        let at = series.labels_at as usize;
         let mut rest = canonical;
-        for &label in &self.refs[at..at + series.labels_len as usize] {
+        for label in self.index.labels_in(slot) {
             let Some(after) = rest.strip_prefix(self.index.label(label)) else { return false };
             rest = after;
         }
@@ -143,9 +135,7 @@ impl Head {
         let series = &self.series[slot as usize];
         let all_in =
             self.oldest.is_none_or(|t| range.contains(t)) && self.newest.is_none_or(|t| range.contains(t));
-        // The bounds of a series lie in its chunks, which are further away than the series.
-        !series.is_empty()
-            && (all_in || series.bounds().is_some_and(|(a, b)| TimeRange::new(a, b).overlaps(&range)))
+        !series.is_empty() && (all_in || series.overlaps(range))
     }
 
     /// Tells of every label, by its number, whether one of these series has it and samples in the range; of any series,
@@ -162,11 +152,7 @@ impl Head {
         };
         let mut had = vec![false; self.index.label_count()];
         for &slot in series.iter().filter(|&&slot| self.overlaps(slot, range)) {
-            let series = &self.series[slot as usize];
-            let at = series.labels_at as usize;
-            self.refs[at..at + series.labels_len as usize]
-                .iter()
-                .for_each(|&label| had[label as usize] = true);
+            self.index.labels_in(slot).for_each(|label| had[label as usize] = true);
         }
         Box::new(move |label| had[label as usize])
     }
@@ -240,29 +226,21 @@ impl Head {
             bytes.clear();
             self.labels_bytes(slot, &mut bytes);
             let new = kept.create(self.series[slot as usize].id, &bytes) as usize;
-            let (labels_at, labels_len) = (kept.series[new].labels_at, kept.series[new].labels_len);
-            let placeholder = Series::new(SeriesId(0), 0, 0);
-            kept.series[new] = std::mem::replace(&mut self.series[slot as usize], placeholder);
-            kept.series[new].labels_at = labels_at;
-            kept.series[new].labels_len = labels_len;
+            std::mem::swap(&mut kept.series[new], &mut self.series[slot as usize]);
         }
         kept.sample_bytes = self.sample_bytes;
         *self = kept;
         empty
     }
 
-    /// What the samples take, roughly: the rows that a series has not packed yet count as one.
+    /// What the samples take, roughly: the rows inside a series count as one.
     pub fn rows_bytes(&self) -> usize {
         self.sample_bytes + self.series.len() * size_of::<(i64, f64)>()
     }
 
     /// Memory, roughly.
     pub fn bytes(&self) -> usize {
-        self.table.bytes()
-            + self.series.bytes()
-            + self.refs.capacity() * 4
-            + self.index.bytes()
-            + self.sample_bytes
+        self.table.bytes() + self.series.bytes() + self.index.bytes() + self.sample_bytes
     }
 }
 

@@ -1,60 +1,36 @@
 //! One series in memory.
 
 use super::chunk::Chunk;
+use super::open::Open;
 use super::run::Run;
 use super::side::Side;
 use model::{Histogram, Samples, SeriesId, TimeRange, value};
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Rows of the open chunk. Sixteen keep a series within four cache lines; sealing costs an allocation per 16 samples.
-pub const OPEN_ROWS: usize = 16;
-/// So many short chunks at the end of a series become one long one: 16 x 8 = 128 samples, where packing pays.
-const SHORT_CHUNKS: usize = 8;
+/// A late row is compared with so many of the newest rows. That finds what a sender repeats.
+const REPEATED_ROWS: usize = 16;
 
 /// What happened to a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is new, or may be, or replaced a lesser value.
+    /// It is new, or may be, or wins over a lesser value.
     Taken,
     /// It was there already, or lost to what was there.
     Known,
 }
 
-/// A row of the open chunk: milliseconds after `Series::base`, and the value's bits in two halves, which spares the
-/// padding.
-#[derive(Clone, Copy, Default)]
-struct Row {
-    after: u32,
-    low: u32,
-    high: u32,
-}
-
-/// A series and its samples. What every append reads is in the first cache line.
+/// A series and its samples.
 #[repr(C)]
 pub struct Series {
     /// The id of the series.
     pub id: SeriesId,
-    /// The greatest timestamp on the straight path, `i64::MIN` before the first.
-    last: i64,
-    /// What the open rows count from.
-    base: i64,
     /// The WAL generation in which it was last defined...
     pub generation: u32,
     /// ...and its number there.
     pub number: u32,
-    /// Where its labels begin in `Head::refs`.
-    pub labels_at: u32,
-    /// How many labels it has.
-    pub labels_len: u32,
     rest: Option<Box<Rest>>,
-    /// Samples in `Rest::sealed`, counted here because statistics ask for them often.
-    sealed_rows: u32,
-    open_len: u8,
-    /// Short chunks at the end of `Rest::sealed`.
-    short: u8,
-    open: [Row; OPEN_ROWS],
+    open: Open,
 }
 
 /// What a series has besides its open rows. Many have nothing: those that are new, and those that ended.
@@ -62,6 +38,8 @@ pub struct Series {
 struct Rest {
     /// Ascending, disjoint.
     sealed: Vec<Chunk>,
+    /// Samples in `sealed`; statistics ask for them often.
+    sealed_rows: usize,
     side: Option<Box<Side>>,
 }
 
@@ -81,21 +59,8 @@ pub struct Frozen {
 }
 
 impl Series {
-    pub fn new(id: SeriesId, labels_at: u32, labels_len: u32) -> Series {
-        Series {
-            id,
-            generation: 0,
-            number: 0,
-            labels_at,
-            labels_len,
-            sealed_rows: 0,
-            open_len: 0,
-            short: 0,
-            last: i64::MIN,
-            base: 0,
-            open: [Row::default(); OPEN_ROWS],
-            rest: None,
-        }
+    pub fn new(id: SeriesId) -> Series {
+        Series { id, generation: 0, number: 0, rest: None, open: Open::default() }
     }
 
     fn sealed(&self) -> &[Chunk] {
@@ -110,23 +75,16 @@ impl Series {
         self.rest.get_or_insert_default().side.get_or_insert_default()
     }
 
-    fn open(&self) -> impl DoubleEndedIterator<Item = (i64, f64)> {
-        self.open[..self.open_len as usize].iter().map(|row| {
-            let bits = u64::from(row.high) << 32 | u64::from(row.low);
-            (self.base + i64::from(row.after), f64::from_bits(bits))
-        })
-    }
-
-    /// Loads the place of the next row, and gives something that depends on it.
+    /// Loads the series' second cache line, and gives something that depends on it.
     #[inline]
-    pub fn approach(&self) -> u32 {
-        self.open[self.open_len as usize % OPEN_ROWS].after
+    pub fn approach(&self) -> usize {
+        self.open.bytes()
     }
 
     /// Whether a float is the next one in order and goes into the open rows.
     #[inline]
     pub fn is_straight(&self, t: i64, start: i64) -> bool {
-        t > self.last && start == 0
+        self.open.is_next(t) && start == 0
     }
 
     /// Appends a float; `bytes` is the head's account of memory.
@@ -140,17 +98,10 @@ impl Series {
         bytes: &mut usize,
     ) -> Outcome {
         if self.is_straight(t, start) {
-            if self.open_len as usize == OPEN_ROWS || t.wrapping_sub(self.base) as u64 > u64::from(u32::MAX) {
-                self.seal(scratch, bytes);
+            if !self.open.has_room(t) {
+                self.seal(t, scratch, bytes);
             }
-            if self.open_len == 0 {
-                self.base = t;
-            }
-            let bits = v.to_bits();
-            self.open[self.open_len as usize] =
-                Row { after: t.wrapping_sub(self.base) as u32, low: bits as u32, high: (bits >> 32) as u32 };
-            self.open_len += 1;
-            self.last = t;
+            self.open.push(t, v, bytes);
             return Outcome::Taken;
         }
         self.append_aside(t, start, v, bytes)
@@ -158,15 +109,10 @@ impl Series {
 
     #[cold]
     fn append_aside(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) -> Outcome {
-        let open = if start == 0 { self.open().enumerate().find(|(_, row)| row.0 == t) } else { None };
-        if let Some((i, (_, known))) = open {
-            if value::cmp_floats(v, known) != Ordering::Greater {
-                return Outcome::Known;
-            }
-            let bits = v.to_bits();
-            self.open[i].low = bits as u32;
-            self.open[i].high = (bits >> 32) as u32;
-            return Outcome::Taken;
+        let is_known = |row: (i64, f64)| row.0 == t && value::cmp_floats(v, row.1).is_le();
+        let is_among = start == 0 && self.open.bounds().is_some_and(|(first, _)| first <= t);
+        if is_among && self.open.backwards().take(REPEATED_ROWS).any(is_known) {
+            return Outcome::Known;
         }
         self.side_mut().push_float(t, start, v, bytes);
         Outcome::Taken
@@ -178,32 +124,22 @@ impl Series {
         Outcome::Taken
     }
 
-    /// Packs the open rows.
-    fn seal(&mut self, scratch: &mut Scratch, bytes: &mut usize) {
-        if self.open_len == 0 {
+    /// Packs the open rows before `before`.
+    fn seal(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) {
+        if self.open.bounds().is_none_or(|(first, _)| first >= before) {
             return;
         }
         let Scratch { timestamps, values, bytes: packed } = scratch;
         timestamps.clear();
         values.clear();
-        let sealed = &mut self.rest.get_or_insert_default().sealed;
-        if self.short as usize + 1 == SHORT_CHUNKS {
-            for chunk in sealed.drain(sealed.len() - self.short as usize..) {
-                *bytes = bytes.saturating_sub(chunk.bytes());
-                chunk.unpack(timestamps, values);
-            }
-            self.short = 0;
-        } else {
-            self.short += 1;
-        }
-        for row in &self.open[..self.open_len as usize] {
-            timestamps.push(self.base + i64::from(row.after));
-            values.push(f64::from_bits(u64::from(row.high) << 32 | u64::from(row.low)));
-        }
-        self.sealed_rows += u32::from(self.open_len);
-        self.open_len = 0;
+        self.open.unpack(TimeRange::ALL, timestamps, values);
+        self.open.clear(bytes);
+        let cut = timestamps.partition_point(|&t| t < before);
+        timestamps.drain(cut..).zip(values.drain(cut..)).for_each(|(t, v)| self.open.push(t, v, bytes));
         let chunk = Chunk::seal(timestamps, values, packed);
         *bytes += chunk.bytes();
+        let Rest { sealed, sealed_rows, .. } = &mut **self.rest.get_or_insert_default();
+        *sealed_rows += chunk.len();
         // Doubling would leave half of the room empty, in every series.
         sealed.reserve_exact(1);
         sealed.push(chunk);
@@ -211,8 +147,9 @@ impl Series {
 
     /// The first and last timestamp there is.
     pub fn bounds(&self) -> Option<(i64, i64)> {
-        let first = self.sealed().first().map(Chunk::first).or_else(|| self.open().next().map(|r| r.0));
-        let last = self.open().next_back().map(|r| r.0).or_else(|| self.sealed().last().map(Chunk::last));
+        let (first, last) = self.open.bounds().unzip();
+        let first = self.sealed().first().map(Chunk::first).or(first);
+        let last = last.or_else(|| self.sealed().last().map(Chunk::last));
         let straight = first.zip(last);
         let side = self.side().and_then(Side::bounds);
         match (straight, side) {
@@ -221,31 +158,33 @@ impl Series {
         }
     }
 
+    /// Whether the range overlaps its bounds. The open rows are asked first, since its chunks lie elsewhere in memory.
+    pub fn overlaps(&self, range: TimeRange) -> bool {
+        let overlaps = |(first, last)| TimeRange::new(first, last).overlaps(&range);
+        self.open.bounds().is_some_and(overlaps) || self.bounds().is_some_and(overlaps)
+    }
+
     /// The samples in `range`, or a little more, as cheap shares and copies.
     pub fn snapshot(&self, range: TimeRange) -> Option<Snapshot> {
-        let sealed = self.sealed();
+        let is_recent = self.open.bounds().is_some_and(|(first, _)| first <= range.min.0);
+        let sealed = if is_recent { &[] } else { self.sealed() };
         let from = sealed.partition_point(|chunk| chunk.last() < range.min.0);
         let chunks: Box<[Chunk]> =
             sealed[from..].iter().take_while(|chunk| chunk.first() <= range.max.0).cloned().collect();
-        let open: Box<[(i64, f64)]> = self.open().filter(|row| range.contains(row.0)).collect();
+        let open = self.open.backwards_in(range).next().map(|_| self.open.clone());
         let (runs, loose) = self.side().map(|side| side.snapshot(range)).unwrap_or_default();
-        if chunks.is_empty() && open.is_empty() && runs.is_empty() && loose.is_empty() {
+        if chunks.is_empty() && open.is_none() && runs.is_empty() && loose.is_empty() {
             return None;
         }
-        Some(Snapshot { chunks, open, runs, loose })
+        Some(Snapshot { chunks, open: open.unwrap_or_default(), runs, loose })
     }
 
     /// Sets everything before `before` apart, so that a flush can write it while appends go on, and tells how much that
     /// is. Reads still see it.
     pub fn freeze(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) -> Frozen {
-        if self.open().next().is_some_and(|row| row.0 < before) {
-            let tail: Vec<(i64, f64)> = self.open().filter(|row| row.0 >= before).collect();
-            self.open_len -= tail.len() as u8;
-            self.seal(scratch, bytes);
-            self.reopen(&tail);
-        }
+        self.seal(before, scratch, bytes);
         let Some(rest) = &mut self.rest else { return Frozen::default() };
-        let Rest { sealed, side } = &mut **rest;
+        let Rest { sealed, side, .. } = &mut **rest;
         let mut chunks = sealed.partition_point(|chunk| chunk.last() < before);
         if let Some(straddling) = sealed.get(chunks).filter(|chunk| chunk.first() < before) {
             let Scratch { timestamps, values, bytes: packed } = scratch;
@@ -260,20 +199,8 @@ impl Series {
             sealed.splice(chunks..=chunks, [front, tail]);
             chunks += 1;
         }
-        // What is frozen must not be packed again together with what comes later.
-        self.short = usize::from(self.short).min(sealed.len() - chunks) as u8;
         let runs = side.as_mut().map_or(0, |side| side.freeze(before));
         Frozen { chunks: chunks as u32, runs: runs as u32 }
-    }
-
-    fn reopen(&mut self, rows: &[(i64, f64)]) {
-        let Some(&(base, _)) = rows.first() else { return };
-        self.base = base;
-        for (row, &(t, v)) in self.open.iter_mut().zip(rows) {
-            let bits = v.to_bits();
-            *row = Row { after: (t - base) as u32, low: bits as u32, high: (bits >> 32) as u32 };
-        }
-        self.open_len = rows.len() as u8;
     }
 
     /// The frozen samples.
@@ -283,14 +210,14 @@ impl Series {
         }
         let runs = self.side().map_or(Vec::new(), |side| side.frozen(frozen.runs as usize).to_vec());
         let chunks = self.sealed()[..frozen.chunks as usize].into();
-        Some(Snapshot { chunks, open: Box::new([]), runs, loose: Samples::default() })
+        Some(Snapshot { chunks, open: Open::default(), runs, loose: Samples::default() })
     }
 
     /// Drops what a flush has taken, into `garbage` so that it is freed outside the lock.
     pub fn forget(&mut self, frozen: Frozen, garbage: &mut Garbage) {
         let Some(rest) = &mut self.rest else { return };
         let chunks = rest.sealed.drain(..frozen.chunks as usize);
-        garbage.chunks.extend(chunks.inspect(|chunk| self.sealed_rows -= chunk.len() as u32));
+        garbage.chunks.extend(chunks.inspect(|chunk| rest.sealed_rows -= chunk.len()));
         if let Some(side) = &mut rest.side {
             side.forget(frozen.runs as usize, &mut garbage.runs);
             if side.is_empty() {
@@ -307,8 +234,8 @@ impl Series {
         let Some(all) = self.snapshot(TimeRange::ALL) else { return };
         let (mut straight, mut side) = (Samples::default(), Vec::new());
         all.runs(TimeRange::ALL, &mut straight, &mut side);
-        let Series { id, generation, number, labels_at, labels_len, .. } = *self;
-        *self = Series { generation, number, ..Series::new(id, labels_at, labels_len) };
+        let Series { id, generation, number, .. } = *self;
+        *self = Series { generation, number, ..Series::new(id) };
         let mut bytes = 0;
         for run in std::iter::once(&straight).chain(&side) {
             for (i, (&t, &v)) in run.timestamps.iter().zip(&run.values).enumerate() {
@@ -325,13 +252,14 @@ impl Series {
 
     /// Whether it has no samples.
     pub fn is_empty(&self) -> bool {
-        self.open_len == 0 && self.rest.is_none()
+        self.open.len() == 0 && self.rest.is_none()
     }
 
     /// Memory behind this series, roughly.
     pub fn bytes(&self) -> usize {
-        let Some(rest) = &self.rest else { return 0 };
+        let Some(rest) = &self.rest else { return self.open.bytes() };
         size_of::<Rest>()
+            + self.open.bytes()
             + rest.sealed.capacity() * size_of::<Chunk>()
             + rest.sealed.iter().map(Chunk::bytes).sum::<usize>()
             + rest.side.as_ref().map_or(0, |side| side.bytes())
@@ -339,7 +267,9 @@ impl Series {
 
     /// How many samples it has; the side buffer's may be counted more than once.
     pub fn samples(&self) -> usize {
-        self.open_len as usize + self.sealed_rows as usize + self.side().map_or(0, Side::samples)
+        self.open.len()
+            + self.rest.as_ref().map_or(0, |rest| rest.sealed_rows)
+            + self.side().map_or(0, Side::samples)
     }
 }
 
@@ -353,7 +283,7 @@ pub struct Garbage {
 /// A consistent view of one series, independent of the head.
 pub struct Snapshot {
     chunks: Box<[Chunk]>,
-    open: Box<[(i64, f64)]>,
+    open: Open,
     runs: Vec<Arc<Run>>,
     /// What the side buffer has not packed yet.
     loose: Samples,
@@ -377,10 +307,7 @@ impl Snapshot {
                 values.drain(at..from);
             }
         }
-        for &(t, v) in self.open.iter().filter(|row| range.contains(row.0)) {
-            timestamps.push(t);
-            values.push(v);
-        }
+        self.open.unpack(range, timestamps, values);
         side.extend(self.runs.iter().map(|run| run.unpack()));
         if !self.loose.is_empty() {
             side.push(self.loose.clone());
@@ -407,7 +334,7 @@ impl Snapshot {
             into.extend(timestamps.iter().map(|t| t.div_euclid(window)));
         }
         let mut last = None;
-        for number in self.open.iter().map(|row| row.0.div_euclid(window)) {
+        for number in self.open.backwards().map(|row| row.0.div_euclid(window)) {
             if last.replace(number) != Some(number) {
                 into.insert(number);
             }

@@ -1,0 +1,207 @@
+//! The newest floats of a series, in a form that is cheap to append to.
+//!
+//! The newest row is kept as it is. Each row before it is a *step*: what differs from the row behind it. Steps are read backwards, so a reader of
+//! the last minutes stops early.
+//!
+//! ```text
+//! step    := interval XOR the next one: 0, 1, 2 or 4 bytes | value XOR the next one, without zero bytes at its ends | control      (only in memory)
+//! control : bits 0-2 and 3-5 the value's zero bytes at its low and high end; bits 6-7 an index into `INTERVAL_BYTES`
+//! ```
+
+use model::TimeRange;
+
+/// Rows that are packed together. Packing pays from about here on.
+const ROWS_MAX: u8 = 128;
+/// Bytes of steps inside the series. They fill it up to two cache lines.
+const TAIL: usize = 54;
+const INTERVAL_BYTES: [usize; 4] = [0, 1, 2, 4];
+
+/// Up to [`ROWS_MAX`] rows in ascending order, at most `u32::MAX` milliseconds apart.
+#[derive(Clone)]
+#[repr(C)]
+pub struct Open {
+    /// The greatest timestamp that was ever pushed; `i64::MIN` before the first.
+    last: i64,
+    /// The value of that row.
+    bits: u64,
+    /// From the row before to that row.
+    interval: u32,
+    /// From the first row to that row.
+    span: u32,
+    rows: u8,
+    tail_len: u8,
+    /// The newest steps. An append touches no other memory until it is full.
+    tail: [u8; TAIL],
+    /// The steps before those.
+    spilled: Box<[u8]>,
+}
+
+impl Default for Open {
+    fn default() -> Open {
+        let (tail, spilled) = ([0; TAIL], Box::default());
+        Open { last: i64::MIN, bits: 0, interval: 0, span: 0, rows: 0, tail_len: 0, tail, spilled }
+    }
+}
+
+impl Open {
+    /// How many rows it has.
+    #[inline]
+    pub fn len(&self) -> usize {
+        usize::from(self.rows)
+    }
+
+    /// Whether a timestamp is greater than all that were ever pushed.
+    #[inline]
+    pub fn is_next(&self, t: i64) -> bool {
+        t > self.last
+    }
+
+    /// Whether a next row fits.
+    #[inline]
+    pub fn has_room(&self, t: i64) -> bool {
+        self.rows == 0 || (self.rows < ROWS_MAX && t.abs_diff(self.last) <= u64::from(u32::MAX - self.span))
+    }
+
+    /// Appends a next row that fits; `bytes` is the head's account of memory.
+    #[inline]
+    pub fn push(&mut self, t: i64, v: f64, bytes: &mut usize) {
+        if self.rows > 0 {
+            let interval = t.abs_diff(self.last) as u32;
+            self.push_step(self.interval ^ interval, self.bits ^ v.to_bits(), bytes);
+            self.interval = interval;
+            self.span += interval;
+        }
+        (self.last, self.bits) = (t, v.to_bits());
+        self.rows += 1;
+    }
+
+    #[inline]
+    fn push_step(&mut self, interval: u32, value: u64, bytes: &mut usize) {
+        let class = usize::from(interval > 0) + usize::from(interval > 0xff) + usize::from(interval > 0xffff);
+        let high = ((value | 1).leading_zeros() / 8) as usize;
+        let low = ((value.trailing_zeros() / 8) as usize).min(8 - high);
+        // Whole words are written, whatever part of them stays.
+        if usize::from(self.tail_len) + INTERVAL_BYTES[class] + size_of::<u64>() >= TAIL {
+            self.spill(bytes);
+        }
+        let mut at = usize::from(self.tail_len);
+        self.tail[at..at + 4].copy_from_slice(&interval.to_le_bytes());
+        at += INTERVAL_BYTES[class];
+        self.tail[at..at + 8].copy_from_slice(&(value >> (8 * low)).to_le_bytes());
+        at += 8 - high - low;
+        self.tail[at] = (class << 6 | high << 3 | low) as u8;
+        self.tail_len = at as u8 + 1;
+    }
+
+    fn spill(&mut self, bytes: &mut usize) {
+        let tail = &self.tail[..usize::from(std::mem::take(&mut self.tail_len))];
+        *bytes += tail.len();
+        self.spilled = [&self.spilled[..], tail].concat().into();
+    }
+
+    /// Drops the rows. Their timestamps stay taken.
+    pub fn clear(&mut self, bytes: &mut usize) {
+        *bytes = bytes.saturating_sub(self.bytes());
+        *self = Open { last: self.last, ..Open::default() };
+    }
+
+    /// The first and last timestamp.
+    pub fn bounds(&self) -> Option<(i64, i64)> {
+        (self.rows > 0).then(|| (self.last - i64::from(self.span), self.last))
+    }
+
+    /// The rows, from the newest to the oldest.
+    pub fn backwards(&self) -> impl Iterator<Item = (i64, f64)> {
+        let Open { last: mut t, mut bits, mut interval, .. } = *self;
+        let mut steps = &self.tail[..usize::from(self.tail_len)];
+        (0..self.rows).map(move |row| {
+            if row > 0 {
+                if steps.is_empty() {
+                    steps = &self.spilled;
+                }
+                let control = usize::from(*steps.split_off_last().expect("BUG: an open row has no step"));
+                let (class, high, low) = (control >> 6, control >> 3 & 7, control & 7);
+                bits ^= pop(&mut steps, 8 - high - low) << (8 * low);
+                t -= i64::from(interval);
+                if class > 0 {
+                    interval ^= pop(&mut steps, INTERVAL_BYTES[class]) as u32;
+                }
+            }
+            (t, f64::from_bits(bits))
+        })
+    }
+
+    /// The same, only those in `range`.
+    pub fn backwards_in(&self, range: TimeRange) -> impl Iterator<Item = (i64, f64)> {
+        let is_near = self.bounds().is_some_and(|(first, _)| first <= range.max.0);
+        let rows = self.backwards().take_while(move |row| is_near && row.0 >= range.min.0);
+        rows.filter(move |row| row.0 <= range.max.0)
+    }
+
+    /// Appends the rows in `range` to two columns of equal length.
+    pub fn unpack(&self, range: TimeRange, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
+        let from = timestamps.len();
+        self.backwards_in(range).for_each(|(t, v)| {
+            timestamps.push(t);
+            values.push(v);
+        });
+        timestamps[from..].reverse();
+        values[from..].reverse();
+    }
+
+    /// Bytes of memory outside of the series.
+    pub fn bytes(&self) -> usize {
+        self.spilled.len()
+    }
+}
+
+/// Takes a little-endian number of up to eight bytes from the end.
+#[inline]
+fn pop(bytes: &mut &[u8], len: usize) -> u64 {
+    let (rest, taken) = bytes.split_at(bytes.len() - len);
+    match std::mem::replace(bytes, rest).last_chunk() {
+        Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * len as u32),
+        None => taken.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// Intervals of every length, and changes of the value with every number of zero bytes at both ends.
+    fn steps() -> impl Strategy<Value = Vec<(u64, u64)>> {
+        let interval =
+            prop_oneof![60 => Just(15_000), 30 => 14_900u64..15_500, 9 => 1u64..1 << 25, 1 => 1u64..1 << 33];
+        let change = (any::<u64>(), 0u32..=64, 0u32..64).prop_map(|(x, a, b)| x.unbounded_shr(a) << b);
+        prop::collection::vec((interval, change), 0..400)
+    }
+
+    proptest! {
+        #[test]
+        fn rows_of_any_range_come_back_bit_for_bit(
+            start in prop_oneof![Just(i64::MIN), -1000i64..1000, Just(i64::MAX - (1 << 42))],
+            steps in steps(), from in 0i64..2_000_000, to in 0i64..100_000
+        ) {
+            let (mut open, mut rows, mut bytes) = (Open::default(), Vec::new(), 0);
+            let (mut t, mut bits) = (start, 0);
+            for (interval, change) in steps {
+                (t, bits) = (t + interval as i64, bits ^ change);
+                if !open.has_room(t) {
+                    open.clear(&mut bytes);
+                    prop_assert!(rows.drain(..).all(|(t, _)| !open.is_next(t)));
+                }
+                open.push(t, f64::from_bits(bits), &mut bytes);
+                rows.push((t, bits));
+                prop_assert_eq!((open.bounds(), open.bytes()), (Some((rows[0].0, t)), bytes));
+                for range in [TimeRange::ALL, TimeRange::new(t.saturating_sub(from), t.saturating_sub(to))] {
+                    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+                    open.unpack(range, &mut timestamps, &mut values);
+                    let found = timestamps.into_iter().zip(values.into_iter().map(f64::to_bits));
+                    prop_assert!(found.eq(rows.iter().copied().filter(|row| range.contains(row.0))));
+                }
+            }
+        }
+    }
+}
