@@ -1,12 +1,13 @@
 //! Sections, pages and the footer.
 
 use super::{Header, Meta, windows};
+use disk::{OpenMode, Vfs};
 use model::{Digest, Shard, TimeRange};
 use std::ops::Range;
 use std::path::Path;
 
 /// The format that is written. Older ones stay readable.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;
 
 /// The first bytes of the file; the footer ends with the same.
 pub(super) const MAGIC: [u8; 8] = *b"SARSENBK";
@@ -16,6 +17,19 @@ pub(super) const PAGE: usize = 32 << 10;
 
 /// Length of the head: magic, version, four zeros.
 pub(super) const HEAD_LEN: usize = 16;
+
+/// The version of a block that a later program wrote. Head and footer must agree on it, so that damage is not mistaken for a version.
+pub fn later_version(vfs: &dyn Vfs, path: &Path) -> Option<u32> {
+    let file = vfs.open(path, OpenMode::Read).ok()?;
+    let version_at = |at: u64| {
+        let mut bytes = [0; 4];
+        file.read_exact_at(&mut bytes, at).ok()?.then_some(u32::from_le_bytes(bytes))
+    };
+    let mut magic = [0; MAGIC.len()];
+    let head = version_at(MAGIC.len() as u64).filter(|version| *version > FORMAT_VERSION)?;
+    let footer = version_at(file.len().ok()?.checked_sub(AFTER_VERSION as u64 + 4)?)?;
+    (file.read_exact_at(&mut magic, 0).ok()? && magic == MAGIC && head == footer).then_some(head)
+}
 
 /// A part of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

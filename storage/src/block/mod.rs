@@ -43,7 +43,7 @@ mod windows;
 pub use builder::Builder;
 pub use cursor::LabelCursor;
 pub use files::Files;
-pub use format::{FORMAT_VERSION, Section};
+pub use format::{FORMAT_VERSION, Section, later_version};
 pub(crate) use part::Part;
 pub use reader::{Reader, Stats, found_damaged};
 pub use reading::Reading;

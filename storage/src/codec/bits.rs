@@ -25,24 +25,44 @@ pub fn packed_len(count: usize, width: u32) -> usize {
     (count * width as usize).div_ceil(8)
 }
 
-/// Appends the low `width` bits of each value; higher bits must be zero unless `masked` by the caller.
-pub fn pack(values: impl Iterator<Item = u64>, width: u32, out: &mut Vec<u8>) {
-    if width == 0 {
-        return;
+/// Appends values of any width.
+pub struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    word: u64,
+    /// Bits of `word` in use; less than 64.
+    filled: u32,
+}
+
+impl Writer<'_> {
+    pub fn new(out: &mut Vec<u8>) -> Writer<'_> {
+        Writer { out, word: 0, filled: 0 }
     }
-    let mut word = 0u64;
-    let mut filled = 0u32;
-    for value in values {
-        word |= value << filled;
-        filled += width;
-        if filled >= 64 {
-            out.extend_from_slice(&word.to_le_bytes());
-            filled -= 64;
-            word = if filled == 0 { 0 } else { value >> (width - filled) };
+
+    /// Appends a value that fits into `width` bits.
+    #[inline]
+    pub fn put(&mut self, value: u64, width: u32) {
+        self.word |= value << self.filled;
+        self.filled += width;
+        if self.filled >= 64 {
+            self.out.extend_from_slice(&self.word.to_le_bytes());
+            self.filled -= 64;
+            self.word = value.unbounded_shr(width - self.filled);
         }
     }
-    let left = (filled as usize).div_ceil(8);
-    out.extend(word.to_le_bytes().iter().take(left));
+
+    /// Pads the last byte.
+    pub fn finish(self) {
+        self.out.extend(self.word.to_le_bytes().iter().take(self.filled.div_ceil(8) as usize));
+    }
+}
+
+/// Appends values that fit into `width` bits each.
+pub fn pack(values: impl Iterator<Item = u64>, width: u32, out: &mut Vec<u8>) {
+    if width > 0 {
+        let mut writer = Writer::new(out);
+        values.for_each(|value| writer.put(value, width));
+        writer.finish();
+    }
 }
 
 /// Fills `out` with values of `width` bits from `bytes`; bytes that are missing count as zeros, so the caller checks

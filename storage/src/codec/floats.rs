@@ -4,17 +4,22 @@
 //! very same bits. What does not (NaN, -0.0, infinities, full-precision values among short ones) is an exception if
 //! there are few runs of those; otherwise the chunk's float bits become integers in the order of the floats.
 //!
+//! Sums and products of decimals, such as 5.420270987000011, miss a decimal by rounding errors. They are that decimal and a correction of its bits.
+//!
 //! ```text
 //! chunk    := flags: u8 | body
 //! flags    : bits 0-3 e; bits 4-5 kind: 0 decimal, 1 decimal with exceptions, 2 raw, 3 one raw value; bit 6 constant
+//!            bit 7 corrected, with bits 4-6 zero
 //! decimal  := ints, or one zigzag varint if constant
 //! with exceptions := runs: varint | runs x (gap: varint | length: varint | bits: u64 LE) | ints or constant as above
+//! corrected := ints of the decimals | ints of the corrections
 //! raw      := ints of the ordered bits
 //! one      := bits: u64 LE
 //! ```
 //!
 //! A gap counts the values since the last run's end. Under an exception lies any integer (in fact the one before it).
 
+use super::bits::bit_len;
 use super::{CHUNK_MAX, Input, ints, with_room};
 use model::varint;
 
@@ -24,6 +29,7 @@ const ONE: u8 = 3 << 4;
 const KIND: u8 = 3 << 4;
 const EXPONENT: u8 = 0x0f;
 const CONSTANT: u8 = 1 << 6;
+const CORRECTED: u8 = 1 << 7;
 
 const POW10: [f64; 16] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
@@ -41,6 +47,8 @@ const INTEGER_MAX: f64 = (1u64 << 51) as f64;
 
 /// Values looked at to guess the exponent.
 const PROBES: usize = 6;
+/// What a second sequence costs a value besides its digits, about.
+const CORRECTION_BITS: u32 = 3;
 
 /// Appends `values`, at most [`CHUNK_MAX`] of them.
 pub fn encode(values: &[f64], out: &mut Vec<u8>) {
@@ -51,16 +59,77 @@ pub fn encode(values: &[f64], out: &mut Vec<u8>) {
         return encode_constant(f64::from_bits(first), out);
     }
     let done = with_room(values.len(), |integers| {
-        encode_decimals(values, integers, out).or_else(|| {
+        let from = out.len();
+        if encode_decimals(values, integers, out).is_none() {
             out.push(RAW);
             for (integer, value) in integers.iter_mut().zip(values) {
                 *integer = ordered(value.to_bits() as i64);
             }
             ints::encode(integers, out);
-            Some(())
-        })
+        }
+        if out.get(from)? & KIND != 0
+            && let Some(e) = nearest_exponent(values)
+        {
+            let second = out.len();
+            encode_corrected(values, e, integers, out);
+            let longer = if out.len() - second < second - from { from..second } else { second..out.len() };
+            out.drain(longer);
+        }
+        Some(())
     });
     done.expect("BUG: no room for a chunk");
+}
+
+/// The integer of the nearest decimal, if there is one.
+fn nearest(value: f64, e: u8) -> Option<i64> {
+    ((value * power(e)).abs() < INTEGER_MAX - 1.0).then(|| to_integer(value, e).0)
+}
+
+/// What must be added to the bits of a decimal to get those of `value`.
+fn correction(value: f64, integer: i64, e: u8) -> i64 {
+    value.to_bits().wrapping_sub((to_float(integer) / power(e)).to_bits()) as i64
+}
+
+/// The exponent under which some steps of the values are shortest as decimals with corrections; `None` if their float bits are about as short.
+fn nearest_exponent(values: &[f64]) -> Option<u8> {
+    let is_step = |[a, b]: &&[f64; 2]| a != b && a.is_finite() && b.is_finite();
+    let parts = values.chunks(values.len().div_ceil(PROBES).max(2));
+    let steps: Vec<&[f64; 2]> = parts.filter_map(|part| part.array_windows().find(is_step)).collect();
+    let bits = |a: i64, b: i64| bit_len(a.abs_diff(b));
+    let cost = |e: u8, &[a, b]: &[f64; 2]| {
+        let (x, y) = (nearest(a, e)?, nearest(b, e)?);
+        Some(bits(x, y) + bits(correction(a, x, e), correction(b, y, e)) + CORRECTION_BITS)
+    };
+    let total = |e: u8| Some((steps.iter().map(|step| cost(e, step)).sum::<Option<u32>>()?, e));
+    let (least, e) = (0..=EXPONENT).map_while(total).min()?;
+    let raw: u32 = steps.iter().map(|[a, b]| bits(a.to_bits() as i64, b.to_bits() as i64)).sum();
+    (least < raw).then_some(e)
+}
+
+fn encode_corrected(values: &[f64], e: u8, integers: &mut [i64], out: &mut Vec<u8>) {
+    out.push(CORRECTED | e);
+    let mut last = values.iter().find_map(|&value| nearest(value, e)).unwrap_or(0);
+    for (integer, &value) in integers.iter_mut().zip(values) {
+        last = nearest(value, e).unwrap_or(last);
+        *integer = last;
+    }
+    ints::encode(integers, out);
+    integers.iter_mut().zip(values).for_each(|(integer, &value)| *integer = correction(value, *integer, e));
+    ints::encode(integers, out);
+}
+
+fn decode_corrected<'a>(
+    bytes: &'a [u8],
+    e: u8,
+    integers: &mut [i64],
+    out: &mut Vec<f64>,
+) -> Option<&'a [u8]> {
+    with_room(integers.len(), |corrections| {
+        let rest = ints::decode(ints::decode(bytes, integers)?, corrections)?;
+        let decimals = integers.iter().map(|&integer| (to_float(integer) / power(e)).to_bits());
+        out.extend(decimals.zip(corrections).map(|(bits, by)| f64::from_bits(bits.wrapping_add_signed(*by))));
+        Some(rest)
+    })
 }
 
 fn encode_constant(value: f64, out: &mut Vec<u8>) {
@@ -198,10 +267,10 @@ fn decode_through<'a>(bytes: &'a [u8], integers: &mut [i64], out: &mut Vec<f64>)
     }
     let mut input = Input(bytes);
     let flags = input.byte()?;
-    if flags & 0x80 != 0 {
-        return None;
-    }
     let e = flags & EXPONENT;
+    if flags & CORRECTED != 0 {
+        return (flags == CORRECTED | e).then(|| decode_corrected(input.0, e, integers, out))?;
+    }
     let unit = power(e);
     let start = out.len();
     let mut runs = None;
@@ -312,6 +381,36 @@ mod tests {
         assert!(round_trip(&values) < 480 / 4);
     }
 
+    #[test]
+    fn corrections_and_graded_streams_read_as_the_format_says() {
+        // Tenths: 1 plus the graded 0, 1, 2, 11 with floor 1. Corrections: 0 plus the flat bits 0, 0, 1, 0.
+        let bytes = [0x81, 0x60, 2, 1, 0b0010_1101, 0b0001_1100, 0, 0, 1, 0b0100];
+        let mut values = Vec::new();
+        assert_eq!(decode(&bytes, 4, &mut values), Some(&[][..]));
+        assert_eq!(values, [0.1, 0.2, 0.1 + 0.2, 1.2]);
+    }
+
+    /// Sums of durations in microseconds, as an exporter adds them up.
+    fn sums(steps: impl Iterator<Item = u32>) -> Vec<f64> {
+        let mut sum = 12.5;
+        let add = |step| {
+            sum += f64::from(step) / 1e6;
+            sum
+        };
+        steps.map(add).collect()
+    }
+
+    #[test]
+    fn rounding_errors_of_decimals_take_a_few_bits() {
+        let steps = || (0..480u32).map(|i| i.wrapping_mul(2_654_435_761).rotate_left(i) >> 24);
+        let products: Vec<f64> = steps().map(|step| f64::from(step + 4000) * 0.001).collect();
+        for mut values in [sums(steps()), products] {
+            assert!(round_trip(&values) < 480 * 11 / 8);
+            values[479] = model::value::stale();
+            assert!(round_trip(&values) < 480 * 12 / 8);
+        }
+    }
+
     fn special() -> impl Strategy<Value = f64> {
         prop_oneof![
             4 => Just(model::value::stale()),
@@ -337,7 +436,12 @@ mod tests {
                     .collect::<Vec<f64>>()
             })
         });
-        let mixed = (decimals, prop::collection::vec((any::<prop::sample::Index>(), special()), 0..8))
+        let summed =
+            prop::collection::vec(0u32..9000, 0..=CHUNK_MAX).prop_map(|steps| sums(steps.into_iter()));
+        let mixed = (
+            prop_oneof![decimals, summed],
+            prop::collection::vec((any::<prop::sample::Index>(), special()), 0..8),
+        )
             .prop_map(|(mut values, odd)| {
                 for (at, value) in odd {
                     if !values.is_empty() {

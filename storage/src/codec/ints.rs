@@ -11,7 +11,7 @@
 //!           bit 2     zigzag, else `min` is there; but plain values have neither: `first` is the minimum, or zigzag's zero
 //!           bit 3     gcd
 //!           bit 4     bitmap; the stream then has only the values that are not zero
-//!           bits 5-6  layout of the stream: 0 flat, 1 patched, 2 sub-blocks; bit 7 is zero
+//!           bits 5-6  layout of the stream: 0 flat, 1 patched, 2 sub-blocks, 3 [`graded`]; bit 7 is zero
 //! flat    := width: u8 | packed
 //! patched := width: u8 | width of the patches: u8 | patches: varint | packed low bits | packed positions | packed high bits
 //! blocks  := a width: u8 for each 64 values | packed, block after block
@@ -21,7 +21,7 @@
 //! possible one. Chunks of no values are no bytes.
 
 use super::bits::{bit_len, pack, packed_len, unpack, width_for};
-use super::{CHUNK_MAX, Input, with_room};
+use super::{CHUNK_MAX, Input, graded, with_room};
 use model::varint;
 
 const PLAIN: u8 = 0;
@@ -35,6 +35,10 @@ const LAYOUT_SHIFT: u32 = 5;
 const FLAT: u8 = 0;
 const PATCHED: u8 = 1;
 const BLOCKS: u8 = 2;
+const GRADED: u8 = 3;
+
+/// Graded values are slower to read, so they count as larger by this part.
+const GRADED_PENALTY: usize = 32;
 
 /// Values in a sub-block.
 const BLOCK: usize = 64;
@@ -199,6 +203,8 @@ struct Layout {
     /// Widest value; wider than `width` if there are patches.
     widest: u32,
     patches: usize,
+    /// If so, `width` is the floor of a graded stream.
+    is_graded: bool,
     bits: usize,
 }
 
@@ -252,7 +258,7 @@ impl Plan {
         let [zeros, ..] = *lengths;
         let mut plan = Plan { flags, origin, layout: all, bits: all.bits + extra_bits };
         let bitmap_bits = count.div_ceil(8) * 8;
-        if zeros as usize * usize::from(all.width as u8) > bitmap_bits {
+        if zeros > 0 && all.bits > bitmap_bits {
             let mut lengths = *lengths;
             lengths[0] = 0;
             let rest = Layout::of(&lengths, count - zeros as usize);
@@ -320,11 +326,12 @@ impl Plan {
 }
 
 impl Layout {
-    /// Flat or patched, whichever is smaller, for `count` values of these bit lengths.
+    /// Flat, patched or graded, whichever is smallest, for `count` values of these bit lengths.
     fn of(lengths: &[u16; 65], count: usize) -> Layout {
         let widest = lengths.iter().rposition(|&n| n > 0).unwrap_or(0) as u32;
         let width = width_for(widest);
-        let mut best = Layout { width, widest, patches: 0, bits: 8 + 8 * packed_len(count, width) };
+        let mut best =
+            Layout { width, widest, patches: 0, is_graded: false, bits: 8 + 8 * packed_len(count, width) };
         let position = bit_len(count.saturating_sub(1) as u64);
         let mut patches = 0;
         for width in (0..widest.min(57)).rev() {
@@ -337,7 +344,13 @@ impl Layout {
             let each = (position + width_for(widest - width)) as usize;
             let bits = 8 * 4 + count * width as usize + patches * each;
             if bits < best.bits {
-                best = Layout { width, widest, patches, bits };
+                best = Layout { width, widest, patches, is_graded: false, bits };
+            }
+        }
+        if let Some((width, bits)) = lengths.get(..=widest as usize).and_then(graded::plan) {
+            let bits = (bits + bits / GRADED_PENALTY).next_multiple_of(8);
+            if bits < best.bits {
+                best = Layout { width, widest, patches: 0, is_graded: true, bits };
             }
         }
         best
@@ -357,6 +370,10 @@ impl Layout {
                 pack(block.iter().copied(), width, out);
             }
             return BLOCKS;
+        }
+        if self.is_graded {
+            graded::encode(values, self.width, out);
+            return GRADED;
         }
         out.push(self.width as u8);
         if self.patches == 0 {
@@ -540,6 +557,6 @@ fn stream(input: &mut Input<'_>, layout: u8, out: &mut [i64]) -> Option<()> {
             }
             Some(())
         }
-        _ => None,
+        _ => graded::decode(input, out),
     }
 }

@@ -15,6 +15,7 @@
 
 mod bits;
 pub mod floats;
+mod graded;
 pub mod histograms;
 pub mod ints;
 pub mod times;

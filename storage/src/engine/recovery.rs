@@ -322,6 +322,9 @@ fn open_blocks(
                     blocks.push(Arc::new(reader));
                 }
                 Err(e @ Error::Corrupt { .. }) => {
+                    if let Some(found) = block::later_version(&**vfs, &path) {
+                        return Err(disk::Error::Version { path, found, known: block::FORMAT_VERSION }.into());
+                    }
                     // The name is all that is left to tell the time.
                     let range = block::Header::range_of_file_name(&entry.name).unwrap_or(TimeRange::ALL);
                     let what = format!(

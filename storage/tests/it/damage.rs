@@ -23,7 +23,8 @@ fn fill(engine: &Engine) {
         let noise = |t: i64| {
             f64::from_bits(
                 0x3ff0_0000_0000_0000
-                    | (t as u64 + u64::from(series)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 12,
+                    | (t as u64 + u64::from(series)).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3)
+                        >> 12,
             )
         };
         let rows: Vec<(i64, f64)> = (0..300).map(|t| (t * 3 + i64::from(series % 3), noise(t))).collect();
@@ -213,6 +214,21 @@ fn a_digest_that_was_remembered_does_not_hide_what_was_set_aside() {
     assert_ne!(before, after);
     let sum: model::Digest = engine.series_digests(Shard(0), window).unwrap().into_iter().map(|s| s.1).sum();
     assert_eq!(after, sum);
+}
+
+#[test]
+fn a_block_of_a_later_version_is_refused_and_stays_in_its_place() {
+    let world = small(Arc::new(CrashVfs::new()));
+    let engine = world.open();
+    fill(&engine);
+    let (whole, meta) = (read_all(&engine), engine.blocks().remove(0));
+    drop(engine);
+    let change_version = || [8, meta.bytes - 20].map(|at| flip(&*world.vfs, &meta.path, at, 6));
+    change_version();
+    let error = world.try_open().err().expect("it is refused").to_string();
+    assert!(error.contains("has format version") && error.contains("start a newer one"), "{error}");
+    change_version();
+    assert_eq!(read_all(&world.open()), whole);
 }
 
 #[test]
