@@ -214,7 +214,7 @@ impl Clock {
         self.doubt().is_none().then_some(cut_off)
     }
 
-    /// The first and the last moment that is let in. Only a confirmed clock refuses what is too old, and a doubted one nothing that another clock
+    /// The first and the last moment that is let in. Only a confirmed clock refuses what is too old, and any other nothing that another clock
     /// could show. Without a majority for this clock, the present of a peer is not refused either.
     pub fn bounds(&self, retention_ms: Option<i64>, future_max_ms: i64) -> (i64, i64) {
         let (now, standing) = (self.now().0, self.standing());
@@ -223,8 +223,8 @@ impl Clock {
             _ => i64::MIN,
         };
         let most = match standing {
-            Standing::Doubted(_) => future_max_ms.max(PLAUSIBLE_MS),
-            Standing::Confirmed | Standing::Unconfirmed => future_max_ms.saturating_add(self.lag_ms()),
+            Standing::Doubted(_) | Standing::Unconfirmed => future_max_ms.max(PLAUSIBLE_MS),
+            Standing::Confirmed => future_max_ms.saturating_add(self.lag_ms()),
         };
         (oldest, now.saturating_add(most))
     }
@@ -234,9 +234,9 @@ impl Clock {
         let lag = |evidence: &mut Evidence, now, running| {
             let peers = || evidence.recent_peers(now, running).map(|(_, ahead_ms, _)| ahead_ms);
             let differing = peers().filter(|ahead_ms| ahead_ms.abs() > self.0.tolerance_ms).count();
-            peers().max().filter(|_| 2 * differing > peers().count())
+            peers().max().filter(|_| !evidence.is_vouched(running) && 2 * differing > peers().count())
         };
-        self.with(lag).flatten().unwrap_or(0).max(0)
+        self.with(lag).flatten().unwrap_or(0).clamp(0, PLAUSIBLE_MS)
     }
 
     /// The data directory was in use at this time.
@@ -308,6 +308,11 @@ impl Evidence {
         self.strange = self.strange.map(|strange| Strange { present: Some(running), ..strange });
     }
 
+    /// Whether a person has just said that the clock is right.
+    fn is_vouched(&self, running: u64) -> bool {
+        self.vouched.is_some_and(|at| running.saturating_sub(at) <= PATIENCE_MS)
+    }
+
     /// A write without a sample of the present has come.
     fn wonder(&mut self, now: i64, running: u64, newest: i64, tolerance_ms: i64) -> Result<(), Error> {
         let ahead_ms = now.saturating_sub(newest);
@@ -369,7 +374,7 @@ impl Evidence {
                 });
             }
         }
-        if self.vouched.is_some_and(|at| running.saturating_sub(at) <= PATIENCE_MS) {
+        if self.is_vouched(running) {
             return Standing::Confirmed;
         }
         if differing.len() > agree || (differing.len() == agree && !self.confirmed) {
@@ -483,6 +488,10 @@ mod tests {
     fn a_clock_that_is_behind_refuses_nothing_for_good() {
         // A board without a clock chip.
         let board = Machine::new(-YEAR);
+        assert!(
+            board.clock.bounds(MONTH, MINUTE).1 > board.truth(),
+            "a doubt may end in the middle of a write"
+        );
         for _ in 0..4 {
             assert_eq!(board.write(0), None);
             board.wait(15_000);
