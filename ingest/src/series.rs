@@ -112,7 +112,8 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
             found.push((name, value));
         }
     }
-    let utf8 = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
+    let is_ascii = raw.is_ascii();
+    let utf8 = |bytes: &[u8]| is_ascii || std::str::from_utf8(bytes).is_ok();
     let named = found.iter().any(|(name, _)| *name == METRIC_NAME.as_bytes());
     let over = count > limits.labels_max;
     if (!named && !over) || !found.iter().all(|(n, v)| !n.is_empty() && utf8(n) && utf8(v)) {

@@ -19,12 +19,14 @@ impl fmt::Debug for Digest {
 
 impl Add for Digest {
     type Output = Digest;
+    #[inline]
     fn add(self, other: Digest) -> Digest {
         Digest(self.0.wrapping_add(other.0))
     }
 }
 
 impl AddAssign for Digest {
+    #[inline]
     fn add_assign(&mut self, other: Digest) {
         *self = *self + other;
     }

@@ -97,7 +97,7 @@ pub fn is_canonical(bytes: &[u8]) -> bool {
 }
 
 /// One label from the front, only in the exact field order of the canonical form.
-#[inline]
+#[inline(always)]
 fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     let (len, rest) = varint::take(rest)?;
@@ -249,8 +249,20 @@ impl PartialOrd for Labels {
 
 impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
-        Pairs(&self.0).cmp(Pairs(&other.0))
+        let shared = shared_labels_len(&self.0, &other.0);
+        Pairs(&self.0[shared..]).cmp(Pairs(&other.0[shared..]))
     }
+}
+
+/// Bytes of whole labels that two canonical sets begin with. It compares words, and may miss the last such label.
+fn shared_labels_len(a: &[u8], b: &[u8]) -> usize {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let equal = &a[..8 * words.take_while(|(a, b)| a == b).count()];
+    let skip_label = |rest: &&[u8]| {
+        let (len, body) = varint::take(rest.get(1..)?)?;
+        equal.get(equal.len() - body.len() + len as usize..)
+    };
+    equal.len() - std::iter::successors(Some(equal), skip_label).last().map_or(0, <[u8]>::len)
 }
 
 /// Whether a metric or label name can be written without quotes (the classic Prometheus alphabet).
@@ -349,6 +361,16 @@ mod tests {
         let long = Labels::from_pairs([("a", "b"), ("c", "d")]).unwrap();
         assert!(long < short);
         assert!(Labels::default() < long);
+    }
+
+    #[test]
+    fn order_is_that_of_the_pairs_wherever_two_sets_begin_to_differ() {
+        let values = ["", "b", "ab", "abcdefghi", "abcdefghj", &"a".repeat(200)];
+        let set = |n: usize| [("a", values[n % 6]), ("bb", values[n / 6 % 6]), ("c", values[n / 36])];
+        let sets: Vec<Labels> = (0..216).map(|n| Labels::from_pairs(set(n)).unwrap()).collect();
+        for a in &sets {
+            sets.iter().for_each(|b| assert_eq!(a.cmp(b), a.iter().cmp(b.iter()), "{a} and {b}"));
+        }
     }
 
     #[test]

@@ -20,7 +20,6 @@ pub fn take(bytes: &[u8]) -> Option<(u64, &[u8])> {
     take_long(bytes)
 }
 
-#[cold]
 fn take_long(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut value = 0u64;
     for (i, &byte) in bytes.iter().enumerate().take(10) {

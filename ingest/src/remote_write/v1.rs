@@ -18,7 +18,7 @@
 
 use super::histogram;
 use super::seen::{Known, Seen};
-use super::wire::{Cursor, Malformed, fixed64, len, varint};
+use super::wire::{Cursor, Malformed, fixed64, len, six_byte_varint_behind, varint};
 use crate::limits::Budget;
 use crate::problems::{Problems, Reason};
 use crate::series::Text;
@@ -267,14 +267,12 @@ impl Visitor<'_> {
 #[inline]
 fn one_sample_behind(message: Cursor<'_>) -> Option<(&[u8], i64, u64)> {
     // Key and length; key and 8 bytes of the value, which is left out when it is 0; key and 6 bytes of the timestamp.
-    let ends = |len: u8| {
-        let (labels, field) = message.rest().split_at_checked(message.left().checked_sub(len.into())?)?;
-        let sample = field.strip_prefix(&[SAMPLES as u8, len - 2])?;
-        Some((labels, sample))
-    };
-    let (labels, bytes) = ends(18).or_else(|| ends(9))?;
-    let (timestamp, value) = sample(Cursor::new(bytes)).ok()?;
-    Some((labels, timestamp, value))
+    let (rest, timestamp) = six_byte_varint_behind(message.rest(), SAMPLE_TIMESTAMP)?;
+    let with_value = rest.split_last_chunk().and_then(|(rest, value)| {
+        Some((rest.strip_suffix(&[SAMPLES as u8, 16, SAMPLE_VALUE as u8])?, u64::from_le_bytes(*value)))
+    });
+    let (labels, value) = with_value.or_else(|| Some((rest.strip_suffix(&[SAMPLES as u8, 7])?, 0)))?;
+    Some((labels, timestamp as i64, value))
 }
 
 #[inline(always)]

@@ -77,6 +77,14 @@ fn close_gaps(word: u64) -> u64 {
     (fours & 0x0fff_ffff) | (fours & 0x0fff_ffff_0000_0000) >> 4
 }
 
+/// Splits a field off the end, if it looks like a one-byte `key` and a varint of six bytes. Timestamps of this century have that length.
+#[inline]
+pub fn six_byte_varint_behind(bytes: &[u8], key: u32) -> Option<(&[u8], u64)> {
+    let field = u64::from_le_bytes(*bytes.last_chunk()?) >> 8;
+    let fits = field & 0x0080_8080_8080_80ff == 0x0000_8080_8080_8000 | u64::from(key);
+    fits.then_some((bytes.get(..bytes.len() - 7)?, close_gaps(field >> 8)))
+}
+
 /// A position in a message. Offsets count from the start of the outermost one.
 #[derive(Clone, Copy, Debug)]
 pub struct Cursor<'a> {
@@ -221,7 +229,7 @@ impl<'a> Cursor<'a> {
     /// The end of a payload whose length comes next; the position is then at its start.
     #[inline(always)]
     fn end(&mut self) -> Result<usize, Malformed> {
-        let len = self.varint()?;
+        let len = self.varint_short()?;
         if len <= (self.buf.len() - self.at) as u64 {
             Ok(self.at + len as usize)
         } else {
