@@ -179,7 +179,10 @@ impl Controller {
     /// [`NodeState::Lost`] or [`NodeState::Gone`].
     fn next_moves(&mut self) -> Option<Command> {
         let state = self.state.as_ref()?;
-        if !state.has_data() || self.now_ms < self.autopilot.moves_due_ms {
+        if !state.has_data()
+            || self.now_ms < self.autopilot.moves_due_ms
+            || !self.member.as_ref()?.is_settled()
+        {
             return None;
         }
         self.autopilot.moves_due_ms = self.now_ms + MOVES_EVERY_MS;

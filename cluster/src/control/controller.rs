@@ -5,8 +5,9 @@ use super::event::*;
 use super::file::{Directory, NodeFile, Phase};
 use super::health::{Beat, Copies, Sighting, Tidings, Watch};
 use super::jobs::Watching;
+use super::meeting::Meeting;
 use super::message::{Answer, Call};
-use super::proposal::{Owner, Proposal, Purpose, Waiting};
+use super::proposal::{Proposal, Purpose, Waiting};
 use super::search::Search;
 use super::start::{How, Start};
 use crate::bootstrap::CopyProgress;
@@ -26,8 +27,6 @@ use std::sync::Arc;
 
 /// Requests of others, and own ones, that wait for agreement at a time.
 const WAITING_MAX: usize = 1024;
-/// Between two tries to identify an unknown sender.
-const MEET_MS: u64 = 5_000;
 
 /// What a process knows of itself.
 #[derive(Clone, Debug)]
@@ -89,10 +88,10 @@ pub struct Controller {
     /// Addresses of `--join` that have not said yet to which cluster they belong.
     probes: Vec<String>,
     next_probe_ms: u64,
-    next_meeting_ms: u64,
+    pub(super) meeting: Meeting,
     view: Option<Arc<View>>,
     stays_under: Option<u64>,
-    stale: bool,
+    pub(super) stale: bool,
     /// The place in the order that the view shows.
     shown: u64,
     said: String,
@@ -189,7 +188,7 @@ impl Controller {
             next_beat_ms: now_ms,
             probes: Vec::new(),
             next_probe_ms: now_ms,
-            next_meeting_ms: now_ms,
+            meeting: Meeting::default(),
             view: None,
             stays_under: None,
             stale: true,
@@ -377,6 +376,7 @@ impl Controller {
         self.with_member(Member::tick);
         self.expire_calls();
         self.ask_the_silent();
+        self.introduce();
         let own = self.state.as_ref().and_then(|state| state.nodes().get(&self.file.node));
         if self.leaving || own.is_some_and(|own| own.state == NodeState::Draining) {
             self.hand_over();
@@ -460,26 +460,6 @@ impl Controller {
         }
     }
 
-    /// Handles a message from an unknown node, which joined while this node was away. The sender may be the leader, and then this node cannot follow
-    /// the log until it knows the sender. The answer to this node's registration also carries the state.
-    fn meet(&mut self) {
-        let asks = self.proposals.values().any(|proposal| proposal.owner == Owner::Register);
-        if !asks && self.now_ms >= self.next_meeting_ms {
-            self.next_meeting_ms = self.now_ms + MEET_MS;
-            self.propose_start();
-        }
-    }
-
-    /// What is agreed on, as a leader told it: what comes later by the log is taken from where that is newer.
-    pub(super) fn learn(&mut self, bytes: &[u8]) {
-        let Ok(told) = State::decode(bytes) else { return };
-        let is_news = |own: &State| own.cluster() == told.cluster() && own.applied() < told.applied();
-        if self.state.as_ref().is_some_and(is_news) {
-            self.state = Some(told);
-            self.stale = true;
-        }
-    }
-
     pub(super) fn refuse(&mut self, from: Option<NodeId>, why: String) {
         self.out.push(Effect::Refused { from, why });
     }
@@ -507,6 +487,12 @@ impl Controller {
         if call == Call::Features {
             return self.respond(id, Answer::Features(FEATURES));
         }
+        if let Call::Introduce(state) = &call {
+            if from.is_some() && !self.leads() {
+                self.learn(state);
+            }
+            return self.respond(id, Answer::Cluster(own));
+        }
         if call == Call::Whose && self.state.is_some() {
             return self.respond(id, Answer::Cluster(own));
         }
@@ -514,7 +500,7 @@ impl Controller {
             return self.respond(id, Answer::NotLeader(self.leader_address()));
         }
         match call {
-            Call::Whose | Call::Features => self.respond(id, Answer::NotLeader(None)),
+            Call::Whose | Call::Features | Call::Introduce(_) => self.respond(id, Answer::NotLeader(None)),
             Call::Heartbeat(beat, tidings) => self.receive_beat(from, id, beat, tidings),
             Call::Propose(_) if self.waiting.len() >= WAITING_MAX => self.respond(id, Answer::Busy),
             Call::Propose(request) => {

@@ -24,6 +24,8 @@ pub enum Call {
     Whose,
     /// Which features does the receiver know?
     Features,
+    /// The caller knows no leader, and this is its [`crate::state::State`].
+    Introduce(Vec<u8>),
 }
 
 /// What it is told.
@@ -81,6 +83,10 @@ impl Call {
             }
             Call::Whose => out.u8(3),
             Call::Features => out.u8(4),
+            Call::Introduce(state) => {
+                out.u8(5);
+                out.0.extend_from_slice(state);
+            }
         }
         out.0
     }
@@ -109,6 +115,7 @@ impl Call {
             }
             3 => Call::Whose,
             4 => Call::Features,
+            5 => Call::Introduce(reader.rest().to_vec()),
             _ => return Err(reader.malformed()),
         };
         reader.end()?;

@@ -29,6 +29,7 @@ mod file;
 mod health;
 mod jobs;
 pub mod loss;
+mod meeting;
 mod message;
 mod proposal;
 mod search;

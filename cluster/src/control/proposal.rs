@@ -5,7 +5,7 @@ use super::event::*;
 use super::message::{Answer, Call};
 use crate::placement::{NodeId, NodeState};
 use crate::quorum::Consistency;
-use crate::raft::Dropped;
+use crate::raft::{Dropped, Member};
 use crate::state::{Command, Fault, Outcome, Refusal, Request};
 use crate::view::Health;
 
@@ -194,6 +194,14 @@ impl Controller {
         let retry_ms = self.options.retry_ms;
         let Some(proposal) = self.proposals.get_mut(&key) else { return };
         proposal.next_ms = self.now_ms + retry_ms;
+        if proposal.owner == Owner::Own && matches!(proposal.request.command, Command::MoveShards { .. }) {
+            // Moves must meet the state that they were computed from. A removal leaves the epoch as it is, and a move behind it would hand a
+            // shard to the removed node. The autopilot computes them anew.
+            proposal.tries += 1;
+            if proposal.tries > 1 || !self.member.as_ref().is_some_and(Member::is_settled) {
+                return drop(self.proposals.remove(&key));
+            }
+        }
         if leads {
             proposal.way = Way::Raft;
             let bytes = proposal.request.encode();

@@ -323,6 +323,11 @@ impl Member {
         self.delivered
     }
 
+    /// Whether this member leads and has delivered its whole log. Its next proposal then meets the present state, or is dropped.
+    pub fn is_settled(&self) -> bool {
+        self.leads() && self.delivered == self.node.raft.raft_log.last_index()
+    }
+
     /// The members of the group, as far as delivery has come.
     pub fn membership(&self) -> &Membership {
         &self.membership

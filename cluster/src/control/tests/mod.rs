@@ -172,6 +172,44 @@ fn a_node_that_is_gone_is_replaced_and_one_that_is_away_is_not() {
     });
 }
 
+#[test]
+fn a_voter_that_was_away_elects_a_node_that_joined_meanwhile() {
+    let mut network = three(24);
+    network.crash(3);
+    network.add(4, &[1]);
+    network.add(5, &[1]);
+    let knows_five = |network: &Network, n| network.at(n).voters().len() == 5;
+    network.until("five vote", |network| knows_five(network, 4) && knows_five(network, 5));
+    network.crash(1);
+    network.crash(2);
+    network.run(5_000);
+    network.start(3);
+    network.until("three of five have a leader", |network| network.at(3).leader().1.is_some());
+}
+
+#[test]
+fn no_move_is_proposed_behind_a_change_that_is_not_applied_yet() {
+    let mut network = three(25);
+    network.propose(1, Command::NoteData);
+    network.until("there is data", |network| network.view(1).unwrap().has_data);
+    network.mute.insert(4);
+    network.add(4, &[1]);
+    network.until("copies are made", |network| network.view(1).unwrap().placement.moving().count() > 0);
+    network.run(5_000);
+    let (leader, id) = (network.leader().unwrap(), network.at(4).me());
+    let placement = network.view(leader).unwrap().placement.clone();
+    network.propose(leader, Command::SetNodeState { id, state: NodeState::Gone });
+    // Before the removal is agreed on, its node reports that the copies are complete.
+    let (_, controller) = network.machines.get_mut(&leader).unwrap().running.as_mut().unwrap();
+    let mut tidings = Tidings::default();
+    tidings.copies.complete = placement.moving().map(|shard| (shard, placement.changed(shard))).collect();
+    let beat = *controller.watch.last_beat(id).unwrap();
+    controller.watch.beat(network.now, id, beat, tidings);
+    controller.now_ms += 1_000;
+    controller.drive_autopilot();
+    assert_eq!(controller.proposals.len(), 1, "only the removal");
+}
+
 /// Four nodes with data at rest, three copies of each shard; node 4 is away.
 fn four_and_one_is_away(seed: u64) -> (Network, NodeId, u16) {
     let mut network = three(seed);

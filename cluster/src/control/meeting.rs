@@ -1,0 +1,54 @@
+//! How a node learns of the nodes that joined while it was away. It ignores their Raft messages until its state has them.
+
+use super::controller::Controller;
+use super::event::Target;
+use super::message::Call;
+use super::proposal::{Owner, Purpose};
+use crate::state::State;
+
+/// Between two tries.
+const MEET_MS: u64 = 5_000;
+
+/// When the next tries are due.
+#[derive(Default)]
+pub(super) struct Meeting {
+    ask_ms: u64,
+    /// `None` while there is a leader.
+    introduce_ms: Option<u64>,
+}
+
+impl Controller {
+    /// Handles a message from an unknown node, which joined while this node was away. The sender may be the leader, and then this node cannot follow
+    /// the log until it knows the sender. The answer to this node's registration also carries the state.
+    pub(super) fn meet(&mut self) {
+        let asks = self.proposals.values().any(|proposal| proposal.owner == Owner::Register);
+        if !asks && self.now_ms >= self.meeting.ask_ms {
+            self.meeting.ask_ms = self.now_ms + MEET_MS;
+            self.propose_start();
+        }
+    }
+
+    /// Takes the state of another node if it is newer. The log then changes it only from that place on.
+    pub(super) fn learn(&mut self, bytes: &[u8]) {
+        let Ok(told) = State::decode(bytes) else { return };
+        let is_news = |own: &State| own.cluster() == told.cluster() && own.applied() < told.applied();
+        if self.state.as_ref().is_some_and(is_news) {
+            self.state = Some(told);
+            self.stale = true;
+        }
+    }
+
+    /// Sends the state to the voters while there is no leader. A voter that was away cannot ask a leader then, and the election may need its vote.
+    pub(super) fn introduce(&mut self) {
+        if self.leader().1.is_some() {
+            self.meeting.introduce_ms = None;
+        } else if self.now_ms >= *self.meeting.introduce_ms.get_or_insert(self.now_ms + MEET_MS) {
+            self.meeting.introduce_ms = None;
+            let Some(state) = &self.state else { return };
+            let (me, body) = (self.me(), Call::Introduce(state.encode()).encode(self.file.cluster));
+            for voter in self.voters().into_iter().filter(|voter| *voter != me) {
+                self.call(Target::Node(voter), body.clone(), Purpose::Greeting(voter));
+            }
+        }
+    }
+}
