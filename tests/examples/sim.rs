@@ -58,9 +58,9 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
         if only.is_some_and(|only| only != name) {
             continue;
         }
-        match tests::sim::suite::seeds_until_caught(mistake, seeds_max) {
-            Some((seeds, report)) => {
-                println!("{name}: {seeds} seeds: {}", report.violation.unwrap_or_default())
+        match tests::sim::suite::first_catch(mistake, 0..seeds_max) {
+            Some(report) => {
+                println!("{name}: {} seeds: {}", report.seed + 1, report.violation.unwrap_or_default())
             }
             None => {
                 println!("{name}: NOT CAUGHT in {seeds_max} seeds");

@@ -30,6 +30,8 @@ struct Shards {
     given_up: ShardSet,
     /// The last deletion that was made there.
     deleted: i64,
+    /// Rows that were lost before they were owed. Other copies may acknowledge them later.
+    excused: BTreeSet<(SeriesId, i64)>,
 }
 
 impl Ghost {
@@ -145,7 +147,12 @@ impl Ghosted {
                 continue;
             }
             let damaged = damage.iter().any(|d| d.shard == shard && d.range.contains(t));
-            if !found.is_some_and(|found| found.cmp_conflict(value).is_ge()) && !damaged && owed(id, t) {
+            let excused = &mut self.ghost.1.lock().excused;
+            if found.is_some_and(|found| found.cmp_conflict(value).is_ge()) {
+                excused.remove(&(id, t));
+            } else if !owed(id, t) {
+                excused.insert((id, t));
+            } else if !damaged && !excused.contains(&(id, t)) {
                 return Err(format!(
                     "lacks {id:?} at {t} of {shard:?}, which was durable as {value:?}: found {found:?}"
                 ));

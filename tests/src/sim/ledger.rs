@@ -3,8 +3,8 @@
 use super::values::{Row, VERSIONS, Values};
 use cluster::placement::NodeId;
 use cluster::view::View;
-use model::Deletion;
 use model::value::Value;
+use model::{Deletion, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -123,6 +123,11 @@ impl Ledger {
             });
             Some((t, values.winner(series, t, known)?))
         })
+    }
+
+    /// Whether a client has sent a row of this time.
+    pub fn has_sent(&self, range: TimeRange) -> bool {
+        self.cells.keys().any(|(_, t)| range.contains(*t))
     }
 
     /// Rows acknowledged.

@@ -8,6 +8,9 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+/// Seeds between two lines of progress.
+const PROGRESS_SEEDS: u64 = 500;
+
 /// What many seeds have shown.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
@@ -98,7 +101,12 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
                     if report.violation.is_some() && stop_early {
                         stop.store(true, Relaxed);
                     }
-                    tally.lock().expect("BUG: a run panicked outside of its guard").add(report);
+                    let mut tally = tally.lock().expect("BUG: a run panicked outside of its guard");
+                    tally.add(report);
+                    if tally.seeds.is_multiple_of(PROGRESS_SEEDS) {
+                        let (all, failed) = (seeds.end - seeds.start, tally.failures.len());
+                        eprintln!("{} of {all} seeds, {failed} failed", tally.seeds);
+                    }
                 }
             });
         }
@@ -150,18 +158,13 @@ impl Mistake {
     }
 }
 
-/// Runs seeds that make a mistake, until one is caught: that many seeds, and how it was caught. `None` if none of them is.
+/// Runs seeds with a mistake, and gives the first run that notices it.
 #[cfg(feature = "planted-bugs")]
-pub fn seeds_until_caught(mistake: Mistake, seeds_max: u64) -> Option<(u64, Report)> {
-    for seed in 0..seeds_max {
-        Mistake::plant(Some(mistake));
-        let report = guarded(seed);
-        Mistake::plant(None);
-        if report.violation.is_some() {
-            return Some((seed + 1, report));
-        }
-    }
-    None
+pub fn first_catch(mistake: Mistake, seeds: impl Iterator<Item = u64>) -> Option<Report> {
+    Mistake::plant(Some(mistake));
+    let caught = seeds.map(guarded).find(|report| report.violation.is_some());
+    Mistake::plant(None);
+    caught
 }
 
 /// A run that panics has failed, and the others go on.

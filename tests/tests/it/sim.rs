@@ -14,7 +14,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
-    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400));
+    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 2_000));
     println!("SIM_FIRST={first} SIM_SEEDS={seeds}");
     let tally = run_all(first..first + seeds, 2, false, || ());
     let failures: Vec<String> = tally.failures.iter().map(describe).collect();
@@ -60,16 +60,26 @@ mod planted {
     use tests::sim::suite::{
         Mistake,
         Mistake::{Cluster, Storage},
-        describe, seeds_until_caught,
+        describe, first_catch,
     };
 
     const SEEDS_MAX: u64 = 200;
 
+    /// The seed that catches a mistake first, by the manual's table.
+    fn documented_seed(mistake: Mistake) -> u64 {
+        let page = include_str!("../../../docs/design/simulation.md");
+        let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
+        let seeds = row.and_then(|row| row.rsplit('|').nth(1)?.trim().parse::<u64>().ok());
+        seeds.expect("docs/design/simulation.md has a row for every mistake") - 1
+    }
+
+    /// The search begins at the documented seed, which saves most of its time. Any change of timing may shift that seed.
     fn is_caught(mistake: Mistake) {
-        match seeds_until_caught(mistake, SEEDS_MAX) {
+        let first = documented_seed(mistake).min(SEEDS_MAX);
+        match first_catch(mistake, (first..SEEDS_MAX).chain(0..first)) {
             None => panic!("{mistake:?} is not noticed by {SEEDS_MAX} seeds"),
-            Some((seeds, report)) => {
-                println!("{mistake:?} is noticed after {seeds} seeds: {}", describe(&report))
+            Some(report) => {
+                println!("{mistake:?} is noticed by {}", describe(&report))
             }
         }
     }

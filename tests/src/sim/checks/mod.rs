@@ -183,13 +183,8 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         };
         // A node that was removed meanwhile was not given up by a move. A lost node may be given up.
         let had = count(then, &|node| view.nodes.get(node).is_some_and(|peer| peer.state != NodeState::Lost));
-        // One that got its copy and was removed while this node was away is known only as gone, and that only now.
-        let came_and_went = |node: &NodeId| {
-            view.gone.contains_key(node)
-                && !before.gone.contains_key(node)
-                && !readers(then.replicas(shard), Consistency::Majority).0.contains(node)
-        };
-        let have = count(now, &|node| view.nodes.contains_key(node) || came_and_went(node));
+        // A node that went between the two views may have gone after the move.
+        let have = count(now, &|node| !before.gone.contains_key(node));
         let wanted = view.replication_factor.min(before.replication_factor);
         // A node that has skipped epochs may have missed a lower replication factor. The other nodes check those steps.
         let was_lowered = out

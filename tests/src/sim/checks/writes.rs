@@ -1,12 +1,13 @@
 //! What must be so when a write is acknowledged.
 
 use crate::sim::clients::Answer;
+use crate::sim::program::FUTURE_MS;
 use crate::sim::values::Row;
 use crate::sim::world::Out;
 use cluster::placement::{self, ReplicaState};
 use cluster::quorum::Consistency;
 use cluster::view::View;
-use model::{Batch, Rejection};
+use model::{Batch, Rejection, TimeRange};
 use std::sync::Arc;
 
 /// One append that has become durable.
@@ -115,8 +116,13 @@ pub fn acknowledge(
         }
     }
     // By the true time clients send nothing too old and nothing of the future.
-    if let Some(row) = rejected.first() {
-        let (me, shown) = (out.me, out.clock.shown());
+    let (me, shown) = (out.me, out.clock.shown());
+    // No node can tell the present from a late sender whose rows fit the node's wrong clock.
+    let is_misled = |row: &&Row| {
+        let near = TimeRange::new(shown - FUTURE_MS as i64 / 2 - now as i64, shown + FUTURE_MS as i64 / 2);
+        row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)
+    };
+    if let Some(row) = rejected.iter().find(|row| !is_misled(row)) {
         out.env.violated(format!("{me}, whose clock shows {shown}, refuses {row:?} for good"));
     }
     Answer::Written { rows: kept.len() }

@@ -24,7 +24,7 @@ use storage::identity::{Identity, peek};
 /// The data directory.
 pub const DATA: &str = "/data";
 /// How far ahead of the wall clock a sample may be.
-const FUTURE_MS: u64 = 600_000;
+pub const FUTURE_MS: u64 = 600_000;
 /// How long a read may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Bytes of hints for all nodes.
