@@ -7,7 +7,7 @@ use super::proposal::{Owner, Waiting};
 use crate::faults::{Mistake, planted};
 use crate::placement::{Change, Move, NodeId, NodeState, Phase, Placement, Plan, Replica, ReplicaState};
 use crate::quorum::{blocking, is_available};
-use crate::raft::{Candidate, choose_voters};
+use crate::raft::{self, Candidate, choose_voters};
 use crate::state::{Command, Node, State, Table};
 use crate::view::Health;
 use model::Shard;
@@ -323,6 +323,11 @@ impl Controller {
         let Some(step) = choose_voters(&candidates, member.membership(), member.identity().member) else {
             return;
         };
+        // The removal of another voter may be on its way, and the majority would then need this one.
+        let takes_vote = matches!(step.change, raft::Change::AddLearner { member: id, .. } if member.membership().voters.contains(&id));
+        if takes_vote && !member.is_settled() {
+            return;
+        }
         self.count += 1;
         let token = self.count;
         self.waiting.insert(token, Waiting::Change);

@@ -84,6 +84,8 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     let voters: Vec<&Candidate> = eligible.iter().copied().filter(|node| votes(node)).collect();
     let missing = best.iter().find(|node| !votes(node));
     let spare = voters.iter().rev().find(|node| best.iter().all(|chosen| chosen.member != node.member));
+    // It goes before a spare voter does: its machine may be switched off at any moment.
+    let leaving = nodes.iter().copied().find(|node| votes(node) && !stays(node) && spared(node));
     match (missing, spare) {
         (Some(new), _) if voters.len() < count => {
             step(Change::Promote { member: new.member }, "there are too few voters")
@@ -92,12 +94,12 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
             step(Change::Promote { member: new.member }, "the voters would be farther from each other")
         }
         // Two stay two: with one voter there would be a single copy that counts.
-        (_, Some(old)) if voters.len() > count.max(2) && spared(old) => {
+        (_, Some(old)) if leaving.is_none() && voters.len() > count.max(2) && spared(old) => {
             let change = Change::AddLearner { member: old.member, incarnation: old.incarnation };
             step(change, "there are enough voters without it")
         }
         _ => {
-            let old = nodes.iter().find(|node| votes(node) && !stays(node) && spared(node))?;
+            let old = leaving?;
             let change = Change::AddLearner { member: old.member, incarnation: old.incarnation };
             step(change, "it leaves")
         }
@@ -141,6 +143,8 @@ mod tests {
             {
                 let answering = nodes.iter().filter(|node| node.well && node.member != member).count() as u64;
                 assert!(2 * answering > count - 1, "{member} loses its vote, since {why}: {nodes:?}");
+                let is_in_turn = is_in(leaving, member) || nodes.iter().all(|node| !node.leaves);
+                assert!(is_in_turn || silent > 0, "{member} stays and loses its vote first: {nodes:?}");
             }
         }
     }

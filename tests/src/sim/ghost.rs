@@ -16,9 +16,9 @@ use storage::Engine;
 /// By series and timestamp the value.
 pub type Rows = BTreeMap<(SeriesId, i64), Value>;
 
-/// Whether a row that was durable has to be there or known as damaged. Not on a disk that rots, if the row was never acknowledged. It may have been
+/// Whether a row that was durable has to be there or known as damaged. Not on a disk that rots, if no value was acknowledged that wins over the one found. It may have been
 /// on this disk alone, and the damage is mended when all is back that the others have.
-pub type Owed<'a> = &'a dyn Fn(SeriesId, i64) -> bool;
+pub type Owed<'a> = &'a dyn Fn(SeriesId, i64, Option<&Value>) -> bool;
 
 /// The rows that one machine has on its disk.
 #[derive(Clone, Default)]
@@ -150,7 +150,7 @@ impl Ghosted {
             let excused = &mut self.ghost.1.lock().excused;
             if found.is_some_and(|found| found.cmp_conflict(value).is_ge()) {
                 excused.remove(&(id, t));
-            } else if !owed(id, t) {
+            } else if !owed(id, t, found) {
                 excused.insert((id, t));
             } else if !damaged && !excused.contains(&(id, t)) {
                 return Err(format!(

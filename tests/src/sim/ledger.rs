@@ -107,10 +107,10 @@ impl Ledger {
             .any(|made| made.everywhere_ms >= since_ms && concerns(&made.deletion, values, series, t))
     }
 
-    /// Whether the cluster said that it has any version of a row.
-    pub fn is_acknowledged(&self, series: u16, t: i64) -> bool {
-        let cell = self.cells.get(&(series, t));
-        cell.is_some_and(|cell| cell.acknowledged_ms.iter().any(|at| *at != NEVER))
+    /// The value that wins among the acknowledged versions of a row.
+    pub fn winner_at(&self, values: &Values, series: u16, t: i64) -> Option<Value> {
+        let versions = (0..).zip(self.cells.get(&(series, t))?.acknowledged_ms);
+        values.winner(series, t, versions.filter(|(_, at)| *at != NEVER).map(|(version, _)| version))
     }
 
     /// What the cluster said that it has of a series: timestamps, and the value that must win there.

@@ -30,4 +30,14 @@ pub const ALL: &[Regression] = &[
     ("a gap of the log that grows by a segment is damage again", 2113),
     // Their sync had failed, and the next comparison found nothing to fetch.
     ("damage is mended only when the rows are durable", 2399),
+    // Two wrong clocks stood against two others.
+    ("only a majority refuses the present of a peer", 685),
+    // The doubt ended between the comparison of the samples and their bounds.
+    ("an unconfirmed clock refuses nothing for good", 7012),
+    // A removal leaves the epoch as it is.
+    ("no shard is cut over to a removed node", 7348),
+    // The leader died before it had told that voter of the new ones.
+    ("a voter that was away elects a node that joined meanwhile", 13420),
+    // Of four voters, the leaving one was dead and another was removed.
+    ("a leaving voter loses its vote before a spare one", 19098),
 ];

@@ -8,6 +8,7 @@ use crate::sim::swarm::FaultKind;
 use crate::sim::values::rows;
 use crate::sim::world::Out;
 use cluster::node::Directory;
+use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
 use std::sync::Arc;
 use storage::block::{Files, Reader};
@@ -28,11 +29,12 @@ pub struct Engine {
 }
 
 /// See [`crate::sim::ghost::Owed`].
-fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64) -> bool {
+fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>) -> bool {
     let (rots, values, ledger) = (out.env.rots == Some(out.me), &out.env.values, &out.env.ledger);
-    move |id, t| {
+    move |id, t, found| {
         let is_it = |number: &u16| key.id(values.labels(*number).as_bytes()) == id;
-        !rots || (0..values.len()).find(is_it).is_some_and(|number| ledger.is_acknowledged(number, t))
+        let least = (0..values.len()).find(is_it).and_then(|number| ledger.winner_at(values, number, t));
+        !rots || least.is_some_and(|least| found.is_none_or(|found| found.cmp_conflict(&least).is_lt()))
     }
 }
 
