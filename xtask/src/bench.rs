@@ -12,7 +12,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// The default of `tsbench`.
+const SCRAPE_INTERVAL_S: u64 = 15;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -135,12 +138,15 @@ fn measure(options: &Options, system: System, home: &Path, path: &OsString) -> R
     fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
     let port = TcpListener::bind("127.0.0.1:0").context("looking for a port")?.local_addr()?.port();
     let server = start(system, &dir, port, path)?;
+    // Samples end at the present, as a real sender's do. Beside a node's own metrics, older ones are a backfill and are flushed at once.
+    let start_s = UNIX_EPOCH.elapsed()?.as_secs() - (options.scrapes + 1) * SCRAPE_INTERVAL_S;
     let write = |first: u64, steps: u64| -> Result<Value> {
         let output = Command::new(&options.tsbench)
             .args(["write", "--prebuild", "--settle", "10s"])
             .args(["--url", &format!("http://127.0.0.1:{port}/api/v1/write")])
             .args(["--pid", &server.0.id().to_string()])
             .args(["--series", &options.series.to_string()])
+            .args(["--start", &start_s.to_string()])
             .args(["--first-step", &first.to_string(), "--steps", &steps.to_string()])
             .args(["--connections", &options.connections.to_string(), "--protocol", &options.protocol])
             .arg("--data-dir")
