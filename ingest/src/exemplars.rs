@@ -26,8 +26,11 @@ pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) 
 pub(crate) fn give(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8], limits: &Limits) {
     let mut canonical = Vec::new();
     match series::check(raw, &mut canonical, limits) {
-        Ok(_) => {
-            let series = Labels::from_canonical(&canonical);
+        Ok(form) => {
+            let series = Labels::from_canonical(match form {
+                series::Form::Canonical => raw,
+                series::Form::Rewritten => &canonical,
+            });
             exemplars.iter_mut().skip(first).for_each(|one| one.series = series.clone());
         }
         Err(_) => exemplars.truncate(first),

@@ -94,9 +94,23 @@ fn label<'a>(cursor: &mut Cursor<'a>) -> Result<(&'a [u8], &'a [u8]), Malformed>
     Ok((name, value))
 }
 
+/// Whether the labels can be stored as they are. Nearly all can, and one pass tells.
+fn is_fit(raw: &[u8], limits: &Limits) -> bool {
+    let (mut count, mut is_named) = (0, false);
+    let is_within = |name: &[u8], value: &[u8]| {
+        count += 1;
+        is_named |= name == METRIC_NAME.as_bytes();
+        name.len() <= limits.label_name_bytes_max && value.len() <= limits.label_value_bytes_max
+    };
+    labels::is_canonical_and(raw, is_within) && is_named && count <= limits.labels_max
+}
+
 /// Checks the labels of a series that is about to be created. `canonical` receives the bytes to use instead of `raw`
 /// when the answer is [`Form::Rewritten`]: sorted, without empty values.
 pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Result<Form, Fault> {
+    if is_fit(raw, limits) {
+        return Ok(Form::Canonical);
+    }
     let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(16);
     // A bomb of a label set is told by its count; its labels need not be collected for that.
     let mut count = 0usize;
@@ -112,8 +126,7 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
             found.push((name, value));
         }
     }
-    let is_ascii = raw.is_ascii();
-    let utf8 = |bytes: &[u8]| is_ascii || std::str::from_utf8(bytes).is_ok();
+    let utf8 = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
     let named = found.iter().any(|(name, _)| *name == METRIC_NAME.as_bytes());
     let over = count > limits.labels_max;
     if (!named && !over) || !found.iter().all(|(n, v)| !n.is_empty() && utf8(n) && utf8(v)) {

@@ -93,6 +93,10 @@ pub fn store(
     let mut checked = first.unknown;
     let series_checked = checked.len() as u64;
     if !checked.is_empty() {
+        if checked.len() == batch.series.len() {
+            // Nothing was stored. A write that is still waited for holds the batch, which would then be copied.
+            durable = Stored::nothing().durable;
+        }
         let key = sink.key();
         let mut canonical = Vec::new();
         // A sink may hold on to the batch as it was.

@@ -72,6 +72,12 @@ fn varint_len(value: usize) -> usize {
 
 /// Whether `bytes` are canonical: well-formed in this very layout, UTF-8, strictly sorted, nothing empty.
 pub fn is_canonical(bytes: &[u8]) -> bool {
+    is_canonical_and(bytes, |_, _| true)
+}
+
+/// Whether the bytes are canonical and `accepts(name, value)` holds for each label.
+#[inline]
+pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> bool) -> bool {
     // Nearly always so, and told in a fraction of the time that looking at each name and value takes.
     let is_ascii = bytes.is_ascii();
     let is_text = |bytes| is_ascii || std::str::from_utf8(bytes).is_ok();
@@ -84,9 +90,10 @@ pub fn is_canonical(bytes: &[u8]) -> bool {
         let body = 2 + varint_len(name.len()) + name.len() + varint_len(value.len()) + value.len();
         if rest.len() - after.len() != shortest + body
             || value.is_empty()
-            || name <= previous
+            || name.iter().le(previous)
             || !is_text(name)
             || !is_text(value)
+            || !accepts(name, value)
         {
             return false;
         }

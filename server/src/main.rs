@@ -18,6 +18,14 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// By default jemalloc adds a page to each large allocation: 1.5 MiB for 100,000 series.
+#[expect(
+    unsafe_code,
+    reason = "jemalloc reads its options from this symbol, a pointer to text that ends in NUL"
+)]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 22] = b"cache_oblivious:false\0";
+
 fn main() -> ExitCode {
     resolver::use_built_in_sources();
     let command = match parse() {

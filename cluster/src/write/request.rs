@@ -516,7 +516,6 @@ impl Request {
             return None;
         }
         let mut all = Taken::default();
-        let mut unknown = BTreeSet::new();
         for part in &self.parts {
             let whole = |index: u32| match &part.whole {
                 Some(whole) => whole.get(index as usize).copied().unwrap_or(index),
@@ -525,11 +524,12 @@ impl Request {
             let Taken { written, unknown: of_part, rejected } = &part.taken;
             all.written.floats += written.floats;
             all.written.histograms += written.histograms;
-            unknown.extend(of_part.iter().map(|index| whole(*index)));
+            all.unknown.extend(of_part.iter().map(|index| whole(*index)));
             let rejected = rejected.iter().cloned();
             all.rejected.extend(rejected.map(|one| Rejection { series: whole(one.series), ..one }));
         }
-        all.unknown = unknown.into_iter().collect();
+        all.unknown.sort_unstable();
+        all.unknown.dedup();
         Some(all)
     }
 

@@ -12,6 +12,7 @@ use model::{labels, varint};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::hash::BuildHasher;
+use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Byte strings, one after the other, by their numbers.
@@ -51,6 +52,9 @@ impl Strings {
 /// The series of one label. Most labels are those of one pod or host, which has few series in a shard. Four take no more room than a pointer to them.
 type Slots = SmallVec<[u32; 4]>;
 
+/// One element for each label of a series.
+type Few<T> = SmallVec<[T; 16]>;
+
 /// One label name and its values.
 struct Name {
     name: Box<str>,
@@ -67,6 +71,8 @@ pub struct Index {
     slots: Vec<Slots>,
     /// By slot the numbers of its labels, as varints.
     series: Strings,
+    /// Those of the last series.
+    last: Few<u32>,
     by_bytes: HashTable<u32>,
     names: Vec<Name>,
     by_name: HashTable<u32>,
@@ -115,32 +121,49 @@ fn push<T>(list: &mut Vec<T>, element: T) {
 
 impl Index {
     /// Adds a series and gives its slot.
-    ///
-    /// Series of one target come together and share most labels. Comparing with the series before finds these without hashing them.
     pub fn insert(&mut self, canonical: &[u8]) -> u32 {
         let slot = self.series.len();
-        let before: SmallVec<[u32; 32]> =
-            slot.checked_sub(1).map(|last| self.labels_in(last).collect()).unwrap_or_default();
-        let (mut like, mut numbers) = (0, Vec::with_capacity(64));
-        for label in split(canonical) {
-            let number =
-                match before[like..].iter().take(NEAR).position(|&number| self.label(number) == label) {
-                    Some(at) => {
-                        like += at + 1;
-                        before[like - 1]
-                    }
-                    None => self.intern(label),
-                };
+        let (mut numbers, mut others) = (Few::new(), Few::new());
+        self.compare_with_last(canonical, &mut numbers, &mut others);
+        // These loads do not depend on each other, so their cache misses are waited for together.
+        let guesses = others.iter().filter_map(|&(_, hash, _)| self.by_bytes.find(hash, |_| true));
+        black_box(guesses.fold(0, |sum, &n| sum ^ u32::from(self.label(n)[0]) ^ self.slots(n).len() as u32));
+        for &(place, hash, label) in &others {
+            numbers[place] = self.intern(hash, label);
+        }
+        let mut packed = Vec::with_capacity(64);
+        for &number in &numbers {
             let slots = &mut self.slots[number as usize];
             if slots.len() == slots.capacity() {
                 slots.reserve_exact(more(slots.len()));
             }
             slots.push(slot);
-            varint::put(&mut numbers, number.into());
-            self.postings += 1;
+            varint::put(&mut packed, number.into());
         }
-        self.series.push(&numbers);
+        self.postings += numbers.len();
+        self.series.push(&packed);
+        self.last = numbers;
         slot
+    }
+
+    /// Series of one target come together and share most labels. This finds their numbers without hashing. Each other label gets a placeholder
+    /// in `numbers`, and goes to `others` with that place and its hash.
+    fn compare_with_last<'a>(
+        &self,
+        canonical: &'a [u8],
+        numbers: &mut Few<u32>,
+        others: &mut Few<(usize, u64, &'a [u8])>,
+    ) {
+        let mut last = &self.last[..];
+        for label in split(canonical) {
+            if let Some(at) = last.iter().take(NEAR).position(|&number| self.label(number) == label) {
+                numbers.push(last[at]);
+                last = &last[at + 1..];
+            } else {
+                others.push((numbers.len(), self.hasher.hash_one(label), label));
+                numbers.push(u32::MAX);
+            }
+        }
     }
 
     /// The numbers of the labels of a series, in the canonical order.
@@ -150,9 +173,8 @@ impl Index {
         numbers.map(|(number, _)| number as u32)
     }
 
-    fn intern(&mut self, label: &[u8]) -> u32 {
+    fn intern(&mut self, hash: u64, label: &[u8]) -> u32 {
         let Index { labels, by_bytes, hasher, .. } = self;
-        let hash = hasher.hash_one(label);
         if let Some(&number) = by_bytes.find(hash, |&n| labels.get(n) == label) {
             return number;
         }
