@@ -16,6 +16,7 @@ pub mod read;
 pub mod repair;
 pub mod rows;
 pub mod runtime;
+pub mod safety;
 pub mod state;
 pub mod stop;
 pub mod transport;

@@ -21,7 +21,6 @@ pub mod pool;
 pub mod process;
 pub mod query_log;
 pub mod reload;
-pub mod safety;
 pub mod security;
 pub mod self_scrape;
 pub mod stderr;

@@ -17,8 +17,8 @@ pub mod process;
 pub mod promql;
 pub mod promqltest;
 pub mod proxy;
-pub mod random;
-pub mod sim;
 pub mod tsbench;
 pub mod until;
 pub mod wire;
+
+pub use sim::random;

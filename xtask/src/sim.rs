@@ -25,7 +25,9 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = workspace::cargo();
-    command.args(["run", "--quiet", "--package", "tests", "--example", "sim", "--"]);
+    // One seed runs as in the tests, with their assertions.
+    let profile = if options.seed.is_some() { "dev" } else { "sim" };
+    command.args(["run", "--profile", profile, "--package", "sim", "--example", "sim", "--"]);
     match options.seed {
         Some(seed) => command.arg("--seed").arg(seed.to_string()),
         None => command

@@ -391,9 +391,17 @@ fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Pre
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::safety::tests::view;
     use cluster::jobs::Progress;
+    use cluster::placement::{Domain, Node, NodeState, Placement};
     use serde_json::{Value, json};
+    use std::num::NonZeroU32;
+
+    /// A cluster of nodes with these ids, which all answer.
+    fn view(ids: [u128; 3]) -> View {
+        let (capacity, state) = (NonZeroU32::MIN, NodeState::Up);
+        let nodes = ids.map(|id| Node { id: NodeId(id), domain: Domain::default(), capacity, state });
+        View::at_rest(1, nodes[0].id, &nodes, 3, Placement::empty(8).unwrap())
+    }
 
     fn job_json(id: u64, job: &Job, outlook: &Outlook) -> Value {
         json!(describe_job(id, job, outlook))
@@ -401,14 +409,12 @@ mod tests {
 
     #[test]
     fn a_node_is_named_by_as_much_of_its_id_as_tells_it_from_others() {
-        let mut view = view(2, 2, 2, &[]);
-        let peer = view.nodes[&NodeId(1)].clone();
-        view.nodes = [0xabc1, 0xabc2, 0xabc].map(|id| (NodeId(id), peer.clone())).into();
+        let view = view([0xabc1, 0xabc2, 0xabc]);
         assert_eq!(find(&view, "abc1").unwrap(), NodeId(0xabc1));
         assert_eq!(find(&view, "abc").unwrap(), NodeId(0xabc), "an id in full");
         for (given, status, words) in [
             ("ab", 400, "write more of the id"),
-            ("", 404, "there are abc (10.0.0.1:7421), abc1"),
+            ("", 404, "there are abc (node-abc:7421), abc1"),
             ("9", 404, "no node \"9\""),
         ] {
             let error = find(&view, given).unwrap_err();
@@ -419,7 +425,8 @@ mod tests {
 
     #[test]
     fn who_answers_is_not_lost() {
-        let view = view(3, 3, 3, &[3]);
+        let mut view = view([1, 2, 3]);
+        view.nodes.get_mut(&NodeId(3)).unwrap().health = Health::Down;
         let error = may_be_lost(&view, &Operation::Remove(NodeId(2))).unwrap_err();
         assert_eq!(error.status().as_u16(), 409);
         assert!(may_be_lost(&view, &Operation::Replace { old: NodeId(3), new: NodeId(2) }).is_ok());

@@ -1,9 +1,9 @@
 //! The cluster's status and placement, in the types of the API.
 
 use super::{autopilot, operations};
-use crate::safety;
 use cluster::node::Status;
 use cluster::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
+use cluster::safety;
 use cluster::view::{Health, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;

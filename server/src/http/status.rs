@@ -12,10 +12,10 @@ use crate::app::{App, Phase, VERSION};
 use crate::conditions::{self, Conditions};
 use crate::metrics::plain::plain;
 use crate::namespaces;
-use crate::safety;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
+use cluster::safety;
 use std::sync::Arc;
 
 /// The Prometheus whose API and PromQL this is. Clients choose what they ask by it.

@@ -1,9 +1,10 @@
 //! The node's part in its cluster, read at each scrape.
 
 use crate::app::Database;
-use crate::{process, safety};
+use crate::process;
 use cluster::node::Status;
 use cluster::placement::NodeId;
+use cluster::safety;
 use cluster::transport::{Flow, Kind, Refusal};
 use cluster::view::View;
 use model::clock::{Clock, Doubt};

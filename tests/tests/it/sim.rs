@@ -1,8 +1,8 @@
 //! The simulator (docs/design/simulation.md): seeds, each as often as it takes, and what it must have found before it can be believed.
 
-use tests::sim::operator::Operated;
-use tests::sim::suite::{describe, guarded, run_all};
-use tests::sim::{regressions, run};
+use sim::operator::Operated;
+use sim::suite::{describe, guarded, run_all};
+use sim::{regressions, run};
 
 /// A number from the environment, for longer runs by hand.
 fn setting(name: &str, default: u64) -> u64 {
@@ -56,12 +56,12 @@ fn what_was_found_once_is_not_there_any_more() {
 #[cfg(feature = "planted-bugs")]
 mod planted {
     use cluster::faults::Mistake::*;
-    use storage::faults::Mistake::*;
-    use tests::sim::suite::{
+    use sim::suite::{
         Mistake,
         Mistake::{Cluster, Storage},
         describe, first_catch,
     };
+    use storage::faults::Mistake::*;
 
     const SEEDS_MAX: u64 = 200;
 

@@ -9,7 +9,7 @@ const LAYERS: [&[&str]; 5] = [
     &["model", "api"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
-    &["sarsen", "operator", "xtask"],
+    &["sarsen", "operator", "sim", "xtask"],
     &["tests"],
 ];
 
@@ -20,12 +20,14 @@ const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
 const IMPURE: [&str; 11] =
     ["tokio", "async-std", "smol", "mio", "socket2", "axum", "hyper", "ureq", "reqwest", "chrono", "time"];
 
-/// The folders of the workspace's crates.
+/// The folders of the workspace's crates, from its root.
 pub fn members(metadata: &Value) -> Vec<String> {
-    packages(metadata)
-        .filter_map(|package| package["manifest_path"].as_str()?.rsplit('/').nth(1))
-        .map(String::from)
-        .collect()
+    let folder = |package: &Value| {
+        let manifest =
+            package["manifest_path"].as_str()?.strip_prefix(metadata["workspace_root"].as_str()?)?;
+        Some(manifest.strip_prefix('/')?.strip_suffix("/Cargo.toml")?.to_owned())
+    };
+    packages(metadata).filter_map(folder).collect()
 }
 
 fn packages(metadata: &Value) -> impl Iterator<Item = &Value> {

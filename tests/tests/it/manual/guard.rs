@@ -8,7 +8,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("cargo install ", "a release build takes many minutes"),
     ("cargo xtask test", "it is this suite"),
     ("cargo xtask sim", "it builds with other features; the tests in `sim` run the simulator"),
-    ("cargo run -p tests ", "the same"),
+    ("cargo run -p sim ", "the same"),
     ("cargo xtask bench ", "a long benchmark"),
     ("cargo bench ", "a long benchmark"),
     ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),

@@ -1,9 +1,9 @@
 //! Changes of the cluster that the administrator and the operator ask for.
 
-use crate::sim::clients::Answer;
-use crate::sim::node::{Host, Process};
-use crate::sim::operator::{self, Order};
-use crate::sim::world::Out;
+use crate::clients::Answer;
+use crate::node::{Host, Process};
+use crate::operator::{self, Order};
+use crate::world::Out;
 use cluster::control::ControlError;
 use cluster::jobs::Kind;
 use cluster::node::performer::Performer;

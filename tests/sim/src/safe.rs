@@ -7,9 +7,9 @@
 use super::network::Machine;
 use super::world::Out;
 use cluster::placement::{NodeId, ReplicaState};
+use cluster::safety::{Safety, assess};
 use cluster::view::View;
 use model::Shard;
-use server::safety::{Safety, assess};
 use std::collections::BTreeMap;
 
 /// After such a silence every running node knows that another one is not there. It notices that itself within three seconds, or the leader does, and tells

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 impl World {
     /// A node starts on a machine: its first one, or one in place of another that was removed.
-    pub(super) fn enter(&mut self, machine: Machine) {
+    pub(crate) fn enter(&mut self, machine: Machine) {
         if self.slots[machine].role == Role::Leaving {
             self.wipe(machine);
         }
@@ -30,7 +30,7 @@ impl World {
     }
 
     /// Nodes go, or try it again later.
-    pub(super) fn depart(&mut self, n: usize) {
+    pub(crate) fn depart(&mut self, n: usize) {
         let Departure { machines, how, instead, .. } = self.env.swarm.departures[n].clone();
         let nodes: Vec<NodeId> = machines.iter().filter_map(|&machine| self.env.tenants[machine]).collect();
         if nodes.len() < machines.len() || !self.can_spare(&nodes, how) {
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Another number of copies is wanted. Asked once: another request may just have wanted another one.
-    pub(super) fn replicate(&mut self, to: u8) {
+    pub(crate) fn replicate(&mut self, to: u8) {
         // A draining node has no node to give its copies to when more are wanted.
         let empties =
             |(_, view): &(u64, Arc<View>)| view.nodes.values().any(|peer| peer.state == NodeState::Draining);
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// The machine is off, and what was on its disk is gone.
-    pub(super) fn wipe(&mut self, machine: Machine) {
+    pub(crate) fn wipe(&mut self, machine: Machine) {
         self.stop(machine);
         let slot = &mut self.slots[machine];
         slot.disk = Disk::new(self.env.swarm.disk, Random::new(self.lots.number()));
@@ -119,7 +119,7 @@ impl World {
     }
 
     /// The cluster is told that a node is gone, until it knows.
-    pub(super) fn dismiss(&mut self, node: NodeId, n: usize) {
+    pub(crate) fn dismiss(&mut self, node: NodeId, n: usize) {
         let how = self.env.swarm.departures[n].how;
         if self.env.newest.as_ref().is_some_and(|(_, view)| !view.nodes.contains_key(&node)) {
             return self.dismissed(node, n);
@@ -173,14 +173,14 @@ impl World {
     }
 
     /// Whether every shard can have all its copies without this node, when so many others have come: else it keeps some.
-    pub(super) fn has_room(&self, without: NodeId, coming: usize) -> bool {
+    pub(crate) fn has_room(&self, without: NodeId, coming: usize) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
         let stays = |(node, peer): &(&NodeId, &Peer)| **node != without && peer.state == NodeState::Up;
         view.nodes.iter().filter(stays).count() + coming >= usize::from(view.replication_factor)
     }
 
     /// Whether nothing is lost when these nodes go now, as long as they are members.
-    pub(super) fn spares(&self, nodes: &[NodeId], how: How) -> bool {
+    pub(crate) fn spares(&self, nodes: &[NodeId], how: How) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
         // Others are on their way: it is not known yet what will be left of their shards.
         let mut departing = self.slots.iter().enumerate().filter(|(_, slot)| slot.role == Role::Leaving);

@@ -2,9 +2,9 @@
 
 use super::calls::{Chunks, Target};
 use super::{Act, Process, Timer, address};
-use crate::sim::checks::control::Observed;
-use crate::sim::network::Machine;
-use crate::sim::world::Out;
+use crate::checks::control::Observed;
+use crate::network::Machine;
+use crate::world::Out;
 use bytes::Bytes;
 use cluster::node::Port;
 use cluster::node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};

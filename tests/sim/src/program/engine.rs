@@ -1,12 +1,12 @@
 //! The engine and its threads: syncs that take time, and maintenance.
 
 use super::{DATA, Program};
+use crate::ghost::Ghosted;
+use crate::node::Process;
 use crate::random::mix;
-use crate::sim::ghost::Ghosted;
-use crate::sim::node::Process;
-use crate::sim::swarm::FaultKind;
-use crate::sim::values::rows;
-use crate::sim::world::Out;
+use crate::swarm::FaultKind;
+use crate::values::rows;
+use crate::world::Out;
 use cluster::node::Directory;
 use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
@@ -28,7 +28,7 @@ pub struct Engine {
     syncing: bool,
 }
 
-/// See [`crate::sim::ghost::Owed`].
+/// See [`crate::ghost::Owed`].
 fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>) -> bool {
     let (rots, values, ledger) = (out.env.rots == Some(out.me), &out.env.values, &out.env.ledger);
     move |id, t, found| {

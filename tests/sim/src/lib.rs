@@ -30,6 +30,7 @@ pub mod network;
 pub mod node;
 pub mod operator;
 pub mod program;
+pub mod random;
 pub mod regressions;
 pub mod safe;
 pub mod schedule;

@@ -219,7 +219,7 @@ impl Out<'_> {
 
 /// What a machine is to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// Nothing yet, or nothing any more: it has no data.
     Idle,
     /// A node that belongs to it.
@@ -229,7 +229,7 @@ pub(super) enum Role {
 }
 
 /// A machine and what runs on it.
-pub(super) struct Slot {
+pub(crate) struct Slot {
     pub disk: Disk,
     clock: WallClock,
     pub role: Role,
@@ -248,22 +248,22 @@ pub(super) struct Slot {
 
 /// A whole run.
 pub struct World {
-    pub(super) env: Env,
-    pub(super) slots: Vec<Slot>,
+    pub(crate) env: Env,
+    pub(crate) slots: Vec<Slot>,
     clients: Clients,
     faults: Faults,
-    pub(super) lots: Random,
+    pub(crate) lots: Random,
     /// Machines on which nodes are yet to start in place of others.
-    pub(super) coming: BTreeSet<Machine>,
+    pub(crate) coming: BTreeSet<Machine>,
     /// By departure the nodes that the cluster does not know yet to be gone.
-    pub(super) leaving: BTreeMap<usize, BTreeSet<NodeId>>,
+    pub(crate) leaving: BTreeMap<usize, BTreeSet<NodeId>>,
     /// The simulated operator.
-    pub(super) operator: Operator,
-    pub(super) healed: bool,
+    pub(crate) operator: Operator,
+    pub(crate) healed: bool,
     /// How often something went wrong.
     fault_count: u64,
     /// How many nodes the cluster has forgotten.
-    pub(super) removed: u64,
+    pub(crate) removed: u64,
     /// Good answers to the auditor.
     audited: usize,
 }
@@ -604,7 +604,7 @@ impl World {
         }
     }
 
-    pub(super) fn stop(&mut self, machine: Machine) {
+    pub(crate) fn stop(&mut self, machine: Machine) {
         let slot = &mut self.slots[machine];
         slot.run += 1;
         slot.paused = None;
@@ -614,7 +614,7 @@ impl World {
         slot.disk.replug();
     }
 
-    pub(super) fn start(&mut self, machine: Machine) {
+    pub(crate) fn start(&mut self, machine: Machine) {
         let slot = &mut self.slots[machine];
         if slot.process.is_some() || slot.role == Role::Idle {
             return;
@@ -643,7 +643,7 @@ impl World {
     }
 
     /// Lets the process of a machine do something.
-    pub(super) fn with(&mut self, machine: Machine, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
+    pub(crate) fn with(&mut self, machine: Machine, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
         let slot = &mut self.slots[machine];
         let Some(process) = &mut slot.process else { return };
         slot.clock.set(self.env.schedule.now_ms());
@@ -734,7 +734,7 @@ impl World {
     }
 
     /// The machines that clients may ask. Until everything is well, that includes removed nodes, which may not know of their removal.
-    pub(super) fn open_to_clients(&self) -> Vec<Machine> {
+    pub(crate) fn open_to_clients(&self) -> Vec<Machine> {
         let may = |machine: &Machine| match self.slots[*machine].role {
             Role::Idle => false,
             Role::Serving => true,

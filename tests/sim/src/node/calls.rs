@@ -1,9 +1,9 @@
 //! The simulator's transport: packets between processes, and the calls that are still open.
 
 use super::{Process, Timer, address};
-use crate::sim::checks::served::Served;
-use crate::sim::network::Machine;
-use crate::sim::world::Out;
+use crate::checks::served::Served;
+use crate::network::Machine;
+use crate::world::Out;
 use bytes::Bytes;
 use cluster::node::{Declined, Port, Respond, Serving};
 use cluster::placement::NodeId;

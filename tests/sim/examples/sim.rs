@@ -1,11 +1,15 @@
 //! `cargo xtask sim`: runs seeds of the simulator.
 
 use anyhow::{Result, bail};
+#[cfg(feature = "planted-bugs")]
+use sim::suite::Mistake;
+use sim::suite::{describe, run_all};
 use std::io::Write;
 use std::process::ExitCode;
-#[cfg(feature = "planted-bugs")]
-use tests::sim::suite::Mistake;
-use tests::sim::suite::{describe, run_all};
+
+/// A sixth of a run's time goes to the system's allocator.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> Result<ExitCode> {
     let mut seed = None;
@@ -58,7 +62,7 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
         if only.is_some_and(|only| only != name) {
             continue;
         }
-        match tests::sim::suite::first_catch(mistake, 0..seeds_max) {
+        match sim::suite::first_catch(mistake, 0..seeds_max) {
             Some(report) => {
                 println!("{name}: {} seeds: {}", report.seed + 1, report.violation.unwrap_or_default())
             }
@@ -72,8 +76,8 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
 }
 
 fn one(seed: u64, trace: bool) -> Result<ExitCode> {
-    tests::sim::trace::capture_log();
-    let report = tests::sim::run(seed, trace);
+    sim::trace::capture_log();
+    let report = sim::run(seed, trace);
     if let Some(text) = &report.trace {
         std::io::stdout().write_all(text.as_bytes())?;
     }

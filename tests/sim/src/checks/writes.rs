@@ -1,9 +1,9 @@
 //! What must be so when a write is acknowledged.
 
-use crate::sim::clients::Answer;
-use crate::sim::program::FUTURE_MS;
-use crate::sim::values::Row;
-use crate::sim::world::Out;
+use crate::clients::Answer;
+use crate::program::FUTURE_MS;
+use crate::values::Row;
+use crate::world::Out;
 use cluster::placement::{self, ReplicaState};
 use cluster::quorum::Consistency;
 use cluster::view::View;

@@ -1,9 +1,9 @@
 //! What must be so at every step of a control plane.
 
-use crate::sim::node::{Host, Process};
-use crate::sim::program::DATA;
-use crate::sim::safe::Claim;
-use crate::sim::world::Out;
+use crate::node::{Host, Process};
+use crate::program::DATA;
+use crate::safe::Claim;
+use crate::world::Out;
 use cluster::control::{Controller, NodeFile};
 use cluster::node::performer::Moment;
 use cluster::placement::NodeId;

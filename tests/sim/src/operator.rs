@@ -102,7 +102,7 @@ impl World {
     }
 
     /// It says that it heals this cluster, and says so again in time.
-    pub(super) fn hold_lease(&mut self) {
+    pub(crate) fn hold_lease(&mut self) {
         let machines: Vec<Machine> = self.processes().map(|(at, _)| at).collect();
         if !machines.is_empty() {
             let at = *self.operator.lots.pick(&machines);
@@ -113,7 +113,7 @@ impl World {
     }
 
     /// The operator's turn.
-    pub(super) fn operate(&mut self) {
+    pub(crate) fn operate(&mut self) {
         let Some(step) = self.errand_left().cloned() else { return };
         let is_done = match step {
             Step::Destroy(_) | Step::Away { .. } if self.healed => return self.end_errand(),
@@ -323,7 +323,7 @@ impl World {
     }
 
     /// An answer reaches the operator, or its patience is at an end.
-    pub(super) fn tell_operator(&mut self, number: u64, answer: &Answer) {
+    pub(crate) fn tell_operator(&mut self, number: u64, answer: &Answer) {
         if self.operator.number != number {
             return;
         }

@@ -1,8 +1,8 @@
 //! What must be so of every answer to a reader.
 
-use crate::sim::clients::Answer;
-use crate::sim::values::rows;
-use crate::sim::world::Out;
+use crate::clients::Answer;
+use crate::values::rows;
+use crate::world::Out;
 use cluster::quorum::Consistency;
 use cluster::read::What;
 use cluster::view::View;

@@ -1,8 +1,8 @@
 //! The question that a person has first: is my data safe, and what would lose it?
 
-use cluster::placement::{NodeId, NodeState, Replica, ReplicaState};
-use cluster::quorum::{Consistency, readers};
-use cluster::view::{Health, Peer, View};
+use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
+use crate::quorum::{Consistency, readers};
+use crate::view::{Health, Peer, View};
 use model::Shard;
 
 /// How safe the data of a cluster is, from well to worst.
@@ -247,13 +247,13 @@ pub fn assess(view: &View) -> (Safety, String) {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use cluster::placement::{Change, Domain, Node, Placement, Policy, compute};
+    use crate::placement::{Change, Domain, Node, Placement, Policy, compute};
     use std::num::{NonZeroU8, NonZeroU32};
 
     /// A cluster of `nodes` nodes with 8 shards, of which `holders` hold them and `down` do not answer.
-    pub(crate) fn view(nodes: u128, holders: u128, factor: u8, down: &[u128]) -> View {
+    fn view(nodes: u128, holders: u128, factor: u8, down: &[u128]) -> View {
         let member = |id| Node {
             id: NodeId(id),
             domain: Domain::default(),

@@ -1,7 +1,7 @@
 //! What must be so of a replica's answers to its peers.
 
-use crate::sim::node::Process;
-use crate::sim::world::Out;
+use crate::node::Process;
+use crate::world::Out;
 use bytes::Bytes;
 use cluster::node::Declined;
 use cluster::placement::NodeId;

@@ -2,12 +2,12 @@
 
 use super::READ_TIMEOUT;
 use super::operations::{answer, operate};
-use crate::sim::checks::reads::{self, Found, Wanted};
-use crate::sim::checks::writes::{self, Accepted};
-use crate::sim::clients::{Answer, Operation, Request};
-use crate::sim::node::{Host, Process, perform_read};
-use crate::sim::values::Row;
-use crate::sim::world::Out;
+use crate::checks::reads::{self, Found, Wanted};
+use crate::checks::writes::{self, Accepted};
+use crate::clients::{Answer, Operation, Request};
+use crate::node::{Host, Process, perform_read};
+use crate::values::Row;
+use crate::world::Out;
 use cluster::node::performer::Performer;
 use cluster::node::{Node, ReadOptions, Witness};
 use cluster::quorum::Consistency;
