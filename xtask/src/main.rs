@@ -37,7 +37,7 @@ enum Command {
     Sim(sim::Options),
     /// Fuzzes the decoders of outside bytes (all targets, or those named)
     Fuzz(fuzz::Options),
-    /// Measures ingest against Debian's VictoriaMetrics and Prometheus, in pairs
+    /// Measures ingest, restart, size and queries against Debian's VictoriaMetrics and Prometheus, in pairs
     Bench(bench::Options),
     /// Makes a Debian package, a tarball and container images in target/package
     Package(package::Options),

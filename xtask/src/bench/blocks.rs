@@ -1,0 +1,96 @@
+//! Six hours of samples on disk: their size, and the queries of `tsbench` over them.
+
+use super::server::{Server, System};
+use super::tsbench::{Fleet, SCRAPE_INTERVAL_S};
+use super::{Bench, Table};
+use anyhow::{Context, Result};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// From 2026-01-01, where a block begins.
+const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
+const SCRAPES: u64 = 1_440;
+/// Sarsen merges a shard that has had no new block for ten minutes.
+const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// Writes the samples to every system, and has it put them on disk.
+pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
+    let store = |&system: &System| {
+        let mut server = bench.start("blocks", system)?;
+        bench.tsbench.write(&server, FLEET, 0..SCRAPES)?;
+        match system {
+            System::Sarsen => {
+                server.call("POST", "/drain")?;
+                server.restart()?;
+                table.add("bytes a sample before merging", system, bytes_a_sample(&server)?);
+            }
+            System::Victoria => {
+                server.call("GET", "/internal/force_flush")?;
+                server.call("GET", "/internal/force_merge")?;
+            }
+            // It keeps the last hours in memory, and cannot be told to write them.
+            System::Prometheus => {}
+        }
+        Ok(server)
+    };
+    bench.options.systems.iter().map(store).collect()
+}
+
+pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -> Result<()> {
+    for server in servers.iter_mut().filter(|server| server.system != System::Prometheus) {
+        println!("{:?}: waiting until it has merged its files", server.system);
+        server.wait_until("finish merging", MERGE_WAIT_MAX, Duration::from_secs(1), is_merged)?;
+        table.add("bytes a sample", server.system, bytes_a_sample(server)?);
+    }
+    for system in bench.turns() {
+        let server = servers.iter().find(|server| server.system == system).expect("BUG: all are started");
+        let report = bench.tsbench.query(server, FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S)?;
+        for name in report.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
+            table.add(
+                &format!("{name}, ms"),
+                system,
+                report.figure(&format!("/queries/{name}/latency_ms/p50"))?,
+            );
+        }
+    }
+    Ok(())
+}
+
+fn is_merged(server: &Server) -> Result<bool> {
+    if server.system == System::Victoria {
+        let metrics = server.call("GET", "/metrics")?;
+        return Ok(metrics
+            .lines()
+            .filter(|line| line.starts_with("vm_active_"))
+            .all(|line| line.ends_with(" 0")));
+    }
+    // A block's name begins with its first millisecond. Merged, each shard has one block of the fleet, which begins with it.
+    let names = files(&server.data().join("blocks"))?.into_iter().map(|(name, _)| name);
+    let mut starts = names.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
+    let later = FLEET.start_s + 1..FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
+    Ok(!starts.any(|start_ms| later.contains(&(start_ms / 1_000))))
+}
+
+/// Of samples and index, without logs and caches.
+fn bytes_a_sample(server: &Server) -> Result<f64> {
+    let folders: &[&str] = if server.system == System::Sarsen { &["blocks"] } else { &["data", "indexdb"] };
+    let mut bytes = 0;
+    for folder in folders {
+        bytes += files(&server.data().join(folder))?.iter().map(|(_, len)| len).sum::<u64>();
+    }
+    Ok(bytes as f64 / (FLEET.series * SCRAPES) as f64)
+}
+
+/// Name and length of every file below a folder. A file that is removed meanwhile is left out.
+fn files(dir: &Path) -> Result<Vec<(String, u64)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))?.flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => found.extend(files(&entry.path())?),
+            Ok(metadata) => found.push((entry.file_name().display().to_string(), metadata.len())),
+            Err(_) => {}
+        }
+    }
+    Ok(found)
+}

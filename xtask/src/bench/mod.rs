@@ -1,0 +1,114 @@
+//! `cargo xtask bench`: the same load on Sarsen and its peers, alternating, on fresh folders.
+//!
+//! The load comes from `tsbench`, a harness of its own, which also reads the server's CPU time and memory.
+
+mod blocks;
+mod ingest;
+mod restart;
+mod server;
+mod table;
+mod tsbench;
+
+use crate::process::must;
+use crate::{peers, workspace};
+use anyhow::{Context, Result, ensure};
+use server::{Server, System};
+use std::ffi::OsString;
+use std::fs;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use table::Table;
+use tsbench::Tsbench;
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// The program `tsbench`
+    #[arg(long, value_name = "PATH")]
+    tsbench: PathBuf,
+    /// What to measure
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Part::Ingest])]
+    parts: Vec<Part>,
+    /// How often each system is measured; the tables show medians
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Active series of the part `ingest`
+    #[arg(long, default_value_t = 100_000)]
+    series: u64,
+    /// Its scrapes after the first
+    #[arg(long, default_value_t = 40)]
+    scrapes: u64,
+    /// Connections
+    #[arg(long, default_value_t = 2)]
+    connections: u64,
+    /// Version of remote write
+    #[arg(long, default_value = "v1")]
+    protocol: String,
+    /// Systems to measure, in this order
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [System::Sarsen, System::Victoria, System::Prometheus])]
+    systems: Vec<System>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// CPU time and memory of writes
+    Ingest,
+    /// Memory with a million series, and the start after `kill -9`
+    Restart,
+    /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
+    Blocks,
+}
+
+/// What all parts of one run share.
+struct Bench<'a> {
+    options: &'a Options,
+    tsbench: Tsbench<'a>,
+    home: PathBuf,
+    /// The `PATH` with the peers.
+    path: OsString,
+}
+
+impl Bench<'_> {
+    /// Starts a system on an empty folder.
+    fn start(&self, part: &str, system: System) -> Result<Server> {
+        Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), self.path.clone())
+    }
+
+    /// The systems of all rounds. Every other round is reversed, so that no system always comes first.
+    fn turns(&self) -> impl Iterator<Item = System> {
+        (0..self.options.rounds).flat_map(|round| {
+            let mut systems = self.options.systems.clone();
+            if round % 2 == 1 {
+                systems.reverse();
+            }
+            systems
+        })
+    }
+}
+
+pub fn run(options: &Options) -> Result<ExitCode> {
+    ensure!(
+        options.tsbench.is_file(),
+        "there is no tsbench at {}; build it there first",
+        options.tsbench.display()
+    );
+    let path = peers::ensure()?;
+    must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
+    let bench =
+        Bench { options, tsbench: Tsbench(options), home: workspace::target_dir()?.join("bench"), path };
+    let wants = |part| options.parts.contains(&part);
+    let mut table = Table::new(&options.systems);
+    // The blocks are written first, so that they are merged while the other parts run.
+    let stored = wants(Part::Blocks).then(|| blocks::store(&bench, &mut table)).transpose()?;
+    if wants(Part::Ingest) {
+        ingest::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Restart) {
+        restart::measure(&bench, &mut table)?;
+    }
+    if let Some(servers) = stored {
+        blocks::measure(&bench, servers, &mut table)?;
+    }
+    println!("\n{table}");
+    fs::remove_dir_all(&bench.home).with_context(|| format!("removing {}", bench.home.display()))?;
+    Ok(ExitCode::SUCCESS)
+}

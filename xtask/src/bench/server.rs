@@ -1,0 +1,148 @@
+//! One of the measured systems as a process.
+
+use crate::workspace;
+use anyhow::{Context, Result, bail, ensure};
+use std::ffi::OsString;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+const READY_WAIT_MAX: Duration = Duration::from_secs(300);
+const READY_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum System {
+    Sarsen,
+    Victoria,
+    Prometheus,
+}
+
+/// A server under load. It is killed when this is dropped.
+pub struct Server {
+    pub system: System,
+    dir: PathBuf,
+    port: u16,
+    command: Command,
+    child: Child,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Server {
+    /// Empties the folder, and returns when the system is ready. Peers are found on `path`.
+    pub fn start(system: System, dir: PathBuf, path: OsString) -> Result<Server> {
+        if dir.exists() {
+            fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
+        }
+        fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+        let port = TcpListener::bind("127.0.0.1:0").context("looking for a port")?.local_addr()?.port();
+        let log = fs::File::create(dir.join("log")).context("creating the server's log")?;
+        let mut command = command(system, &dir, port)?;
+        command.env("PATH", path).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let child = command.spawn().with_context(|| format!("starting {system:?}"))?;
+        let mut server = Server { system, dir, port, command, child };
+        server.wait_until_ready()?;
+        Ok(server)
+    }
+
+    /// Kills the process, starts it on the same data, and returns when it is ready.
+    pub fn restart(&mut self) -> Result<()> {
+        self.kill();
+        self.child = self.command.spawn().with_context(|| format!("starting {:?} again", self.system))?;
+        self.wait_until_ready()
+    }
+
+    fn kill(&mut self) {
+        // Fails only if it is gone already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    fn wait_until_ready(&mut self) -> Result<()> {
+        let path = if self.system == System::Victoria { "/health" } else { "/-/ready" };
+        self.wait_until("get ready", READY_WAIT_MAX, READY_PAUSE, |server| {
+            Ok(server.call("GET", path).is_ok())
+        })
+    }
+
+    /// Looks after every `pause` whether the server has done `what`. The error has the server's log.
+    pub fn wait_until(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        pause: Duration,
+        is_done: impl Fn(&Server) -> Result<bool>,
+    ) -> Result<()> {
+        let (began, system, log) = (Instant::now(), self.system, self.dir.join("log"));
+        let text = || fs::read_to_string(&log).unwrap_or_default();
+        while !is_done(self)? {
+            if let Some(status) = self.child.try_wait().context("waiting for the server")? {
+                bail!("{system:?} ended with {status}:\n{}", text());
+            }
+            ensure!(began.elapsed() < limit, "{system:?} does not {what}:\n{}", text());
+            std::thread::park_timeout(pause);
+        }
+        Ok(())
+    }
+
+    /// The body of the answer to a request without one. Any status but 200 is an error.
+    pub fn call(&self, method: &str, path: &str) -> Result<String> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
+        stream.set_read_timeout(Some(READY_WAIT_MAX))?;
+        // Version 1.0 has no chunks, and ends the body by closing.
+        stream.write_all(format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        match answer.split_once("\r\n\r\n") {
+            Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+            _ => bail!("{:?} answers {method} {path} with {answer}", self.system),
+        }
+    }
+
+    pub fn url(&self, path: &str) -> String {
+        format!("http://127.0.0.1:{}{path}", self.port)
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Its data directory.
+    pub fn data(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+}
+
+fn command(system: System, dir: &Path, port: u16) -> Result<Command> {
+    let (data, address) = (dir.join("data").display().to_string(), format!("127.0.0.1:{port}"));
+    // `env` looks the program up on the child's `PATH` and replaces itself by it, so the child's id is the server's.
+    let mut command = Command::new("env");
+    match system {
+        System::Sarsen => command
+            .arg(workspace::sarsen()?)
+            .args(["server", "--data-dir", &data, "--http-listen", &address])
+            .args(["--cluster-listen", "127.0.0.1:0"]),
+        System::Victoria => command
+            .args(["victoria-metrics", "-retentionPeriod=100y", "-loggerLevel=WARN"])
+            .args([format!("-storageDataPath={data}"), format!("-httpListenAddr={address}")])
+            .args(["-search.latencyOffset=0s", "-search.maxSeries=1000000"]),
+        System::Prometheus => {
+            let config = dir.join("prometheus.yml");
+            fs::write(&config, "storage: {tsdb: {out_of_order_time_window: 30m}}\n")
+                .with_context(|| format!("writing {}", config.display()))?;
+            command
+                .args(["prometheus", "--storage.tsdb.retention.time=100y", "--log.level=warn"])
+                .arg("--web.enable-remote-write-receiver")
+                .arg(format!("--config.file={}", config.display()))
+                .args([format!("--storage.tsdb.path={data}"), format!("--web.listen-address={address}")])
+        }
+    };
+    Ok(command)
+}
