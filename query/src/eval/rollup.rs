@@ -206,6 +206,8 @@ impl<'a> Evaluator<'a> {
         let mut notes = Notes::default();
         let mut unchecked = 0;
         let (mut floats, mut histograms) = (0..0, 0..0);
+        // The first window may hold hours of samples, and the following ones move by a few.
+        floats.end = samples.floats.times.partition_point(|&t| t <= windows.ends.start);
         function.begin(samples);
         for step in 0..windows.ends.count {
             let end = windows.ends.at(step);

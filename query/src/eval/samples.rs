@@ -109,7 +109,8 @@ fn known(hint: ResetHint, was_reset: Option<bool>, detail: Detail) -> ResetHint 
 }
 
 fn drop_stale(floats: &mut Track<f64>) {
-    if !floats.values.iter().any(|value| super::is_absent(*value)) {
+    // Without an early end this compares several values at once.
+    if !floats.values.iter().fold(false, |found, value| found | super::is_absent(*value)) {
         return;
     }
     let mut kept = 0;

@@ -363,18 +363,18 @@ fn smoothed(values: &[f64], smoothing: f64, trend: f64) -> Option<f64> {
 }
 
 /// `min_over_time`, `max_over_time`
-pub fn extreme(better: fn(f64, f64) -> bool) -> Prepared {
+pub fn extreme(better: impl Fn(f64, f64) -> bool + Copy + Send + Sync + 'static) -> Prepared {
     sliding(move || Extreme { better, best: 0, seen: 0..0 })
 }
 
 /// Minimum or maximum: remembers the best sample, so only new ones are compared while it stays in the window.
-struct Extreme {
-    better: fn(f64, f64) -> bool,
+struct Extreme<F> {
+    better: F,
     best: usize,
     seen: Range<usize>,
 }
 
-impl Slide for Extreme {
+impl<F: Fn(f64, f64) -> bool + Send> Slide for Extreme<F> {
     fn begin(&mut self, _samples: &Samples) {
         self.seen = 0..0;
     }
@@ -390,13 +390,14 @@ impl Slide for Extreme {
             self.best = window.floats.start;
             next = self.best + 1;
         }
-        for i in next..window.floats.end {
-            if (self.better)(values[i], values[self.best]) || values[self.best].is_nan() {
-                self.best = i;
+        let mut best = values[self.best];
+        for (i, &value) in (next..).zip(&values[next..window.floats.end]) {
+            if (self.better)(value, best) || best.is_nan() {
+                (self.best, best) = (i, value);
             }
         }
         self.seen = window.floats.clone();
-        float(values[self.best])
+        float(best)
     }
 }
 

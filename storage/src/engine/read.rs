@@ -75,9 +75,12 @@ pub(super) fn combine(
     into: &mut Samples,
 ) -> crate::Result<()> {
     into.clear();
+    let are_in_order =
+        || blocks.array_windows().all(|[(a, _), (b, _)]| a.meta().span.max < b.meta().span.min);
     match (head, blocks) {
-        (None, []) => Ok(()),
-        (None, [block]) => places.read(0, block, range, into),
+        (None, _) if are_in_order() => {
+            blocks.iter().enumerate().try_for_each(|(at, block)| places.read(at, block, range, into))
+        }
         (Some(head), []) if !head.has_side() => {
             head.runs(range, into, &mut Vec::new());
             Ok(())
