@@ -149,7 +149,14 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 /// Walks the labels of canonical bytes without looking whether they are UTF-8. Enough to compare them: text is in the order of its bytes.
-struct Pairs<'a>(&'a [u8]);
+pub struct Pairs<'a>(&'a [u8]);
+
+impl<'a> Pairs<'a> {
+    /// The bytes are canonical.
+    pub fn new(canonical: &'a [u8]) -> Pairs<'a> {
+        Pairs(canonical)
+    }
+}
 
 impl<'a> Iterator for Pairs<'a> {
     type Item = (&'a [u8], &'a [u8]);

@@ -45,7 +45,8 @@ use std::task::Waker;
 use writer::{Batch, Home, Run, Writer};
 
 /// When so much is pending, the committing thread is called even if more is about to come, so that the disk does not wait.
-const CALL_BYTES: usize = 128 << 10;
+/// A request with 2,000 new series has half as much, and gets by with one fsync.
+const CALL_BYTES: usize = 1 << 20;
 
 /// How a log is kept.
 #[derive(Clone, Debug)]
@@ -515,7 +516,7 @@ impl Shared {
                 continue;
             }
             state.committing = true;
-            let batch = state.take_batch();
+            let mut batch = state.take_batch();
             let upto = state.appended;
             drop(state);
             let mut leader = Leader { shared: self, finished: false };
@@ -524,6 +525,7 @@ impl Shared {
             let writer = writer.as_mut().expect("BUG: a commit of a log that is only read");
             let result = writer.write(&batch, &mut |info| sealed.push(info));
             let last = SegmentInfo { segment: writer.place().segment, bytes: writer.end() };
+            batch.trim();
             state = self.state.lock();
             leader.finished = true;
             state.committing = false;
@@ -640,6 +642,13 @@ impl State {
 }
 
 impl Batch {
+    /// Gives back memory that a burst or a stalled disk has left, once a batch has needed far less.
+    fn trim(&mut self) {
+        if self.bytes.capacity() > 8 * self.bytes.len().max(16 << 10) {
+            self.bytes.shrink_to(2 * self.bytes.len());
+        }
+    }
+
     /// Whether there is nothing to do: no bytes and no new segment.
     fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.runs.len() <= 1

@@ -194,6 +194,8 @@ impl Engine {
             let mut state = shard.state.lock();
             self.check_writable()?;
             state.head.locate(rows.iter().map(|&index| batch.series[index as usize].id), slots);
+            let new = rows.iter().zip(&*slots).filter(|(_, slot)| slot.is_none());
+            load_labels(batch, new.map(|(&index, _)| &batch.series[index as usize]));
             for (&index, &slot) in rows.iter().zip(&*slots) {
                 self.append_series(&mut state, batch, index, slot, writer, outcomes);
                 if writer.len() >= RECORD_BYTES {
@@ -342,6 +344,14 @@ impl Engine {
             add(counter, u64::from(r.rows));
         }
     }
+}
+
+/// Reads the labels of series that are about to be created. They lie all over the request, and this loop waits for their cache misses together.
+fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>) {
+    const CACHE_LINE: usize = 64;
+    let lines =
+        series.filter(|series| series.checked).flat_map(|series| batch.labels(series).chunks(CACHE_LINE));
+    std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
 /// Gives a series its number in the current generation.

@@ -3,6 +3,8 @@
 //! A label is interned whole, as its bytes in the canonical form of a label set, so that the labels of a series are the
 //! concatenation of its labels' bytes. Each label knows the slots of the series that carry it, in ascending order
 //! because slots are only ever handed out upwards.
+//!
+//! Lists grow by doubling. Smaller steps cost a fifth more time and saved no memory at 100,000 series, because each step leaves a gap in the allocator.
 
 use crate::Result;
 use crate::postings::{self, Values};
@@ -33,15 +35,10 @@ impl Strings {
         u32::try_from(self.ends.len()).expect("BUG: more series or labels than u32 can count")
     }
 
-    fn push(&mut self, string: &[u8]) {
-        if self.bytes.len() + string.len() > self.bytes.capacity() {
-            self.bytes.reserve_exact(string.len() + more(self.bytes.len() + string.len()));
-        }
-        self.bytes.extend_from_slice(string);
-        push(
-            &mut self.ends,
-            u32::try_from(self.bytes.len()).expect("BUG: over 4 GiB of labels in one shard"),
-        );
+    /// Adds the string that `write` appends.
+    fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        write(&mut self.bytes);
+        self.ends.push(u32::try_from(self.bytes.len()).expect("BUG: over 4 GiB of labels in one shard"));
     }
 
     fn memory(&self) -> usize {
@@ -105,20 +102,6 @@ fn split(mut canonical: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// How many labels of the series before are compared with a label. Two series of a target differ in two or three labels in a row at most.
 const NEAR: usize = 4;
 
-/// Room to add to a list of this length. Doubling would leave a quarter to a half of all memory empty. The allocator has four sizes for each
-/// doubling, and this reaches the next.
-fn more(len: usize) -> usize {
-    let step = ((len + 1).next_power_of_two() / 8).max(4);
-    step - len % step
-}
-
-fn push<T>(list: &mut Vec<T>, element: T) {
-    if list.len() == list.capacity() {
-        list.reserve_exact(more(list.len()));
-    }
-    list.push(element);
-}
-
 impl Index {
     /// Adds a series and gives its slot.
     pub fn insert(&mut self, canonical: &[u8]) -> u32 {
@@ -131,17 +114,9 @@ impl Index {
         for &(place, hash, label) in &others {
             numbers[place] = self.intern(hash, label);
         }
-        let mut packed = Vec::with_capacity(64);
-        for &number in &numbers {
-            let slots = &mut self.slots[number as usize];
-            if slots.len() == slots.capacity() {
-                slots.reserve_exact(more(slots.len()));
-            }
-            slots.push(slot);
-            varint::put(&mut packed, number.into());
-        }
+        numbers.iter().for_each(|&number| self.slots[number as usize].push(slot));
         self.postings += numbers.len();
-        self.series.push(&packed);
+        self.series.push(|bytes| numbers.iter().for_each(|&number| varint::put(bytes, number.into())));
         self.last = numbers;
         slot
     }
@@ -180,24 +155,31 @@ impl Index {
         }
         let number = labels.len();
         by_bytes.insert_unique(hash, number, |&n| hasher.hash_one(labels.get(n)));
-        labels.push(label);
-        push(&mut self.slots, Slots::new());
-        let (name, _) = labels::Iter::new(label).next().expect("BUG: a label without a name");
+        labels.push(|bytes| bytes.extend_from_slice(label));
+        self.slots.push(Slots::new());
+        let (name, _) = labels::Pairs::new(label).next().expect("BUG: a label without a name");
         let name = self.intern_name(name);
-        push(&mut self.names[name as usize].labels, number);
+        self.names[name as usize].labels.push(number);
         number
     }
 
-    fn intern_name(&mut self, name: &str) -> u32 {
-        let Index { names, by_name, hasher, .. } = self;
-        let hash = hasher.hash_one(name);
-        if let Some(&number) = by_name.find(hash, |&n| &*names[n as usize].name == name) {
+    fn intern_name(&mut self, name: &[u8]) -> u32 {
+        if let Some(number) = self.find_name(name) {
             return number;
         }
+        let Index { names, by_name, hasher, .. } = self;
         let number = names.len() as u32;
-        by_name.insert_unique(hash, number, |&n| hasher.hash_one(&*names[n as usize].name));
-        names.push(Name { name: name.into(), labels: Vec::new() });
+        by_name.insert_unique(hasher.hash_one(name), number, |&n| {
+            hasher.hash_one(names[n as usize].name.as_bytes())
+        });
+        names.push(Name { name: String::from_utf8_lossy(name).into(), labels: Vec::new() });
         number
+    }
+
+    fn find_name(&self, name: &[u8]) -> Option<u32> {
+        self.by_name
+            .find(self.hasher.hash_one(name), |&n| self.names[n as usize].name.as_bytes() == name)
+            .copied()
     }
 
     /// The canonical bytes of one label.
@@ -246,9 +228,7 @@ impl Index {
 
     /// The numbers of the labels of one name, in the order of their first appearance.
     pub fn labels_of(&self, name: &str) -> &[u32] {
-        let hash = self.hasher.hash_one(name);
-        let found = self.by_name.find(hash, |&n| &*self.names[n as usize].name == name);
-        found.map_or(&[], |&n| &self.names[n as usize].labels)
+        self.find_name(name.as_bytes()).map_or(&[], |n| &self.names[n as usize].labels)
     }
 
     /// The series with this very label.
@@ -267,8 +247,8 @@ impl Index {
         self.labels.memory() + self.series.memory() + self.slots.capacity() * size_of::<Slots>()
             + self.by_bytes.capacity() * 5
             + self.slots.len() * 4
-            // Lists are nine tenths full on average.
-            + self.postings * 40 / 9
+            // Lists are three quarters full on average.
+            + self.postings * 16 / 3
     }
 }
 
