@@ -18,13 +18,14 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// By default jemalloc adds a page to each large allocation: 1.5 MiB for 100,000 series.
+/// By default jemalloc adds a page to each large allocation, has four arenas for each CPU, and lets each thread keep freed buffers of up to 32 KiB.
+/// With 100,000 series these cost 1.5, 0.7 and 0.9 MiB.
 #[expect(
     unsafe_code,
     reason = "jemalloc reads its options from this symbol, a pointer to text that ends in NUL"
 )]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 22] = b"cache_oblivious:false\0";
+static ALLOCATOR_OPTIONS: &[u8; 54] = b"cache_oblivious:false,narenas_ratio:1,tcache_max:1024\0";
 
 fn main() -> ExitCode {
     resolver::use_built_in_sources();

@@ -187,7 +187,7 @@ impl Gather<'_> {
     /// The series with these labels, new or from another place. Equal ids are the same series: the head compares labels
     /// when it creates one.
     fn entry(&mut self, id: SeriesId, labels: impl FnOnce() -> Labels) -> Result<&mut Selected, Error> {
-        let at = match self.by_id.find(id, |at| self.series[at as usize].id == id) {
+        let at = match self.by_id.find(id, |at| self.series[at].id) {
             Some(at) => at as usize,
             None => {
                 if self.series.len() >= self.series_max {
@@ -198,7 +198,7 @@ impl Gather<'_> {
                         got: self.series.len() as u64 + 1,
                     });
                 }
-                self.by_id.insert(id, self.series.len() as u32);
+                self.by_id.insert(id, self.series.len() as u32, |at| self.series[at].id);
                 let labels = if self.with_labels { labels() } else { Labels::default() };
                 self.series.push(Selected { id, labels, head: None, blocks: Vec::new() });
                 self.series.len() - 1

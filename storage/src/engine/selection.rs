@@ -82,9 +82,9 @@ impl Found {
             bytes.clear();
             cursor.bytes(number, &mut bytes)?;
             let id = key.id(&bytes);
-            let at = self.by_id.find(id, |at| self.series[at as usize].0 == id).unwrap_or_else(|| {
+            let at = self.by_id.find(id, |at| self.series[at].0).unwrap_or_else(|| {
                 let at = self.series.len() as u32;
-                self.by_id.insert(id, at);
+                self.by_id.insert(id, at, |at| self.series[at].0);
                 self.series.push((id, Labels::from_canonical(&bytes)));
                 at
             });

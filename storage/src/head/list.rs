@@ -5,7 +5,7 @@
 use super::series::Series;
 use std::ops::{Index, IndexMut};
 
-/// Series in a piece: 8 KiB, which jemalloc gives without a remainder. It adds a page to what is 16 KiB or longer.
+/// Series in a piece: 8 KiB, which jemalloc gives without a remainder.
 const PIECE: usize = 64;
 
 /// Series, by slot.

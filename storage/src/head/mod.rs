@@ -58,7 +58,7 @@ impl Head {
     /// The slot of a series.
     #[inline]
     pub fn find(&self, id: SeriesId) -> Option<u32> {
-        self.table.find(id, |slot| self.series[slot as usize].id == id)
+        self.table.find(id, |slot| self.series[slot].id)
     }
 
     /// Replaces `slots` with those of many series, `None` for a series that is not there.
@@ -87,7 +87,7 @@ impl Head {
     pub fn create(&mut self, id: SeriesId, canonical: &[u8]) -> u32 {
         let slot = self.index.insert(canonical);
         self.series.push(Series::new(id));
-        self.table.insert(id, slot);
+        self.table.insert(id, slot, |slot| self.series[slot].id);
         slot
     }
 
