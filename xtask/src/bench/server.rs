@@ -43,7 +43,8 @@ impl Server {
         }
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let port = TcpListener::bind("127.0.0.1:0").context("looking for a port")?.local_addr()?.port();
-        let log = fs::File::create(dir.join("log")).context("creating the server's log")?;
+        let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log"));
+        let log = log.context("opening the server's log")?;
         let mut command = command(system, &dir, port)?;
         command.env("PATH", path).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| format!("starting {system:?}"))?;
