@@ -145,6 +145,7 @@ struct State {
     /// By operation and path. Paths are text here: comparing them part by part was a fifth of a simulation's time.
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
+    bytes_read: u64,
     lots: Lots,
 }
 
@@ -160,7 +161,8 @@ impl<V: Vfs> FaultVfs<V> {
     }
 
     fn with(inner: V, seed: u64, after_failed_sync: Box<AfterFailedSync>) -> FaultVfs<V> {
-        let state = State { rules: Vec::new(), calls: HashMap::new(), injected: 0, lots: Lots(seed) };
+        let state =
+            State { rules: Vec::new(), calls: HashMap::new(), injected: 0, bytes_read: 0, lots: Lots(seed) };
         FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
     }
 
@@ -177,6 +179,11 @@ impl<V: Vfs> FaultVfs<V> {
     /// How many faults there were.
     pub fn injected(&self) -> u64 {
         self.plan.state.lock().injected
+    }
+
+    /// How many bytes all reads have asked for.
+    pub fn bytes_read(&self) -> u64 {
+        self.plan.state.lock().bytes_read
     }
 
     /// How often an operation was called, whatever became of it, on paths that contain `part`.
@@ -213,7 +220,10 @@ impl Plan {
     /// The same for an operation on some bytes of the file.
     fn fault_at(&self, operation: Operation, path: &Path, bytes: Range<u64>) -> Option<(Fault, u64)> {
         let mut state = self.state.lock();
-        let State { rules, calls, injected, lots } = &mut *state;
+        let State { rules, calls, injected, bytes_read, lots } = &mut *state;
+        if operation == Operation::Read {
+            *bytes_read += bytes.end - bytes.start;
+        }
         count(calls, operation, path.as_os_str());
         let mut found = None;
         for rule in rules {

@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
-use disk::{CrashVfs, RealVfs, Vfs};
+use disk::{CrashVfs, FaultVfs, RealVfs, Vfs};
 use model::{Digest, Labels, Replica, Shard, TimeRange};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -224,18 +224,22 @@ fn a_crash_leaves_the_merged_blocks_or_the_one_that_came_of_them() {
     );
 }
 
-/// Five years of windows of two hours. `SARSEN_TEST_SHARDS=64` makes it the size of a node.
+/// Five years of windows of two hours in one shard. The benchmark `years` has all 64.
 #[test]
 fn five_years_are_a_few_thousand_files_and_every_sample_is_written_three_times() {
-    let shards = std::env::var("SARSEN_TEST_SHARDS").map_or(1, |shards| shards.parse().expect("a number"));
-    let memory = Path::new("/dev/shm");
-    let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
-    let mut world = world(Arc::new(RealVfs), shards);
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let vfs = FaultVfs::new(RealVfs);
+    let mut world = world(Arc::new(vfs.clone()), 1);
     world.options.dir = dir.path().to_owned();
     let windows = 5 * 365 * 12;
     let engine = world.open();
-    let series: Vec<Labels> = (0..3 * shards).map(|i| labels("m", i)).collect();
-    let (mut most, mut merged) = (0, 0);
+    let series: Vec<Labels> = (0..3).map(|i| labels("m", i)).collect();
+    let bytes_of_last_hour = |now: i64| {
+        let before = vfs.bytes_read();
+        assert_eq!(read(&engine, &[], TimeRange::new(now - WINDOW / 2, now)).len(), series.len());
+        vfs.bytes_read() - before
+    };
+    let (mut most, mut first_hour) = (0, 0);
     for window in 0..windows {
         world.set_now((window + 1) * WINDOW);
         let batch = series.iter().fold(Rows::default(), |batch, labels| {
@@ -244,17 +248,21 @@ fn five_years_are_a_few_thousand_files_and_every_sample_is_written_three_times()
         });
         assert_eq!(batch.append(&engine).rejected, []);
         engine.flush_all().unwrap();
-        merged += engine.compact(&mut || true).unwrap().merged;
+        engine.compact(&mut || true).unwrap();
         most = most.max(engine.stats().blocks);
+        if window == 0 {
+            first_hour = bytes_of_last_hour(WINDOW);
+        }
     }
     engine.maintain().unwrap();
-    let stats = engine.stats();
+    let (stats, last_hour) = (engine.stats(), bytes_of_last_hour(windows * WINDOW));
     let written = (stats.flushed_bytes + stats.merged_bytes) as f64 / stats.flushed_bytes as f64;
-    println!(
-        "{shards} shards: {most} blocks at most, {merged} merged, {written:.2} bytes written for each that was flushed"
+    assert!(64 * most <= 6_000, "{most} blocks");
+    assert!(written <= 3.5, "{written} bytes written for each that was flushed");
+    assert!(
+        last_hour <= first_hour * 5 / 4,
+        "the first hour took {first_hour} bytes, and the last {last_hour}"
     );
-    assert!(most <= 94 * u64::from(shards), "{most} blocks");
-    assert!(written <= 3.5, "{written}");
     engine.close().unwrap();
     drop(engine);
     let engine = world.open();

@@ -1,84 +1,23 @@
 //! A copy of all shards is filled from two others, engine to engine: real files, real messages, no network.
 
+use crate::engines::{CLUSTER, SHARDS, WINDOWS, digests, nodes, open, two_copies, write};
 use cluster::bootstrap::{Bootstrap, Effect, Event, Filled, Options, Report, perform, serve};
 use cluster::machine::{Machine, Now};
-use cluster::placement::{Change, Node, NodeId, NodeState, Placement, Policy, compute};
+use cluster::placement::{Change, NodeId};
 use cluster::view::View;
-use disk::{CrashVfs, RealVfs, Vfs};
-use model::{Batch, BatchSeries, Labels, Replica, Shard, Sink, TimeRange, Timestamp};
+use disk::{CrashVfs, RealVfs};
+use model::Shard;
 use std::collections::VecDeque;
-use std::num::{NonZeroU8, NonZeroU32};
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use storage::{Engine, Identity};
+use storage::Engine;
 
-const SHARDS: u32 = 4;
-const HOUR: i64 = 3_600_000;
-const NOW: i64 = 1_700_000_000_000 / (2 * HOUR) * 2 * HOUR;
-const WINDOWS: i64 = 6;
 const ME: u128 = 3;
-
-fn open(vfs: Arc<dyn Vfs>, dir: &Path, node: u128) -> Arc<Engine> {
-    let drawn = AtomicU64::new(0);
-    // A restart must not draw the same ids again.
-    let run = u128::from(vfs.unique());
-    let random = move || u128::from(drawn.fetch_add(1, Relaxed) + 1) ^ node << 120 ^ run << 40;
-    let mut options = storage::Options::new(dir, random);
-    options.identity = Some(Identity { cluster: 7, node, disk: node, shards: SHARDS });
-    options.disk_reserve_bytes = 0;
-    options.wal = disk::log::Options { segment_bytes: 1 << 20, preallocate: false, ..Default::default() };
-    Engine::open(vfs, options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()
-}
-
-/// Values that do not compress.
-fn noise(series: u64, t: i64) -> u64 {
-    let mixed = (t as u64 ^ series << 44).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    (mixed ^ mixed >> 31).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 2
-}
-
-/// Rows of these windows to all series.
-fn write(engine: &Engine, windows: std::ops::Range<i64>, step: i64) {
-    let mut batch = Batch::default();
-    for series in 0..40u64 {
-        let labels = Labels::from_pairs([("__name__", "m"), ("i", &series.to_string())]).unwrap();
-        let (labels_at, floats_at) = (batch.bytes.len() as u32, batch.timestamps.len() as u32);
-        batch.bytes.extend_from_slice(labels.as_bytes());
-        let first = NOW - 2 * HOUR * (WINDOWS - windows.start);
-        for t in (first..NOW - 2 * HOUR * (WINDOWS - windows.end)).step_by(step as usize) {
-            batch.timestamps.push(t);
-            batch.values.push(noise(series, t));
-        }
-        batch.series.push(BatchSeries {
-            id: engine.key().id(labels.as_bytes()),
-            checked: true,
-            labels_at,
-            labels_len: labels.as_bytes().len() as u32,
-            floats_at,
-            floats_len: batch.timestamps.len() as u32 - floats_at,
-            histograms_at: 0,
-            histograms_len: 0,
-        });
-    }
-    assert!(engine.append(&Arc::new(batch), None).unwrap().rejected.is_empty());
-    engine.commit().unwrap();
-}
 
 /// Three nodes, a copy of everything at two of them, and a third that makes one.
 fn view(me: u128) -> View {
-    let node = |id: u128| Node {
-        id: NodeId(id),
-        domain: format!("zone-{id}").parse().unwrap(),
-        capacity: NonZeroU32::MIN,
-        state: NodeState::Up,
-    };
-    let nodes: Vec<Node> = (1..=3).map(node).collect();
-    let policy = Policy { replication_factor: NonZeroU8::new(2).unwrap(), shards: SHARDS };
-    let empty = Placement::empty(SHARDS).unwrap();
-    let two = empty.adopt(&compute(&empty, &nodes[..2], &policy).unwrap());
     let begin = |shard: u32| Change::Begin { shard: Shard(shard as u16), from: None, to: Some(NodeId(ME)) };
-    let placement = two.change(&(0..SHARDS).map(begin).collect::<Vec<_>>()).unwrap();
-    View::at_rest(7, NodeId(me), &nodes, 3, placement)
+    let placement = two_copies().change(&(0..SHARDS).map(begin).collect::<Vec<_>>()).unwrap();
+    View::at_rest(CLUSTER, NodeId(me), &nodes(3), 3, placement)
 }
 
 /// Fills all shards of `to`, or goes on until so many events have happened.
@@ -110,10 +49,6 @@ fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, c
         }
     }
     (filled, bootstrap.progress())
-}
-
-fn digests(engine: &Engine) -> Vec<model::Digest> {
-    (0..SHARDS as u16).map(|shard| engine.digest(Shard(shard), TimeRange::ALL).unwrap()).collect()
 }
 
 /// Two engines with the same rows in blocks of their own; of the last window each has only what the log has.

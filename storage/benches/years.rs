@@ -1,0 +1,94 @@
+//! Years of two-hour windows under an accelerated clock: what grows with the age of a node's data, and what does not.
+//!
+//! `cargo bench -p storage --bench years -- [years] [shards]`. The files lie in memory where the machine has `/dev/shm`, since a real disk would
+//! sync for hours. The allocator is the server's.
+#![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
+
+mod fleet;
+
+use model::{Matcher, Samples, Selection, Sink, Source, TimeRange, Timestamp};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+use storage::{Engine, Options};
+
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+const HOUR: i64 = 3_600_000;
+const WINDOW: i64 = 2 * HOUR;
+const FIRST: i64 = 1_700_000_000_000 / WINDOW * WINDOW;
+/// Few series and scrapes keep the run short. So many series leave hardly a shard empty.
+const SERIES_OF_SHARD: usize = 5;
+const SCRAPES: i64 = 8;
+
+static NOW: AtomicI64 = AtomicI64::new(FIRST);
+
+fn open(dir: &Path, shards: u32) -> Arc<Engine> {
+    static DRAWN: AtomicU64 = AtomicU64::new(1);
+    let mut options = Options::new(dir, || DRAWN.fetch_add(1, Relaxed).into());
+    (options.shards, options.compaction_quiet_ms, options.disk_reserve_bytes) = (shards, 0, 0);
+    // Each flush begins a segment, and memory is slow to reserve.
+    options.wal.preallocate = false;
+    // The cache has a bound of its own, which would hide all other growth.
+    options.block_cache_bytes = 4 << 20;
+    Engine::open(Arc::new(disk::RealVfs), options, Arc::new(|| Timestamp(NOW.load(Relaxed))), &|_| ())
+        .unwrap()
+}
+
+/// The best of many reads of one metric over the last hour, in microseconds.
+fn last_hour_us(engine: &Engine) -> f64 {
+    let range = TimeRange::new(NOW.load(Relaxed) - HOUR, NOW.load(Relaxed));
+    let matchers = vec![Matcher::equal("__name__", "node_metric_family_0_total")];
+    let selection = Selection { matchers, range, series_max: usize::MAX, shards: None };
+    let read = |_| {
+        let (began, mut samples) = (Instant::now(), Samples::default());
+        let set = engine.select(&selection).unwrap();
+        (0..set.len()).for_each(|index| set.read(index, range, &mut samples).unwrap());
+        assert!(!samples.is_empty());
+        began.elapsed().as_secs_f64() * 1e6
+    };
+    (0..200).map(read).fold(f64::MAX, f64::min)
+}
+
+fn main() {
+    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    let windows_of_year = if std::env::args().any(|a| a == "--bench") { 365 * 12 } else { 4 };
+    let mut numbers = std::env::args().filter_map(|a| a.parse::<u32>().ok());
+    let (years, shards) = (numbers.next().unwrap_or(5), numbers.next().unwrap_or(64));
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut engine = open(dir.path(), shards);
+    let mut batch = Arc::new(fleet::batch(engine.key(), 0..SERIES_OF_SHARD * shards as usize));
+    let (mut blocks_max, mut flushed, mut merged) = (0, 0, 0);
+    println!(
+        "| year | most blocks | maps | bytes written for each flushed | memory, MiB | last hour, µs | start, s |"
+    );
+    for year in 1..=years {
+        for _ in 0..windows_of_year {
+            for _ in 0..SCRAPES {
+                let (rows, t) = (Arc::make_mut(&mut batch), NOW.fetch_add(WINDOW / SCRAPES, Relaxed));
+                rows.timestamps.fill(t);
+                rows.values
+                    .iter_mut()
+                    .zip(1..)
+                    .for_each(|(bits, i)| *bits = ((t % 9973 * i) as f64).to_bits());
+                assert!(engine.append(&batch, None).unwrap().rejected.is_empty());
+            }
+            engine.flush_all().unwrap();
+            engine.compact(&mut || true).unwrap();
+            blocks_max = blocks_max.max(engine.stats().blocks);
+        }
+        let stats = engine.stats();
+        (flushed, merged) = (flushed + stats.flushed_bytes, merged + stats.merged_bytes);
+        let (memory, read_us) = (fleet::memory_mib(), last_hour_us(&engine));
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap().lines().count();
+        drop(engine);
+        let began = Instant::now();
+        engine = open(dir.path(), shards);
+        let (start_s, written) = (began.elapsed().as_secs_f64(), (flushed + merged) as f64 / flushed as f64);
+        println!(
+            "| {year} | {blocks_max} | {maps} | {written:.2} | {memory:.0} | {read_us:.0} | {start_s:.2} |"
+        );
+    }
+}

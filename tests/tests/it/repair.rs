@@ -1,0 +1,103 @@
+//! Repair between a copy whose blocks are merged and one whose blocks are not, engine to engine.
+
+use crate::engines::{CLUSTER, NOW, WINDOWS, digests, nodes, open, two_copies, write};
+use cluster::machine::{Machine, Now};
+use cluster::placement::NodeId;
+use cluster::repair::{Effect, Event, Options, Progress, Repair, perform, serve};
+use cluster::view::View;
+use disk::{CrashVfs, FaultVfs};
+use model::Timestamp;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use storage::Engine;
+
+/// Eight days, which both copies have. The last two count as recent.
+const SHARED: Range<i64> = WINDOWS - 98..WINDOWS - 2;
+
+struct Copy {
+    view: View,
+    disk: FaultVfs<CrashVfs>,
+    engine: Arc<Engine>,
+}
+
+impl Copy {
+    /// A node that has just started on these windows, so that it remembers no digest and no page.
+    fn of(node: u128, is_merged: bool) -> Copy {
+        let disk = FaultVfs::new(CrashVfs::new());
+        let start = || open(Arc::new(disk.clone()), "/data".as_ref(), node);
+        let engine = start();
+        for window in SHARED {
+            write(&engine, window..window + 1, 60_000);
+            engine.flush_all().unwrap();
+        }
+        if is_merged {
+            engine.compact(&mut || true).unwrap();
+            engine.maintain().unwrap();
+        }
+        engine.close().unwrap();
+        drop(engine);
+        let view = View::at_rest(CLUSTER, NodeId(node), &nodes(2), 2, two_copies());
+        Copy { view, engine: start(), disk }
+    }
+
+    /// Runs repair for as long as every round takes to be due, of recent and of old windows.
+    fn pull_from(&self, peer: &Copy) -> Progress {
+        let options = Options::default();
+        let mut repair = Repair::new(options, 0);
+        let (mut events, mut effects) =
+            (VecDeque::from([Event::View(Arc::new(self.view.clone()))]), Vec::new());
+        for ms in (0..=2 * options.old_interval_ms).step_by(options.recent_interval_ms as usize) {
+            events.push_back(Event::Tick);
+            while let Some(event) = events.pop_front() {
+                repair.step(Now { ms, wall: Timestamp(NOW + 3_600_000) }, event, &mut effects);
+                for effect in effects.drain(..) {
+                    match effect {
+                        Effect::Ask { token, request, .. } => {
+                            let mut answer = |reply: Vec<u8>| {
+                                events.push_back(Event::Answer { token, reply: reply.into() })
+                            };
+                            serve(&peer.view, &*peer.engine, self.view.me, &request, &mut answer).unwrap();
+                        }
+                        Effect::Work { token, local } => {
+                            events.push_back(Event::Done { token, done: perform(&*self.engine, local) });
+                        }
+                        Effect::Report(_) | Effect::Log { .. } => {}
+                    }
+                }
+            }
+        }
+        repair.progress(Now::at(0))
+    }
+}
+
+/// Both copies pull. Gives the rows that each has gained, and the bytes that each has read from its disk.
+fn repair([a, b]: &[Copy; 2]) -> ([u64; 2], [u64; 2]) {
+    let before = [a, b].map(|copy| copy.disk.bytes_read());
+    let pulls = [a.pull_from(b), b.pull_from(a)];
+    assert!(pulls.iter().all(|pull| pull.compared > 0 && pull.failed == 0), "{pulls:?}");
+    let read = [a.disk.bytes_read() - before[0], b.disk.bytes_read() - before[1]];
+    assert_eq!(digests(&a.engine), digests(&b.engine));
+    (pulls.map(|pull| pull.appended), read)
+}
+
+#[test]
+fn a_merged_copy_and_an_unmerged_one_repair_each_other_without_reading_old_data() {
+    let copies = [Copy::of(1, true), Copy::of(2, false)];
+    let [merged, plain] = &copies;
+    assert!(4 * merged.engine.stats().blocks < plain.engine.stats().blocks);
+    assert_eq!(repair(&copies), ([0, 0], [0, 0]), "equal copies");
+
+    // Each has a new window that the other lacks.
+    write(&merged.engine, WINDOWS - 2..WINDOWS - 1, 60_000);
+    write(&plain.engine, WINDOWS - 1..WINDOWS, 60_000);
+    assert_eq!(repair(&copies), ([40 * 120; 2], [0, 0]), "rows in memory");
+
+    // Late rows lie in the middle of a merged block. Only the blocks of that time are read.
+    write(&plain.engine, SHARED.start + 40..SHARED.start + 41, 30_000);
+    let (gained, read) = repair(&copies);
+    let stored = copies.each_ref().map(|copy| copy.engine.stats().block_bytes);
+    println!("{read:?} of {stored:?} bytes were read");
+    assert_eq!(gained, [40 * 120, 0]);
+    assert!(read[0] < stored[0] / 5 && read[1] < stored[1] / 50, "{read:?} of {stored:?} bytes were read");
+}
