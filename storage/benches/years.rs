@@ -1,7 +1,7 @@
 //! Years of two-hour windows under an accelerated clock: what grows with the age of a node's data, and what does not.
 //!
 //! `cargo bench -p storage --bench years -- [years] [shards]`. The files lie in memory where the machine has `/dev/shm`, since a real disk would
-//! sync for hours. The allocator is the server's.
+//! sync for hours.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
 mod fleet;
@@ -76,13 +76,19 @@ fn main() {
                 assert!(engine.append(&batch, None).unwrap().rejected.is_empty());
             }
             engine.flush_all().unwrap();
-            engine.compact(&mut || true).unwrap();
             blocks_max = blocks_max.max(engine.stats().blocks);
+            if engine.compact(&mut || true).unwrap().merged > 0 {
+                // This removes the files that were merged.
+                engine.maintain().unwrap();
+            }
         }
         let stats = engine.stats();
         (flushed, merged) = (flushed + stats.flushed_bytes, merged + stats.merged_bytes);
         let (memory, read_us) = (fleet::memory_mib(), last_hour_us(&engine));
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap().lines().count();
+        let list = |dir: &Path| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+        let files = list(&dir.path().join("blocks/default")).flat_map(|shard| list(&shard)).count();
+        assert_eq!(files as u64, stats.blocks, "files are left over");
         drop(engine);
         let began = Instant::now();
         engine = open(dir.path(), shards);
