@@ -40,4 +40,6 @@ pub const ALL: &[Regression] = &[
     ("a voter that was away elects a node that joined meanwhile", 13420),
     // Of four voters, the leaving one was dead and another was removed.
     ("a leaving voter loses its vote before a spare one", 19098),
+    // The checks expected it to be dropped, although the factor was 5 and three nodes were left.
+    ("a lost node keeps a copy that no other node can take", 34879),
 ];

@@ -85,12 +85,12 @@ pub fn unequal(world: &World) -> Option<String> {
     }
     for number in 0..view.shards() {
         let shard = Shard(number as u16);
-        let replicas = view.placement.replicas(shard);
+        let replicas = copies_of(view, shard);
         if view.placement.phase(shard) != Phase::Settled || replicas.len() != copies {
             return Some(format!("shard {number} should have {copies} copies and not move: {replicas:?}"));
         }
         let mut first = None;
-        for replica in view.placement.replicas(shard) {
+        for replica in replicas {
             let Some((machine, process)) = processes.iter().find(|(_, process)| process.id() == replica.node)
             else {
                 return Some(format!("shard {number} is placed on a node that is not there"));
@@ -113,6 +113,14 @@ pub fn unequal(world: &World) -> Option<String> {
         }
     }
     misplaced(view)
+}
+
+/// The copies that must be there in the end. A lost node stays listed while there are too few other nodes, since it may return.
+fn copies_of(view: &View, shard: Shard) -> Vec<&cluster::placement::Replica> {
+    let is_lost = |peer: &Peer| peer.state == NodeState::Lost;
+    let is_short = view.nodes.values().filter(|peer| !is_lost(peer)).count() < view.replication_factor.into();
+    let is_awaited = |node: &NodeId| is_short && view.nodes.get(node).is_some_and(is_lost);
+    view.placement.replicas(shard).iter().filter(|replica| !is_awaited(&replica.node)).collect()
 }
 
 /// A shard whose copies are not where they should be.
@@ -298,7 +306,7 @@ pub fn content(world: &World) -> Result<(), String> {
     for number in 0..view.shards() {
         let shard = Shard(number as u16);
         let mut first: Option<(usize, BTreeMap<u16, Samples>)> = None;
-        for replica in view.placement.replicas(shard) {
+        for replica in copies_of(view, shard) {
             let there = processes.iter().find(|(_, process)| process.id() == replica.node);
             let Some((machine, engine)) =
                 there.and_then(|(machine, process)| Some((*machine, process.replica()?)))
