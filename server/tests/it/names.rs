@@ -35,7 +35,18 @@ const OTHERS: [(&str, &[&str]); 11] = [
     ("the simulation", &["seed", "seeds", "first", "planted", "plant", "trace"]),
     (
         "the benchmarks and the tests' Kubernetes",
-        &["bench", "first-step", "pid", "prebuild", "repetitions", "rounds", "series", "settle", "steps"],
+        &[
+            "bench",
+            "first-step",
+            "parts",
+            "pid",
+            "prebuild",
+            "repetitions",
+            "series",
+            "settle",
+            "steps",
+            "systems",
+        ],
     ),
 ];
 
