@@ -4,7 +4,7 @@
 //! concatenation of its labels' bytes. Each label knows the slots of the series that carry it, in ascending order
 //! because slots are only ever handed out upwards.
 //!
-//! Lists grow by doubling. Smaller steps cost a fifth more time and saved no memory at 100,000 series, because each step leaves a gap in the allocator.
+//! Lists grow by doubling. Smaller steps make an insert a fifth slower, and save less than 1 MiB at 100,000 series.
 
 use crate::Result;
 use crate::postings::{self, Values};
@@ -172,7 +172,8 @@ impl Index {
         by_name.insert_unique(hasher.hash_one(name), number, |&n| {
             hasher.hash_one(names[n as usize].name.as_bytes())
         });
-        names.push(Name { name: String::from_utf8_lossy(name).into(), labels: Vec::new() });
+        let name = str::from_utf8(name).expect("BUG: label bytes are not UTF-8");
+        names.push(Name { name: name.into(), labels: Vec::new() });
         number
     }
 
