@@ -313,7 +313,7 @@ impl Controller {
         let candidate = |(id, node): (&NodeId, &Node)| Candidate {
             member: node.member,
             incarnation: node.incarnation,
-            zone: node.profile.zone.segments().to_vec(),
+            zone: node.profile.zone.clone(),
             gone: node.state == NodeState::Gone,
             lost: node.state == NodeState::Lost,
             leaves: node.state == NodeState::Draining && !state.placement().is_held_by(*id),

@@ -775,33 +775,26 @@ impl Controller {
             self.watch.retain(|node| state.nodes().contains_key(&node));
         }
         let leads = self.leads();
-        let health = |id: NodeId| match id == self.file.node {
-            true => Health::Up,
-            false => self.watch.shown(self.now_ms, id, leads, &self.options),
-        };
-        let report = |id: NodeId| match id == self.file.node {
-            true => self.report,
-            false => self.watch.report_of(id, leads),
+        let shown = |id: NodeId| {
+            let (health, report) = match id == self.file.node {
+                true => (Health::Up, self.report),
+                false => self.watch.shown(self.now_ms, id, leads, &self.options),
+            };
+            (health, report.is_read_only(), report.damage > 0)
         };
         let same = |view: &Arc<View>| {
-            view.nodes.iter().all(|(id, peer)| {
-                let (told, report) = ((peer.is_read_only, peer.is_damaged), report(*id));
-                peer.health == health(*id) && told == (report.is_read_only(), report.damage > 0)
-            })
+            view.nodes
+                .iter()
+                .all(|(id, peer)| (peer.health, peer.is_read_only, peer.is_damaged) == shown(*id))
         };
         if !self.stale && self.view.as_ref().is_some_and(same) {
             return;
         }
-        let peer = |id: NodeId, node: &crate::state::Node| Peer {
-            address: node.profile.address.clone(),
-            http_address: node.profile.http_address.clone(),
-            zone: node.profile.zone.clone(),
-            capacity: node.profile.capacity,
-            state: node.state,
-            health: health(id),
-            is_read_only: report(id).is_read_only(),
-            is_damaged: report(id).damage > 0,
-            starts: node.profile.starts,
+        let peer = |id: NodeId, node: &crate::state::Node| {
+            let (health, is_read_only, is_damaged) = shown(id);
+            let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
+            let state = node.state;
+            Peer { address, http_address, zone, capacity, state, health, is_read_only, is_damaged, starts }
         };
         let nodes = state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
         let view = View {

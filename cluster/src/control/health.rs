@@ -68,176 +68,212 @@ pub struct Copies {
 /// Copies whose progress one node tells.
 pub const COPIES_MAX: usize = 1024;
 
-/// The memory of it.
+/// What this node knows of the liveness of all nodes.
 #[derive(Default)]
 pub(super) struct Watch {
-    /// The last heartbeats, as far as this node leads.
-    beats: BTreeMap<NodeId, (u64, Beat)>,
-    /// And what came with them.
-    tidings: BTreeMap<NodeId, Tidings>,
-    /// Since when it leads.
+    nodes: BTreeMap<NodeId, Signs>,
+    /// Since when this node leads.
     since_ms: u64,
-    /// How many nodes hear each node, at the last count.
-    heard: BTreeMap<NodeId, Heard>,
-    /// What the leader last told.
-    told: BTreeMap<NodeId, Sighting>,
-    /// When this node last saw each peer, and whether it has lost it since.
-    seen: BTreeMap<NodeId, (u64, bool)>,
-    /// At which tick that was. Ticks are this process's own: while it does not run, no peer counts as silent.
-    heard_at: BTreeMap<NodeId, u64>,
+    /// Ticks are this process's own: while it does not run, no peer counts as silent.
     ticks: u64,
 }
 
+/// The signs of life of one node.
+#[derive(Default)]
+struct Signs {
+    /// Its last heartbeat to this node as the leader, and when that came.
+    beat: Option<(u64, Beat)>,
+    /// What came with that heartbeat.
+    tidings: Tidings,
+    /// How many nodes hear it, at the last count.
+    heard: Heard,
+    /// What the leader last told of it.
+    told: Option<Sighting>,
+    /// When this node last saw it, and whether the connection was lost since.
+    seen: Option<(u64, bool)>,
+    /// The tick at which its last message came.
+    heard_at: Option<u64>,
+}
+
+/// A node of which nothing is known.
+static NO_SIGNS: Signs = Signs {
+    beat: None,
+    tidings: Tidings { copies: Copies { complete: Vec::new(), progress: Vec::new() }, sees: Vec::new() },
+    heard: Heard { by: 0, of: 0 },
+    told: None,
+    seen: None,
+    heard_at: None,
+};
+
 impl Watch {
+    fn of(&self, node: NodeId) -> &Signs {
+        self.nodes.get(&node).unwrap_or(&NO_SIGNS)
+    }
+
+    fn of_mut(&mut self, node: NodeId) -> &mut Signs {
+        self.nodes.entry(node).or_default()
+    }
+
     /// This node leads from now on: every peer has the full time to be heard of.
     pub fn lead(&mut self, now_ms: u64) {
         self.since_ms = now_ms;
-        self.beats.clear();
-        self.tidings.clear();
-        self.heard.clear();
+        for signs in self.nodes.values_mut() {
+            (signs.beat, signs.tidings, signs.heard) = Default::default();
+        }
     }
 
     pub fn beat(&mut self, now_ms: u64, from: NodeId, beat: Beat, tidings: Tidings) {
-        self.beats.insert(from, (now_ms, beat));
-        self.tidings.insert(from, tidings);
+        let signs = self.of_mut(from);
+        (signs.beat, signs.tidings) = (Some((now_ms, beat)), tidings);
         self.seen(now_ms, from);
     }
 
     pub fn last_beat(&self, node: NodeId) -> Option<&Beat> {
-        self.beats.get(&node).map(|(_, beat)| beat)
+        self.of(node).beat.as_ref().map(|(_, beat)| beat)
     }
 
-    /// Whether a node said that its copy of a shard is complete that it makes in the move, or step of one, that began then.
+    /// Whether a node has reported its copy of a shard as complete, for the move or step that began at epoch `since`.
     pub fn has_copied(&self, node: NodeId, shard: Shard, since: u64) -> bool {
-        self.tidings.get(&node).is_some_and(|tidings| tidings.copies.complete.contains(&(shard, since)))
+        self.of(node).tidings.copies.complete.contains(&(shard, since))
     }
 
-    /// How far a node said that its copy of a shard is.
+    /// The progress that a node has reported for its copy of a shard.
     pub fn copy_of(&self, node: NodeId, shard: Shard) -> Option<CopyProgress> {
-        self.tidings.get(&node)?.copies.progress.iter().find(|copy| copy.shard == shard).copied()
+        self.of(node).tidings.copies.progress.iter().find(|copy| copy.shard == shard).copied()
     }
 
     /// The peers that this node has heard of lately.
     pub fn sees(&self, now_ms: u64, options: &Options) -> Vec<NodeId> {
-        let lately = |at: u64, lost: bool| !lost && now_ms.saturating_sub(at) < options.down_ms;
-        self.seen.iter().filter(|(_, (at, lost))| lately(*at, *lost)).map(|(node, _)| *node).collect()
+        let lately = |(at, lost): (u64, bool)| !lost && now_ms.saturating_sub(at) < options.down_ms;
+        self.nodes.iter().filter(|(_, signs)| signs.seen.is_some_and(lately)).map(|(node, _)| *node).collect()
     }
 
-    /// A node from which the leader hears and that has heard of another lately.
+    /// A node that the leader hears, and that has heard of `node` lately.
     pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
-        let heard = |from: &NodeId| self.sighting(now_ms, *from, options).health == Health::Up;
-        let mut sees =
-            self.tidings.iter().filter(|(from, tidings)| tidings.sees.contains(&node) && heard(from));
-        sees.next().map(|(from, _)| *from)
+        let sees = |signs: &Signs| {
+            signs.tidings.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
+        };
+        self.nodes.iter().find(|(_, signs)| sees(signs)).map(|(from, _)| *from)
     }
 
     pub fn adopt_table(&mut self, table: Vec<(NodeId, Sighting)>) {
-        self.told = table.into_iter().collect();
+        self.nodes.values_mut().for_each(|signs| signs.told = None);
+        table.into_iter().for_each(|(node, sighting)| self.of_mut(node).told = Some(sighting));
     }
 
     pub fn seen(&mut self, now_ms: u64, node: NodeId) {
-        self.seen.insert(node, (now_ms, false));
-        self.heard_at.insert(node, self.ticks);
+        let ticks = self.ticks;
+        let signs = self.of_mut(node);
+        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(ticks));
     }
 
     pub fn tick(&mut self) {
         self.ticks += 1;
     }
 
-    /// For how many ticks nothing has come from a node; `None` if nothing has since the start.
-    fn silence(&self, node: NodeId) -> Option<u64> {
-        self.heard_at.get(&node).map(|at| self.ticks - at)
-    }
-
-    /// Whether a node is to be asked now if it is there, since it has been silent for a while: not at every tick.
+    /// Whether to probe a silent node at this tick.
     pub fn is_to_be_asked(&self, node: NodeId, options: &Options) -> bool {
-        let silence = self.silence(node).unwrap_or(self.ticks);
+        let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
         silence > 0 && silence.is_multiple_of(options.ask_after_ticks)
     }
 
     pub fn lost(&mut self, now_ms: u64, node: NodeId) {
-        self.seen.entry(node).or_insert((now_ms, true)).1 = true;
+        self.of_mut(node).seen.get_or_insert((now_ms, true)).1 = true;
     }
 
     /// Forgets nodes that are not there any more.
     pub fn retain(&mut self, there: impl Fn(NodeId) -> bool) {
-        self.beats.retain(|node, _| there(*node));
-        self.tidings.retain(|node, _| there(*node));
-        self.heard.retain(|node, _| there(*node));
-        self.told.retain(|node, _| there(*node));
-        self.seen.retain(|node, _| there(*node));
-        self.heard_at.retain(|node, _| there(*node));
+        self.nodes.retain(|node, _| there(*node));
     }
 
     /// What the leader knows of a node.
     pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> Sighting {
-        let (at, beat) = self.beats.get(&node).copied().unwrap_or((self.since_ms, Beat::default()));
-        let age_ms = now_ms.saturating_sub(at.max(self.since_ms));
-        let least = if beat.leaving { Health::Suspect } else { Health::Up };
-        Sighting { health: by_age(age_ms, options).max(least), age_ms, beat, heard: self.heard_of(node) }
+        let signs = self.of(node);
+        Sighting {
+            health: self.by_beat(now_ms, signs, options),
+            age_ms: self.age_ms(now_ms, signs),
+            beat: signs.beat.map(|(_, beat)| beat).unwrap_or_default(),
+            heard: signs.heard,
+        }
     }
 
-    /// By how many a node is heard, as it was counted last.
+    /// The age of a node's last heartbeat, or of this node's leadership if none came since.
+    fn age_ms(&self, now_ms: u64, signs: &Signs) -> u64 {
+        now_ms.saturating_sub(signs.beat.map_or(0, |(at, _)| at).max(self.since_ms))
+    }
+
+    /// A node's health by its heartbeats alone.
+    fn by_beat(&self, now_ms: u64, signs: &Signs, options: &Options) -> Health {
+        let is_leaving = signs.beat.is_some_and(|(_, beat)| beat.leaving);
+        by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
+    }
+
+    /// How many nodes hear a node, at the last count.
     pub fn heard_of(&self, node: NodeId) -> Heard {
-        self.heard.get(&node).copied().unwrap_or_default()
+        self.of(node).heard
     }
 
     /// Recounts how many nodes hear each node. This looks at every pair, so it runs once for all callers.
     pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId], options: &Options) {
         let own = self.sees(now_ms, options);
-        let is_up = |node: &NodeId| *node == me || self.sighting(now_ms, *node, options).health == Health::Up;
+        let is_up =
+            |node: &NodeId| *node == me || self.by_beat(now_ms, self.of(*node), options) == Health::Up;
         let listeners: Vec<NodeId> = nodes.iter().copied().filter(is_up).collect();
-        let sees = |node: &NodeId| match *node == me {
-            true => Some(&own),
-            false => self.tidings.get(node).map(|tidings| &tidings.sees),
-        };
         let mut by: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for (listener, seen) in listeners.iter().filter_map(|node| Some((node, sees(node)?))) {
+        for listener in &listeners {
+            let seen = if *listener == me { &own } else { &self.of(*listener).tidings.sees };
             seen.iter().filter(|seen| *seen != listener).for_each(|seen| *by.entry(*seen).or_default() += 1);
         }
-        let heard = |node: &NodeId| {
+        self.nodes.values_mut().for_each(|signs| signs.heard = Heard::default());
+        for node in nodes {
             let of = listeners.iter().filter(|listener| *listener != node).count() as u32;
-            (*node, Heard { by: by.get(node).copied().unwrap_or(0).min(of), of })
-        };
-        self.heard = nodes.iter().map(heard).collect();
-    }
-
-    /// What a node last said of itself, as far as this node knows.
-    pub fn report_of(&self, node: NodeId, leads: bool) -> NodeReport {
-        let beat = if leads { self.last_beat(node) } else { self.told_of(node).map(|seen| &seen.beat) };
-        beat.map(|beat| beat.report).unwrap_or_default()
+            self.of_mut(*node).heard = Heard { by: by.get(node).copied().unwrap_or(0).min(of), of };
+        }
     }
 
     /// What the leader last told of a node.
     pub fn told_of(&self, node: NodeId) -> Option<&Sighting> {
-        self.told.get(&node)
+        self.of(node).told.as_ref()
     }
 
-    /// How a node is shown: as in [`Watch::health`], and as suspect from the moment on that it does not answer.
-    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
-        let is_silent = self.silence(node).is_none_or(|ticks| ticks >= options.silent_ticks);
+    /// How a node is shown, and what it last said of itself. The health is that of [`Watch::health`], but suspect as soon as the node is silent.
+    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
+        let signs = self.of(node);
+        let is_silent = signs.heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks);
         let least = if is_silent { Health::Suspect } else { Health::Up };
-        let shown = self.health(now_ms, node, leads, options).max(least);
-        if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown }
+        let shown = self.judge(now_ms, signs, leads, options).max(least);
+        let shown =
+            if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown };
+        (shown, signs.said(leads).map(|beat| beat.report).unwrap_or_default())
     }
 
     /// How a node seems to be. What this node sees itself counts more than what it is told: between these two nodes, it is true.
     pub fn health(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
-        let own = self.seen.get(&node).and_then(|(at, lost)| match (now_ms.saturating_sub(*at), lost) {
-            (age, false) if age < options.suspect_ms => Some(Health::Up),
-            (_, false) => None,
-            (age, true) if age < options.down_ms => Some(Health::Suspect),
-            (_, true) => Some(Health::Down),
-        });
-        let known = || match leads {
-            true => Some(self.sighting(now_ms, node, options)),
-            false => self.told.get(&node).copied(),
-        };
-        match own {
-            // That it stops soon cannot be seen.
-            Some(Health::Up) if known().is_some_and(|known| known.beat.leaving) => Health::Suspect,
-            Some(own) => own,
-            None => known().map_or(Health::Up, |known| known.health),
+        self.judge(now_ms, self.of(node), leads, options)
+    }
+
+    fn judge(&self, now_ms: u64, signs: &Signs, leads: bool, options: &Options) -> Health {
+        match signs.seen.map(|(at, lost)| (now_ms.saturating_sub(at), lost)) {
+            // A connection does not show that its node stops soon.
+            Some((age, false)) if age < options.suspect_ms => match signs.said(leads) {
+                Some(beat) if beat.leaving => Health::Suspect,
+                _ => Health::Up,
+            },
+            Some((age, true)) if age < options.down_ms => Health::Suspect,
+            Some((_, true)) => Health::Down,
+            _ if leads => self.by_beat(now_ms, signs, options),
+            _ => signs.told.map_or(Health::Up, |told| told.health),
+        }
+    }
+}
+
+impl Signs {
+    /// Its last heartbeat: the leader receives it, and the other nodes are told.
+    fn said(&self, leads: bool) -> Option<&Beat> {
+        if leads {
+            self.beat.as_ref().map(|(_, beat)| beat)
+        } else {
+            self.told.as_ref().map(|told| &told.beat)
         }
     }
 }

@@ -176,7 +176,7 @@ impl Controller {
         let voters = &self.membership().voters;
         let state = self.state.as_ref();
         let is_away = |id: &NodeId| {
-            let shown = self.watch.shown(self.now_ms, *id, self.leads(), &self.options);
+            let (shown, _) = self.watch.shown(self.now_ms, *id, self.leads(), &self.options);
             *id != self.file.node && shown != Health::Up
         };
         let nodes = voters.iter().filter_map(|voter| state?.node_of_member(*voter)).filter(is_away);

@@ -4,6 +4,7 @@ use super::error::Error;
 use std::fmt;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// A node's identity, drawn once and kept in its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,7 +27,7 @@ impl fmt::Debug for NodeId {
 /// Paths of different nodes may differ in depth. The empty path is "nothing is known": such a node shares its fate with no
 /// other.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Domain(Vec<String>);
+pub struct Domain(Arc<[String]>);
 
 impl Domain {
     /// Longest path, in bytes: it is in messages and logs.
@@ -38,12 +39,12 @@ impl Domain {
     }
 
     pub(super) fn from_segments(segments: &[String]) -> Self {
-        Self(segments.to_vec())
+        Self(segments.into())
     }
 
     /// How many names two paths have in common at the start: the higher, the nearer to each other.
     pub fn common_depth(&self, other: &Self) -> usize {
-        self.0.iter().zip(&other.0).take_while(|(a, b)| a == b).count()
+        self.0.iter().zip(other.segments()).take_while(|(a, b)| a == b).count()
     }
 }
 
@@ -65,7 +66,7 @@ impl FromStr for Domain {
         if path.chars().any(|c| c.is_control() || c.is_whitespace()) {
             return Err(bad("has a space or a control character"));
         }
-        Ok(Self(segments))
+        Ok(Self(segments.into()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The choice of voters: up to five nodes, far from each other, with as few changes as possible.
 
 use super::{Change, Membership};
+use crate::placement::Domain;
 use std::cmp::Reverse;
 
 /// More voters make every agreement slower and are not needed: five survive two.
@@ -14,7 +15,7 @@ pub struct Candidate {
     /// Its incarnation as a member.
     pub incarnation: u64,
     /// Its failure domain, widest first: region, zone, rack.
-    pub zone: Vec<String>,
+    pub zone: Domain,
     /// Gone for ever.
     pub gone: bool,
     /// Away for so long that another shall vote instead of it, if there is one; it goes on as a learner when it is back.
@@ -76,7 +77,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
             .iter()
             .filter(|node| best.iter().all(|chosen| chosen.member != node.member))
             .min_by_key(|node| {
-                let nearness: usize = best.iter().map(|chosen| common(chosen, node)).sum();
+                let nearness: usize = best.iter().map(|chosen| chosen.zone.common_depth(&node.zone)).sum();
                 (nearness, Reverse(votes(node)), node.member)
             })?;
         best.push(next);
@@ -106,13 +107,11 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     }
 }
 
-/// How many levels of their failure domains two nodes share.
-fn common(a: &Candidate, b: &Candidate) -> usize {
-    a.zone.iter().zip(&b.zone).take_while(|(a, b)| a == b).count()
-}
-
 fn nearness(nodes: &[&Candidate]) -> usize {
-    let pairs = nodes.iter().enumerate().flat_map(|(i, a)| nodes[..i].iter().map(move |b| common(a, b)));
+    let pairs = nodes
+        .iter()
+        .enumerate()
+        .flat_map(|(i, a)| nodes[..i].iter().map(move |b| a.zone.common_depth(&b.zone)));
     pairs.sum()
 }
 
@@ -130,7 +129,7 @@ mod tests {
             let node = |member| Candidate {
                 member,
                 incarnation: 1,
-                zone: Vec::new(),
+                zone: Domain::default(),
                 gone: false,
                 lost: false,
                 leaves: is_in(leaving, member),

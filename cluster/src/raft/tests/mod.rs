@@ -267,7 +267,7 @@ fn voters_are_added_spread_and_replaced_step_by_step() {
     let node = |member: u64, zone: &str| Candidate {
         member,
         incarnation: member + 1000,
-        zone: zone.split('/').map(str::to_owned).collect(),
+        zone: zone.parse().unwrap(),
         gone: false,
         lost: false,
         leaves: false,
