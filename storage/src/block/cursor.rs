@@ -56,7 +56,7 @@ impl<'a> LabelCursor<'a> {
 
     fn load(&mut self, series: u32) -> Result<()> {
         self.table.entry(self.reader, series)?;
-        let symbols = self.reader.whole(&mut self.symbols, Section::Symbols)?;
+        let symbols = self.reader.whole(self.symbols.or(&self.table.groups), Section::Symbols)?;
         self.last.translate(&self.table.entries.labels, symbols).ok_or_else(|| self.malformed(series))
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use model::{Samples, TimeRange};
 use std::ops::Range;
 
-/// Checked bytes of one section that were used last.
+/// The checked pages that a reader of one section used last.
 #[derive(Default)]
 pub(super) struct Near {
     /// Where they start in the file.
@@ -22,6 +22,14 @@ pub(super) struct Near {
 }
 
 impl Near {
+    /// Takes the pages of `other` if this one is empty. The sections of a small block share their pages.
+    pub fn or(&mut self, other: &Near) -> &mut Near {
+        if self.bytes.is_empty() {
+            *self = Near { at: other.at, bytes: other.bytes.clone() };
+        }
+        self
+    }
+
     /// These bytes of the file, which are in it, for as long as they are wanted.
     pub fn shared(&self, place: Range<usize>) -> Bytes {
         if place.is_empty() {
@@ -36,7 +44,7 @@ impl Near {
 pub(super) struct Table {
     keeps_labels: bool,
     shapes: Near,
-    groups: Near,
+    pub groups: Near,
     series: Near,
     group: Range<usize>,
     pub entries: Entries,
@@ -61,13 +69,13 @@ impl Table {
         if !is_ahead {
             self.next = 0;
             self.group = reader.group(&mut self.groups, group)?;
-            let bytes = reader.part(&mut self.series, Section::Series, self.group.clone())?;
+            let bytes = reader.part(self.series.or(&self.groups), Section::Series, self.group.clone())?;
             self.entries.begin(bytes).ok_or_else(malformed)?;
             self.next = (group * GROUP) as u32;
         }
         if self.next <= series {
             let bytes = reader.part(&mut self.series, Section::Series, self.group.clone())?;
-            let shapes = reader.whole(&mut self.shapes, Section::Shapes)?;
+            let shapes = reader.whole(self.shapes.or(&self.groups), Section::Shapes)?;
             while self.next <= series {
                 let Some(places) = self.entries.next(bytes, shapes, self.keeps_labels) else {
                     self.next = 0;
@@ -123,20 +131,21 @@ impl Reading {
             return Ok(());
         }
         let Reading { table, times, values, extras: near, .. } = self;
-        let places = table.entry(block, series)?;
+        let places = table.entry(block, series)?.clone();
+        let index = &table.groups;
         let column = match places.column {
-            Some(at) => Some((at, block.column(times, at)?)),
+            Some(at) => Some((at, block.column(times.or(index), at)?)),
             None => None,
         };
         let chunk_count = column.as_ref().map_or(0, |(_, column)| column.chunks.len());
         let extras = match &places.extras {
-            Some(place) => Some(block.extras(near, place.clone(), chunk_count)?),
+            Some(place) => Some(block.extras(near.or(index), place.clone(), chunk_count)?),
             None => None,
         };
         if let Some((at, column)) = column {
             let starts = extras.as_ref().map_or(&[][..], |extras| &extras.starts);
             let floats = Floats { block, column_at: at, column, values_at: places.values.clone(), starts };
-            floats.read(times, values, range, out)?;
+            floats.read(times, values.or(index), range, out)?;
         }
         if let (Some(extras), Some(place)) = (extras, &places.extras) {
             extras

@@ -32,7 +32,7 @@ impl Reader {
     pub(crate) fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
         let file = surely(|| self.file_anew()).map_err(|e| self.found(e))?;
         let body = self.footer().body_len();
-        let mut buffer = vec![0; PAGE];
+        let mut buffer = vec![0; PAGE.min(body)];
         let mut start = from - from % PAGE;
         while start < body {
             if (start - from) as u64 >= bytes_max {
