@@ -34,6 +34,8 @@ pub struct Options {
     pub block_cache_bytes: u64,
     /// Bytes of the write-ahead log above which the heads are flushed early, so that a restart has a bounded log to read.
     pub wal_bytes_max: u64,
+    /// Threads that fill the heads from the write-ahead log at a start; `None` for one per CPU.
+    pub replay_threads: Option<usize>,
     /// Most metric families to remember metadata of.
     pub metadata_max: usize,
     /// Most exemplars to keep, a hundredth of them of one series.
@@ -75,6 +77,7 @@ impl Options {
             head_bytes_max: 4 << 30,
             block_cache_bytes: 256 << 20,
             wal_bytes_max: 4 << 30,
+            replay_threads: None,
             metadata_max: 100_000,
             exemplars_max: 100_000,
             disk_reserve_bytes: 64 << 20,

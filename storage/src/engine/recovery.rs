@@ -131,8 +131,8 @@ impl Engine {
             head
         };
         let heads = blocks.iter().map(head).collect();
-        let now = clock().0;
-        let (outcome, replayed) = Replay::run(identity.key(), now, heads, deleted.logged(), |replay| {
+        let (threads, key, now) = (options.replay_threads, identity.key(), clock().0);
+        let (outcome, replayed) = Replay::run(threads, key, now, heads, deleted.logged(), |replay| {
             let (mut done_bytes, mut told) = (0u64, 0u64);
             let mut visit = |record: disk::log::Record<'_>| {
                 replay.record(record);

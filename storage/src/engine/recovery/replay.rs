@@ -10,6 +10,7 @@
 //!
 //! The caller's thread does all that concerns files. Rows gather until a shard has a good piece of them, because the labels of one shard fit
 //! into a processor's cache and those of all shards do not. A record that is not rows goes to every thread, after all rows before it.
+//! With one thread, the caller fills the heads itself.
 //!
 //! Invariant: the outcome depends neither on the number of threads nor on which of them is faster.
 
@@ -20,7 +21,7 @@ use model::{Deletion, DigestKey, Metadata, SeriesKey, TimeRange};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 /// More threads than this would wait for the one that reads.
@@ -63,7 +64,7 @@ pub(super) struct Replayed {
     pub malformed: BTreeSet<Place>,
 }
 
-/// Hands the records of a log to the threads that have their shards.
+/// Hands the records of a log to the groups that have their shards.
 pub(super) struct Replay {
     /// Deletions that the log must have, each with the last segment that can have it. One that was lost is made where it would have been.
     deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
@@ -71,21 +72,30 @@ pub(super) struct Replay {
     pieces: Vec<Piece>,
     /// The length at which a piece is handed over.
     piece_bytes: usize,
-    parts: Vec<SyncSender<Piece>>,
+    parts: Vec<Filler>,
+}
+
+/// Where a group of shards is filled.
+enum Filler {
+    /// On the caller's thread.
+    Here(Box<ShardGroup>),
+    /// On a thread of its own.
+    Beside(SyncSender<Piece>),
 }
 
 impl Replay {
     /// Fills `heads`, one for each shard, with the records that `read` gives. `now` is the time when it begins; for `deletions` see [`Replay`].
     pub fn run<T>(
+        threads: Option<usize>,
         key: SeriesKey,
         now: i64,
         heads: Vec<Head>,
         deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
-        let threads = thread::available_parallelism().map_or(1, usize::from).min(PARTS_MAX);
+        let threads = threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
         let piece_bytes = GATHERED_BYTES_MAX / heads.len();
-        Replay::run_on((threads, piece_bytes), key, now, heads, deletions, read)
+        Replay::run_on((threads.clamp(1, PARTS_MAX), piece_bytes), key, now, heads, deletions, read)
     }
 
     fn run_on<T>(
@@ -105,20 +115,29 @@ impl Replay {
         thread::scope(|scope| {
             let pieces = (0..shards).map(|_| Piece::default()).collect();
             let mut replay = Replay { deletions, pieces, piece_bytes, parts: Vec::new() };
-            let start = |part: ShardGroup| {
+            if count == 1 {
+                replay.parts.extend(parts.pop().map(Box::new).map(Filler::Here));
+            }
+            let start = |mut part: ShardGroup| {
                 let (sender, receiver) = sync_channel(1);
-                replay.parts.push(sender);
-                scope.spawn(|| part.work(receiver))
+                replay.parts.push(Filler::Beside(sender));
+                scope.spawn(|| {
+                    receiver.into_iter().for_each(|piece| part.take(piece));
+                    part
+                })
             };
             let threads: Vec<_> = parts.into_iter().map(start).collect();
             let outcome = read(&mut replay);
             replay.make_up(None);
             replay.hand_over_all();
-            // The threads end when nothing can come any more.
-            drop(replay);
-            let parts =
+            // This drops the senders, which ends the threads. It must come before the joins.
+            let here = replay.parts.into_iter().filter_map(|part| match part {
+                Filler::Here(group) => Some(*group),
+                Filler::Beside(_) => None,
+            });
+            let beside =
                 threads.into_iter().map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            (outcome, Replayed::of(parts.collect(), shards))
+            (outcome, Replayed::of(here.chain(beside).collect(), shards))
         })
     }
 
@@ -174,9 +193,12 @@ impl Replay {
         (0..self.pieces.len()).for_each(|shard| self.hand_over(shard));
     }
 
-    fn send(&self, part: usize, piece: Piece) {
-        // Fails only if the thread has panicked, which shows when it is joined.
-        let _ = self.parts[part].send(piece);
+    fn send(&mut self, part: usize, piece: Piece) {
+        match &mut self.parts[part] {
+            Filler::Here(group) => group.take(piece),
+            // Fails only if the thread has panicked, which shows when it is joined.
+            Filler::Beside(sender) => drop(sender.send(piece)),
+        }
     }
 }
 
@@ -257,7 +279,7 @@ impl Slots {
     }
 }
 
-/// The shards of one thread. The fields are those of [`Replayed`].
+/// The shards that one thread fills. The fields are those of [`Replayed`].
 struct ShardGroup {
     key: SeriesKey,
     now: i64,
@@ -290,15 +312,12 @@ impl ShardGroup {
         }
     }
 
-    fn work(mut self, pieces: Receiver<Piece>) -> ShardGroup {
-        for piece in pieces {
-            let mut from = 0;
-            for (place, to) in piece.records {
-                self.record(&piece.bytes[from..to], place);
-                from = to;
-            }
+    fn take(&mut self, piece: Piece) {
+        let mut from = 0;
+        for (place, to) in piece.records {
+            self.record(&piece.bytes[from..to], place);
+            from = to;
         }
-        self
     }
 
     fn record(&mut self, payload: &[u8], place: Place) {

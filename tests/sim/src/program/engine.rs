@@ -79,6 +79,7 @@ impl Process {
         let mut options = Options::new(DATA, out.random_bits(2));
         options.identity = Some(Identity { cluster, node, disk, shards });
         options.disk_reserve_bytes = 0;
+        options.replay_threads = Some(1);
         // Small, so that segments turn over and blocks are written all the time; and so small that there are some when a node joins early.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
         let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
