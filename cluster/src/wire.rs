@@ -15,8 +15,14 @@ pub struct Malformed {
 }
 
 /// Appends values to a buffer.
-#[derive(Default)]
 pub(crate) struct Writer(pub Vec<u8>);
+
+impl Default for Writer {
+    /// Starts with room for the short messages of the control plane, which are the most frequent.
+    fn default() -> Writer {
+        Writer(Vec::with_capacity(128))
+    }
+}
 
 impl Writer {
     pub fn u8(&mut self, value: u8) {
@@ -114,7 +120,7 @@ impl<'a> Reader<'a> {
         mut one: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
     ) -> Result<Vec<T>, Malformed> {
         let count = self.count()?;
-        let mut all = Vec::new();
+        let mut all = Vec::with_capacity(count.min(16));
         for _ in 0..count {
             all.push(one(self)?);
         }

@@ -19,8 +19,8 @@ use crate::Error;
 use crate::crash::{CrashVfs, Dropped};
 use crate::lots::Lots;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
+use foldhash::HashMap;
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::ops::Range;
@@ -161,8 +161,13 @@ impl<V: Vfs> FaultVfs<V> {
     }
 
     fn with(inner: V, seed: u64, after_failed_sync: Box<AfterFailedSync>) -> FaultVfs<V> {
-        let state =
-            State { rules: Vec::new(), calls: HashMap::new(), injected: 0, bytes_read: 0, lots: Lots(seed) };
+        let state = State {
+            rules: Vec::new(),
+            calls: HashMap::default(),
+            injected: 0,
+            bytes_read: 0,
+            lots: Lots(seed),
+        };
         FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
     }
 

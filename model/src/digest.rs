@@ -94,6 +94,7 @@ impl Digest {
         let mut bytes = Vec::new();
         for (t, start, histogram) in &samples.histograms {
             bytes.clear();
+            bytes.reserve(histogram.memory());
             histogram.encode(&mut bytes);
             // The value's place is taken by a hash of the encoded histogram, kept apart from floats by its length.
             let hash = bytes.chunks(8).fold(bytes.len() as u64 ^ 0x1d8e_4e27_c47d_124f, |hash, chunk| {

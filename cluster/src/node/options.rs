@@ -7,8 +7,11 @@ use crate::transport::Bounds;
 use crate::transport::tls::Tls;
 use crate::{bootstrap, hints, repair};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+
+/// The number of CPUs. It is cached, since counting reads several files of the kernel.
+static CPUS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
 /// How a node of a cluster behaves.
 #[derive(Clone)]
@@ -101,9 +104,7 @@ impl Options {
             version: env!("CARGO_PKG_VERSION"),
             write_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(30),
-            read_threads: std::thread::available_parallelism()
-                .map_or(1, |cpus| cpus.get().div_ceil(2))
-                .min(4),
+            read_threads: CPUS.div_ceil(2).min(4),
             fetch_bytes_max: 1 << 30,
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),

@@ -274,7 +274,10 @@ impl Shared {
 
     /// So much time has gone by under the view there is.
     pub fn note_safety(&self, elapsed_ms: u64) {
-        if self.view().is_some_and(|current| current.under_replicated().0 > 0) {
+        if self
+            .view()
+            .is_some_and(|current| current.fewest_copies() < usize::from(current.replication_factor))
+        {
             self.short_ms.fetch_add(elapsed_ms, Ordering::Relaxed);
         }
     }

@@ -749,12 +749,10 @@ impl Repair {
 
     /// Whether a peer can be asked for a shard now. Before a copy has what comes as files, everything in it would differ.
     fn is_ready(&self, now: Now, shard: Shard, peer: NodeId) -> bool {
-        let pair = self.pairs.get(&(shard, peer));
-        let filled = self.copying.get(&shard).is_none_or(|copying| self.is_filled(shard, copying));
-        filled
-            && self.is_up(peer)
+        self.is_up(peer)
             && !self.running.contains_key(&shard)
-            && pair.is_some_and(|pair| pair.not_before_ms <= now.ms)
+            && self.copying.get(&shard).is_none_or(|copying| self.is_filled(shard, copying))
+            && self.pairs.get(&(shard, peer)).is_some_and(|pair| pair.not_before_ms <= now.ms)
     }
 
     fn is_up(&self, peer: NodeId) -> bool {

@@ -1,7 +1,7 @@
 //! What a disk holds: files by pages that are shared until they are written to, so that copying an image costs little.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Component, Path};
+use std::path::Path;
 use std::sync::Arc;
 
 const PAGE_BYTES: usize = 4096;
@@ -127,12 +127,8 @@ impl Image {
     /// The node that a path leads to.
     pub fn resolve(&self, path: &Path) -> Option<NodeId> {
         let mut node = ROOT;
-        for component in path.components() {
-            match component {
-                Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-                Component::Normal(name) => node = *self.folder(node)?.get(name.to_str()?)?,
-                Component::ParentDir => return None,
-            }
+        for name in path.to_str()?.split('/').filter(|name| !matches!(*name, "" | ".")) {
+            node = *self.folder(node)?.get(name)?;
         }
         Some(node)
     }

@@ -148,6 +148,10 @@ impl Input<'_> {
         if len > self.0.len() {
             return None;
         }
-        (0..len).map(|_| item(self)).collect()
+        let mut items = Vec::with_capacity(len);
+        for _ in 0..len {
+            items.push(item(self)?);
+        }
+        Some(items)
     }
 }

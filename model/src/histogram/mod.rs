@@ -146,7 +146,7 @@ impl Histogram {
     /// The conflict order among histograms: count, then sum, then canonical bytes. Stale markers come first.
     pub fn cmp_conflict(&self, other: &Histogram) -> Ordering {
         let bytes = |h: &Histogram| {
-            let mut out = Vec::new();
+            let mut out = Vec::with_capacity(h.memory());
             h.encode(&mut out);
             out
         };
