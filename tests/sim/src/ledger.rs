@@ -186,10 +186,10 @@ impl Ledger {
                 return Err(format!("invented: series {series} has a row at {t} that no client sent"));
             };
             let of = |version: u8| values.value(Row { series, t, version });
-            let sent = (0..VERSIONS as u8).filter(|v| cell.sent >> v & 1 == 1);
-            if !sent.into_iter().any(|version| of(version).cmp_conflict(&value).is_eq()) {
+            let mut sent = (0..VERSIONS as u8).filter(|v| cell.sent >> v & 1 == 1);
+            let Some(found) = sent.find(|version| of(*version).cmp_conflict(&value).is_eq()) else {
                 return Err(format!("wrong: series {series} at {t} is {value:?}, which no client sent"));
-            }
+            };
             let is_over = |made: &Made| cell.tries.0 == cell.tries.1 && cell.last_ms < made.asked_ms;
             if let Some((number, made)) = self
                 .made
@@ -201,7 +201,7 @@ impl Ledger {
                     cell.last_ms, made.asked_ms
                 ));
             }
-            if let Some(least) = values.winner(series, t, due(t, cell))
+            if let Some(least) = values.winner(series, t, due(t, cell).filter(|version| *version != found))
                 && value.cmp_conflict(&least).is_lt()
             {
                 return Err(format!(

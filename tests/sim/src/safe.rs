@@ -10,6 +10,7 @@ use cluster::placement::{NodeId, ReplicaState};
 use cluster::safety::{Safety, assess};
 use cluster::view::View;
 use model::Shard;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 /// After such a silence every running node knows that another one is not there. It notices that itself within three seconds, or the leader does, and tells
@@ -45,26 +46,21 @@ impl Signs {
     }
 }
 
-/// What a process says of its cluster, for as long as it sees it so.
+/// What a process says of its cluster under one view.
 #[derive(Default)]
 pub struct Claim {
-    is_safe: bool,
+    /// Assessed on first use, since most views end before a node is silent for long.
+    is_safe: OnceCell<bool>,
 }
 
 impl Claim {
-    /// Of a new view.
-    pub fn of(view: &View) -> Claim {
-        Claim { is_safe: view.has_data && assess(view).0 == Safety::Safe }
-    }
-
-    /// Why it is not true, if it says "safe" and is not.
+    /// Why the claim is not true, if it says "safe" and is not.
     pub fn is_wrong(&self, out: &Out<'_>, view: &View) -> Option<String> {
         let (now_ms, signs) = (out.now_ms(), &out.env.signs);
-        if !self.is_safe || !signs.has_listened(out.me, now_ms) {
-            return None;
-        }
         let is_gone = |node: NodeId| node != view.me && signs.is_silent(node, now_ms);
-        if !view.nodes.keys().any(|node| is_gone(*node)) {
+        let is_safe = || *self.is_safe.get_or_init(|| view.has_data && assess(view).0 == Safety::Safe);
+        if !(signs.has_listened(out.me, now_ms) && view.nodes.keys().any(|node| is_gone(*node)) && is_safe())
+        {
             return None;
         }
         (0..view.shards()).find_map(|number| {

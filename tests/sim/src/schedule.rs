@@ -1,18 +1,24 @@
 //! Simulated time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-/// What will happen, in order of time; what is due at the same time happens in the order in which it was planned.
+/// Most events are due within this time.
+const SOON_MS: u64 = 1_024;
+
+/// The planned events. They happen in the order of their time, and then in the order of their planning.
 pub struct Schedule<E> {
     now_ms: u64,
     planned: u64,
-    /// Boxed, since the map moves its neighbours at every change.
-    events: BTreeMap<(u64, u64), Box<E>>,
+    /// A ring with one queue for each of the next milliseconds.
+    soon: Vec<VecDeque<Box<E>>>,
+    /// The events beyond the ring. Each was planned before all events that the ring gets for the same time.
+    later: BTreeMap<(u64, u64), Box<E>>,
 }
 
 impl<E> Default for Schedule<E> {
     fn default() -> Schedule<E> {
-        Schedule { now_ms: 0, planned: 0, events: BTreeMap::new() }
+        let soon = (0..SOON_MS).map(|_| VecDeque::new()).collect();
+        Schedule { now_ms: 0, planned: 0, soon, later: BTreeMap::new() }
     }
 }
 
@@ -22,51 +28,56 @@ impl<E> Schedule<E> {
         self.now_ms
     }
 
-    /// Plans something for later.
+    /// Plans an event.
     pub fn after(&mut self, delay_ms: u64, event: E) {
-        self.planned += 1;
-        self.events.insert((self.now_ms + delay_ms, self.planned), Box::new(event));
-    }
-
-    /// The next thing to happen before `end_ms`; it is its time now. Without any, it is `end_ms`.
-    pub fn next_before(&mut self, end_ms: u64) -> Option<E> {
-        match self.events.first_entry() {
-            Some(first) if first.key().0 < end_ms => {
-                self.now_ms = first.key().0;
-                Some(*first.remove())
-            }
-            _ => {
-                self.now_ms = self.now_ms.max(end_ms);
-                None
-            }
+        let (at_ms, event) = (self.now_ms + delay_ms, Box::new(event));
+        if delay_ms < SOON_MS {
+            self.soon[(at_ms % SOON_MS) as usize].push_back(event);
+        } else {
+            self.planned += 1;
+            self.later.insert((at_ms, self.planned), event);
         }
     }
 
-    /// How much is planned.
-    pub fn len(&self) -> usize {
-        self.events.len()
-    }
-
-    /// Whether nothing is planned.
-    pub fn is_empty(&self) -> bool {
-        self.events.is_empty()
+    /// Takes the next event before `end_ms` and advances the clock to it. Without one, the clock advances to `end_ms`.
+    pub fn next_before(&mut self, end_ms: u64) -> Option<Box<E>> {
+        let later_ms = self.later.first_key_value().map_or(u64::MAX, |((at_ms, _), _)| *at_ms);
+        while self.now_ms < end_ms {
+            if self.now_ms == later_ms {
+                return self.later.pop_first().map(|(_, event)| event);
+            }
+            if let Some(event) = self.soon[(self.now_ms % SOON_MS) as usize].pop_front() {
+                return Some(event);
+            }
+            self.now_ms += 1;
+        }
+        None
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::random::Random;
+    use std::collections::BTreeSet;
 
     #[test]
     fn events_come_in_the_order_of_their_time_and_then_of_planning() {
-        let mut schedule = Schedule::default();
-        for (delay, name) in [(5, "c"), (1, "a"), (5, "d"), (2, "b"), (9, "e")] {
-            schedule.after(delay, name);
+        let mut random = Random::announced("schedule");
+        let (mut schedule, mut sorted) = (Schedule::default(), BTreeSet::new());
+        for number in 0..20_000 {
+            // Few distinct delays on both sides of the ring's end, so that many events share a time.
+            let delay_ms = (random.below(4) * SOON_MS / 2 + random.below(3)).saturating_sub(1);
+            schedule.after(delay_ms, number);
+            sorted.insert((schedule.now_ms() + delay_ms, number));
+            let end_ms = schedule.now_ms() + random.below(3);
+            let due = sorted.first().copied().filter(|(at_ms, _)| *at_ms < end_ms);
+            assert_eq!(schedule.next_before(end_ms).map(|number| (schedule.now_ms(), *number)), due);
+            match due {
+                Some(due) => drop(sorted.remove(&due)),
+                None => assert_eq!(schedule.now_ms(), end_ms),
+            }
         }
-        let mut seen = String::new();
-        while let Some(name) = schedule.next_before(9) {
-            seen += name;
-        }
-        assert_eq!((seen.as_str(), schedule.now_ms(), schedule.len()), ("abcd", 9, 1));
+        assert!(schedule.now_ms() > 2 * SOON_MS);
     }
 }

@@ -197,8 +197,8 @@ impl Out<'_> {
         let arrivals = env.network.send(env.schedule.now_ms(), self.me, to);
         let me = self.me;
         env.note(format_args!("{me} > {to} {packet} {arrivals:?}"));
-        for delay in arrivals {
-            env.schedule.after(delay, Event::Arrive { from: me, to, packet: packet.clone() });
+        for (packet, delay) in std::iter::repeat_n(packet, arrivals.len()).zip(arrivals) {
+            env.schedule.after(delay, Event::Arrive { from: me, to, packet });
         }
     }
 
@@ -385,7 +385,7 @@ impl World {
         while self.env.violation.is_none()
             && let Some(event) = self.env.schedule.next_before(end_ms)
         {
-            self.happen(event);
+            self.happen(*event);
         }
     }
 

@@ -86,7 +86,7 @@ fn check_accepted(process: &mut Process, out: &mut Out<'_>, view: Arc<View>) {
     }
     let before = process.program.view.replace(view.clone());
     super::follows(out, before.as_deref(), &view);
-    process.program.claim = Claim::of(&view);
+    process.program.claim = Claim::default();
     let now_ms = out.now_ms();
     out.env.ledger.sees(view.me, &view, now_ms);
 }

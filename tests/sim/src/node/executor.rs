@@ -2,16 +2,16 @@
 
 use cluster::node::performer::Pending;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-/// The tasks that were woken. It is sorted, since tokio's `watch` wakes its receivers in a random order.
-type Ready = Arc<Mutex<BTreeSet<u64>>>;
+/// The numbers of the tasks that were woken. The executor picks the lowest, since tokio's `watch` wakes its receivers in a random order.
+type Ready = Arc<Mutex<Vec<u64>>>;
 
 #[derive(Default)]
 pub struct Executor {
-    tasks: BTreeMap<u64, (Pending<()>, Waker)>,
+    /// By ascending number.
+    tasks: Vec<(u64, Pending<()>, Waker)>,
     ready: Ready,
     spawned: u64,
 }
@@ -20,7 +20,7 @@ struct Bell(u64, Ready);
 
 impl Wake for Bell {
     fn wake(self: Arc<Bell>) {
-        self.1.lock().insert(self.0);
+        self.1.lock().push(self.0);
     }
 }
 
@@ -29,17 +29,21 @@ impl Executor {
         self.spawned += 1;
         let waker = Waker::from(Arc::new(Bell(self.spawned, self.ready.clone())));
         if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-            self.tasks.insert(self.spawned, (task, waker));
+            self.tasks.push((self.spawned, task, waker));
         }
     }
 
     /// Polls the oldest task that was woken. Whether there was one.
     pub fn poll_next(&mut self) -> bool {
-        let Some(number) = self.ready.lock().pop_first() else { return false };
-        if let Some((task, waker)) = self.tasks.get_mut(&number)
+        let mut ready = self.ready.lock();
+        let Some(number) = ready.iter().min().copied() else { return false };
+        ready.retain(|other| *other != number);
+        drop(ready);
+        if let Some(at) = self.tasks.iter().position(|(known, ..)| *known == number)
+            && let (_, task, waker) = &mut self.tasks[at]
             && task.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
         {
-            self.tasks.remove(&number);
+            drop(self.tasks.remove(at));
         }
         true
     }
