@@ -64,6 +64,16 @@ impl Engine {
         }
     }
 
+    /// Whether the log has every row of the heads. After a failure it may not, even if it was replaced by a new one.
+    pub(super) fn check_logged(&self) -> std::result::Result<(), Error> {
+        match &*self.read_only.lock() {
+            Some(ReadOnly::Interrupted(reason) | ReadOnly::Failed(reason)) => {
+                Err(Error::ReadOnly { reason: reason.clone() })
+            }
+            Some(ReadOnly::Full(_)) | None => Ok(()),
+        }
+    }
+
     /// Passes on the outcome of an operation on the log; after a failure no more writes are taken.
     pub(super) fn noted<T>(&self, outcome: std::result::Result<T, disk::Error>) -> Result<T> {
         if let Err(error) = &outcome {

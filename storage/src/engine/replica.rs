@@ -35,7 +35,8 @@ impl Replica for Engine {
     }
 
     fn commit(&self) -> Result<(), Error> {
-        Ok(Engine::commit(self)?)
+        Engine::commit(self)?;
+        self.check_logged()
     }
 
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {

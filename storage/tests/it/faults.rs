@@ -70,6 +70,30 @@ fn a_log_that_ran_into_a_full_disk_goes_on_when_there_is_room() {
     check(&world.open(), &[1, 2, 3], "after a restart");
 }
 
+/// Repair takes a commit for proof that all rows which digests count are on the disk.
+#[test]
+fn a_replica_commits_only_if_its_rows_survive_a_crash() {
+    let operations = [Operation::Create, Operation::Write, Operation::Sync, Operation::SyncFolder];
+    for (operation, fault) in operations.into_iter().flat_map(|op| [(op, Fault::Eio), (op, Fault::Enospc)]) {
+        for nth in 1..=12 {
+            let (world, vfs) = faulty();
+            let engine = world.open();
+            try_write(&engine, 1).unwrap();
+            vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/wal/"));
+            try_write(&engine, 2).unwrap_err();
+            vfs.clear();
+            // Maintenance replaces the log and flushes the heads. One step of that fails.
+            vfs.add(Rule::new(operation, fault).nth(nth));
+            let _ = engine.maintain();
+            let (is_committed, counted) = (model::Replica::commit(&*engine).is_ok(), read_all(&engine));
+            drop(engine);
+            vfs.clear();
+            let what = format!("{fault:?} at {operation:?} {nth}");
+            assert!(!is_committed || read_all(&world.open()) == counted, "{what}: committed rows are lost");
+        }
+    }
+}
+
 #[test]
 fn a_log_that_found_no_file_to_open_goes_on_when_there_are_some_again() {
     let (world, vfs) = faulty();
