@@ -255,17 +255,21 @@ impl Bootstrap {
             self.work(None, Task::Abandon, Local::Abandon { shards, only: None }, effects);
         }
         let has_deleted = self.view.as_ref().is_some_and(|before| before.deleted < view.deleted);
+        // A fill does not wait for the time-outs of a peer that is down or removed.
+        let in_vain = self.questions.iter().filter(|(_, question)| !is_live(&view, question.peer));
+        for token in in_vain.map(|(token, _)| *token).collect::<Vec<_>>() {
+            if let Some(question) = self.take(token) {
+                self.restore(question);
+            }
+        }
         for fill in self.fills.values_mut() {
             if has_deleted {
                 let why = "series were deleted: what other nodes had is listed anew";
                 fill.failure.get_or_insert_with(|| why.to_owned());
             }
-            let peers = live(&view, fill.shard);
+            let peers = BTreeSet::from_iter(live(&view, fill.shard));
             fill.live = peers.len();
-            // A removed node may stay listed until the move ends. It is not asked again.
-            let is_member = |node: &NodeId| view.nodes.contains_key(node);
-            let known: BTreeSet<NodeId> = holders(&view, fill.shard).filter(is_member).collect();
-            for gone in fill.peers.difference(&known).copied().collect::<Vec<_>>() {
+            for gone in fill.peers.difference(&peers).copied().collect::<Vec<_>>() {
                 fill.leave(gone);
             }
         }
@@ -724,16 +728,14 @@ fn pieces(range: Range<u64>, piece_bytes: u64) -> impl Iterator<Item = Range<u64
     (start..end).step_by(piece_bytes as usize).map(move |at| at..(at + piece_bytes).min(end))
 }
 
-/// The other nodes with a copy of a shard that answers reads.
-fn holders(view: &View, shard: Shard) -> impl Iterator<Item = NodeId> {
-    let readable = |r: &&crate::placement::Replica| {
-        r.node != view.me && !matches!(r.state, ReplicaState::Initializing { .. })
-    };
-    view.placement.replicas(shard).iter().filter(readable).map(|r| r.node)
+/// The other live nodes with a copy of a shard that answers reads.
+fn live(view: &View, shard: Shard) -> Vec<NodeId> {
+    let replicas = view.placement.replicas(shard).iter();
+    let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
+    holders.filter(|node| *node != view.me && is_live(view, *node)).collect()
 }
 
-/// Those of them that seem to answer at all.
-fn live(view: &View, shard: Shard) -> Vec<NodeId> {
-    let is_up = |node: &NodeId| view.nodes.get(node).is_some_and(|peer| peer.health != Health::Down);
-    holders(view, shard).filter(is_up).collect()
+/// Whether a node is a member that is not down. A removed node may stay in the placement until its move ends.
+fn is_live(view: &View, node: NodeId) -> bool {
+    view.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
 }

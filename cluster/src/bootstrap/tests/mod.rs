@@ -165,6 +165,32 @@ fn peers_that_go_away_are_left_for_others_and_their_return_is_used() {
 }
 
 #[test]
+fn a_fill_does_not_wait_for_a_peer_that_is_down() {
+    // It goes down while it is asked for its list, or for pieces.
+    for after_ms in [0, 100] {
+        let mut net = Net::new(8);
+        net.options.timeout_ms = 60_000;
+        net.start();
+        net.populate(6, 400 << 10);
+        if after_ms > 0 {
+            net.fill_all();
+            net.run(after_ms);
+        }
+        net.silent = vec![NodeId(1)];
+        if after_ms == 0 {
+            net.fill_all();
+        }
+        net.run(1_000);
+        assert!(net.filled.len() < ALL.len(), "it waits for the silent peer");
+        let mut view = (*net.view).clone();
+        view.nodes.get_mut(&NodeId(1)).unwrap().health = Health::Down;
+        net.show(view);
+        net.run(5_000);
+        assert!(net.filled.len() == ALL.len() && is_whole(&net.filled) && net.is_equal_to(3), "{after_ms}");
+    }
+}
+
+#[test]
 fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
     let mut net = Net::new(8);
     net.populate(5, 300 << 10);

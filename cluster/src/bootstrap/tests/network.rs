@@ -61,6 +61,8 @@ pub struct Net {
     pub view: Arc<View>,
     pub peers: BTreeMap<NodeId, (Memory, View)>,
     pub away: Vec<NodeId>,
+    /// Peers that never answer, while the transport reports nothing.
+    pub silent: Vec<NodeId>,
     pub bootstrap: Bootstrap,
     pub dice: Dice,
     pub ms: u64,
@@ -102,6 +104,7 @@ impl Net {
             view: Arc::new(view(ME)),
             peers: peers.collect(),
             away: Vec::new(),
+            silent: Vec::new(),
             bootstrap: Bootstrap::new(options(), 0),
             dice: Dice(seed),
             ms: 1_000,
@@ -219,6 +222,9 @@ impl Net {
                         Request::decode(&request).unwrap()
                     {
                         self.asked.push((peer, shard, len));
+                    }
+                    if self.silent.contains(&peer) {
+                        continue;
                     }
                     self.open.insert(token, peer);
                     // The transport reports only some losses.
