@@ -81,11 +81,13 @@ impl World {
         // A draining node has no node to give its copies to when more are wanted.
         let empties =
             |(_, view): &(u64, Arc<View>)| view.nodes.values().any(|peer| peer.state == NodeState::Draining);
+        // The same holds for a drain that is asked for until the cluster has taken it.
+        let drains = self.leaving.keys().any(|n| self.env.swarm.departures[*n].how == How::Drained);
         let known: Vec<(Machine, u8)> = self
             .processes()
             .filter_map(|(at, process)| Some((at, process.view()?.replication_factor)))
             .collect();
-        if known.is_empty() || self.env.newest.as_ref().is_some_and(empties) {
+        if known.is_empty() || drains || self.env.newest.as_ref().is_some_and(empties) {
             return self.env.schedule.after(1_000, Event::Act(Action::Replicate(to)));
         }
         let (at, from) = *self.lots.pick(&known);
@@ -217,10 +219,14 @@ impl World {
         held && leads
             && self.processes().all(|(_, process)| {
                 let Some(voters) = process.voters() else { return true };
-                let live = voters.iter().filter(|node| stays(node));
+                let live: Vec<&NodeId> = voters.iter().filter(|node| stays(node)).collect();
                 // With fewer the next one may be about to get its vote, and two cannot do without one of them. So may one of those that go.
                 let about_to = usize::from(!nodes.iter().all(|node| voters.contains(node)));
-                voters.len() >= 3 && live.count() > (voters.len() + about_to) / 2
+                // The leader may have proposed to take the vote of a lost or draining node.
+                let fewer = usize::from(live.iter().any(|node| view.nodes[node].state != NodeState::Up));
+                voters.len() >= 3
+                    && live.len() > (voters.len() + about_to) / 2
+                    && live.len() - fewer > (voters.len() - fewer) / 2
             })
     }
 }

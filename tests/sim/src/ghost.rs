@@ -30,7 +30,7 @@ struct Shards {
     given_up: ShardSet,
     /// The last deletion that was made there.
     deleted: i64,
-    /// Rows that were lost before they were owed. Other copies may acknowledge them later.
+    /// Rows that were lost before they were owed, and have not become durable again. Other copies may acknowledge them later.
     excused: BTreeSet<(SeriesId, i64)>,
 }
 
@@ -48,13 +48,16 @@ impl Ghost {
         let gone: Vec<Shard> = before.iter().filter(|shard| !shards.held.contains(*shard)).collect();
         shards.given_up.extend(gone);
     }
-}
 
-fn keep(known: &mut Rows, rows: Vec<(SeriesId, i64, Value)>) {
-    for (id, t, value) in rows {
-        let there = known.entry((id, t)).or_insert_with(|| value.clone());
-        if value.cmp_conflict(there).is_gt() {
-            *there = value;
+    /// These rows have become durable.
+    fn keep(&self, rows: impl IntoIterator<Item = (SeriesId, i64, Value)>) {
+        let (mut known, mut shards) = (self.0.lock(), self.1.lock());
+        for (id, t, value) in rows {
+            let there = known.entry((id, t)).or_insert_with(|| value.clone());
+            if value.cmp_conflict(there).is_ge() {
+                *there = value;
+                shards.excused.remove(&(id, t));
+            }
         }
     }
 }
@@ -101,7 +104,7 @@ impl Ghosted {
 
     /// Rows came by another way than by appending, durably.
     pub fn came(&self, rows: Vec<(SeriesId, i64, Value)>) {
-        keep(&mut self.ghost.0.lock(), rows);
+        self.ghost.keep(rows);
     }
 
     /// After a start: the same as [`Ghosted::check`], and whatever a start finds is durable from then on, since rows that are there already
@@ -111,7 +114,7 @@ impl Ghosted {
     /// The first row that is missing.
     pub fn check_start(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
         if let Some(there) = self.check(values, owed)? {
-            self.ghost.0.lock().extend(there);
+            self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value)));
         }
         Ok(())
     }
@@ -149,8 +152,9 @@ impl Ghosted {
             let damaged = damage.iter().any(|d| d.shard == shard && d.range.contains(t));
             let excused = &mut self.ghost.1.lock().excused;
             if found.is_some_and(|found| found.cmp_conflict(value).is_ge()) {
-                excused.remove(&(id, t));
-            } else if !owed(id, t, found) {
+                continue;
+            }
+            if !owed(id, t, found) {
                 excused.insert((id, t));
             } else if !damaged && !excused.contains(&(id, t)) {
                 return Err(format!(
@@ -239,7 +243,7 @@ impl Replica for Ghosted {
         // Rows of a commit that failed stay pending: a log that ran into a full disk is replaced, and what it lacks is flushed before.
         Replica::commit(&*self.engine)?;
         let pending = std::mem::take(&mut *self.pending.lock());
-        keep(&mut self.ghost.0.lock(), pending);
+        self.ghost.keep(pending);
         Ok(())
     }
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {

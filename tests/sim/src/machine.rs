@@ -219,11 +219,6 @@ impl WallClock {
         found
     }
 
-    /// What it shows.
-    pub fn shown(&self) -> i64 {
-        self.shown.load(Relaxed)
-    }
-
     /// For a process, which learns anew whether it can be believed. Clocks that differ by no more than `tolerance_ms` agree.
     pub fn reader(&self, tolerance_ms: i64) -> Clock {
         let (shown, running) = (self.shown.clone(), self.running.clone());

@@ -42,4 +42,21 @@ pub const ALL: &[Regression] = &[
     ("a leaving voter loses its vote before a spare one", 19098),
     // The checks expected it to be dropped, although the factor was 5 and three nodes were left.
     ("a lost node keeps a copy that no other node can take", 34879),
+    // The check blamed a node that had skipped epochs for two steps that were each right.
+    ("a shard moves to a node that is then removed", 44784),
+    // Each move of a shard with two copies waited for three time-outs of the dead one.
+    ("a fill does not wait for a peer that is down", 47327),
+    // The check looked at the clock after it had been set right.
+    ("a refusal is judged by the clock of its moment", 52071),
+    // The log was replaced after a full disk, and the flush failed.
+    ("a replica does not commit rows that no log has", 62187),
+    ("a replica does not commit rows that no log has", 82714),
+    // The check saw the lost row in memory again, where a failed sync had left it.
+    ("a rotting disk may lose a row that is acknowledged later", 62301),
+    // The simulated administrator raised the factor to the number of nodes while one was to be drained.
+    ("a drain keeps the room that it needs", 70272),
+    // The check forgot the acknowledged value when a start found an older one.
+    ("a replica may lose a value after it has acknowledged it", 74721),
+    // The simulated administrator destroyed two of five voters while a third was losing its vote.
+    ("a departure leaves a majority of the next voters", 83570),
 ];

@@ -194,14 +194,8 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         // A node that went between the two views may have gone after the move.
         let have = count(now, &|node| !before.gone.contains_key(node));
         let wanted = view.replication_factor.min(before.replication_factor);
-        // A node that has skipped epochs may have missed a lower replication factor. The other nodes check those steps.
-        let was_lowered = out
-            .env
-            .swarm
-            .replication
-            .iter()
-            .any(|(at_ms, factor)| *at_ms <= now_ms && *factor < before.replication_factor);
-        if have < had.min(usize::from(wanted)) && !(was_lowered && epoch > before.epoch() + 1) {
+        // A node that has skipped epochs may have missed a lower factor, or a move to a node that went since. The other nodes check those steps.
+        if have < had.min(usize::from(wanted)) && epoch <= before.epoch() + 1 {
             out.env.violated(format!(
                 "{me} sees {have} whole copies of shard {number} in epoch {epoch}, and {had} before"
             ));

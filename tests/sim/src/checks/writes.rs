@@ -20,6 +20,8 @@ pub struct Accepted {
     pub views: Vec<Option<Arc<View>>>,
     /// What was refused for good.
     pub rejected: Vec<Rejection>,
+    /// What the node's clock showed when the write began.
+    pub shown: i64,
 }
 
 /// Checks that the rows that a client sent at `since_ms` are kept, and gives what it is told.
@@ -49,7 +51,11 @@ pub fn acknowledge(
             {
                 let is_refused =
                     append.rejected.iter().any(|r| r.series == index && (r.rows > 1 || r.timestamp == row.t));
-                if is_refused { rejected.push(*row) } else { kept.push((*row, series.id, view)) }
+                if is_refused {
+                    rejected.push((*row, append.shown))
+                } else {
+                    kept.push((*row, series.id, view))
+                }
             }
         }
     }
@@ -116,14 +122,14 @@ pub fn acknowledge(
         }
     }
     // By the true time clients send nothing too old and nothing of the future.
-    let (me, shown) = (out.me, out.clock.shown());
+    let me = out.me;
     // No node can tell the present from a late sender whose rows fit the node's wrong clock.
-    let is_misled = |row: &&Row| {
+    let is_misled = |row: &Row, shown: i64| {
         let near = TimeRange::new(shown - FUTURE_MS as i64 / 2 - now as i64, shown + FUTURE_MS as i64 / 2);
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)
     };
-    if let Some(row) = rejected.iter().find(|row| !is_misled(row)) {
-        out.env.violated(format!("{me}, whose clock shows {shown}, refuses {row:?} for good"));
+    if let Some((row, shown)) = rejected.iter().find(|(row, shown)| !is_misled(row, *shown)) {
+        out.env.violated(format!("{me}, whose clock showed {shown}, refuses {row:?} for good"));
     }
     Answer::Written { rows: kept.len() }
 }

@@ -87,6 +87,7 @@ impl Api {
         let mut only: Vec<u32> = (0..batch.series.len() as u32).collect();
         while !only.is_empty() {
             assert!(appends.len() < 2, "a series with checked labels is unknown to the sink");
+            let clock = self.clock.now().0;
             let write = self.node.begin_write(consistency, &batch, (!appends.is_empty()).then_some(&only));
             self.host.wake_at(self.host.with(|process, out| out.now_ms() + process.stall_ms()).await).await;
             let ((show, views), shown) = (oneshot::channel(), batch.clone());
@@ -97,7 +98,13 @@ impl Api {
             });
             let (epoch, appended) = (self.node.view().epoch(), write.append(Some(witness))?);
             only.retain(|index| !appended.unknown.contains(index));
-            appends.push((std::mem::replace(&mut only, appended.unknown.clone()), epoch, appended, views));
+            appends.push((
+                std::mem::replace(&mut only, appended.unknown.clone()),
+                epoch,
+                clock,
+                appended,
+                views,
+            ));
             if !only.is_empty() {
                 let mut checked = Batch::clone(&batch);
                 only.iter().for_each(|index| checked.series[*index as usize].checked = true);
@@ -105,10 +112,10 @@ impl Api {
             }
         }
         let mut accepted = Vec::new();
-        for (series, epoch, appended, views) in appends {
+        for (series, epoch, shown, appended, views) in appends {
             appended.durable.await?;
             let views = views.await.expect("BUG: a write is durable without an answer");
-            accepted.push(Accepted { series, epoch, views, rejected: appended.rejected });
+            accepted.push(Accepted { series, epoch, views, rejected: appended.rejected, shown });
         }
         Ok(self
             .host
