@@ -59,4 +59,7 @@ pub const ALL: &[Regression] = &[
     ("a replica may lose a value after it has acknowledged it", 74721),
     // The simulated administrator destroyed two of five voters while a third was losing its vote.
     ("a departure leaves a majority of the next voters", 83570),
+    ("a departure leaves a majority of the next voters", 86650),
+    // A removed node took it, and the check counted a majority that another write had made.
+    ("a write to one copy promises no majority", 87356),
 ];

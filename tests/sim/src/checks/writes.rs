@@ -101,7 +101,6 @@ pub fn acknowledge(
             let me = out.me;
             out.env.violated(format!("{me} was removed, and acknowledges {row:?}, whose replicas know that"));
         }
-        let kept = is_enough(Consistency::Majority);
         if !is_enough(consistency) {
             let shard = id.shard(view.shards());
             out.env.violated(format!(
@@ -109,16 +108,17 @@ pub fn acknowledge(
                 out.me
             ));
         }
-        if kept {
-            out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now);
-            // Also when the cluster has gone on in the meantime, and a replica that acknowledged belongs to it no more.
-            let shard = id.shard(view.shards());
-            if let Some(why) = super::unreadable(out.env, shard, (*id, row.t), &value) {
-                out.env.violated(format!(
-                    "acknowledged at {} by no majority that counts: {row:?}, {why}",
-                    out.me
-                ));
-            }
+        if !is_enough(Consistency::Majority) {
+            continue;
+        }
+        // Also when the cluster has gone on in the meantime, and a replica that acknowledged belongs to it no more.
+        match super::unreadable(out.env, id.shard(view.shards()), (*id, row.t), &value) {
+            None => out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now),
+            // It was promised one copy. Other writes gave it a majority of an outdated placement.
+            Some(_) if consistency == Consistency::One => {}
+            Some(why) => out
+                .env
+                .violated(format!("acknowledged at {} by no majority that counts: {row:?}, {why}", out.me)),
         }
     }
     // By the true time clients send nothing too old and nothing of the future.
