@@ -1,7 +1,7 @@
 //! The programs that Sarsen is tested with: Debian's Prometheus, its node exporter, VictoriaMetrics' agent, and faketime, which sets clocks;
-//! Chromium, for the web page; and Kubernetes' own, for the operator.
+//! Chromium, for the web page; Kubernetes' own, for the operator; and LLVM's, for tuning the simulator.
 //!
-//! What is not on the `PATH` is fetched and unpacked below the target directory: Debian packages, and for Kubernetes, which Debian does not have,
+//! What is not on the `PATH` is fetched and unpacked below the target directory: Debian packages, and for Kubernetes and LLVM
 //! those of conda-forge. Nothing is installed: no root is needed, no service is started, and `cargo clean` takes it all away again.
 
 use crate::process::{must, output, which};
@@ -138,8 +138,7 @@ pub fn kubernetes(path: &OsString) -> Result<Result<OsString, String>> {
     if KUBERNETES.iter().all(|program| which(program).is_some()) && has_kubectl() {
         return Ok(Ok(path.clone()));
     }
-    let home = workspace::target_dir()?.join("peers");
-    let dir = home.join("kubernetes");
+    let dir = workspace::target_dir()?.join("peers/kubernetes");
     let is_there = || KUBERNETES.iter().all(|program| dir.join("bin").join(program).is_file());
     if !is_there() {
         let names = KUBERNETES_PACKAGES.join(" ");
@@ -149,23 +148,41 @@ pub fn kubernetes(path: &OsString) -> Result<Result<OsString, String>> {
                 KUBERNETES.join(", ")
             )));
         }
-        let root = home.join("micromamba");
-        println!("fetching {names} (packages of conda-forge, unpacked below {})", dir.display());
-        let mut command = Command::new("micromamba");
-        command
-            .arg("--root-prefix")
-            .arg(home.join("micromamba"))
-            .args(["create", "--yes", "--quiet", "--prefix"]);
-        command.arg(&dir).args(["--override-channels", "--channel", "conda-forge"]).args(KUBERNETES_PACKAGES);
-        must(&mut command)
+        fetch_from_conda(&KUBERNETES_PACKAGES, &dir)
             .with_context(|| format!("the operator's tests need {names}, and fetching them failed"))?;
-        // What was downloaded is unpacked.
-        fs::remove_dir_all(&root).with_context(|| format!("removing {}", root.display()))?;
         anyhow::ensure!(is_there(), "conda-forge's {names} lack one of {}", KUBERNETES.join(", "));
     }
     // First, for what is on the PATH may be too old.
     let dirs = [dir.join("bin")].into_iter().chain(std::env::split_paths(path));
     Ok(Ok(std::env::join_paths(dirs).context("joining the PATH")?))
+}
+
+/// `llvm-profdata` in the version of the compiler's LLVM: rustup's if it is installed, or conda-forge's.
+pub fn llvm_profdata() -> Result<PathBuf> {
+    let libraries = output(Command::new("rustc").args(["--print", "target-libdir"]))?;
+    let installed = Path::new(libraries.trim()).with_file_name("bin/llvm-profdata");
+    if installed.is_file() {
+        return Ok(installed);
+    }
+    let version = workspace::compiler("LLVM version")?;
+    let dir = workspace::target_dir()?.join(format!("peers/llvm-{version}"));
+    let fetched = dir.join("bin/llvm-profdata");
+    if !fetched.is_file() {
+        fetch_from_conda(&[&format!("llvm-tools={version}")], &dir).context(
+            "tuning needs llvm-profdata; run `rustup component add llvm-tools`, or install micromamba",
+        )?;
+    }
+    Ok(fetched)
+}
+
+/// Unpacks packages of conda-forge into `dir`.
+fn fetch_from_conda(packages: &[&str], dir: &Path) -> Result<()> {
+    println!("fetching {} (packages of conda-forge, unpacked below {})", packages.join(" "), dir.display());
+    let downloads = dir.with_file_name("micromamba");
+    let mut command = Command::new("micromamba");
+    command.arg("--root-prefix").arg(&downloads).args(["create", "--yes", "--quiet", "--prefix"]).arg(dir);
+    must(command.args(["--override-channels", "--channel", "conda-forge"]).args(packages))?;
+    fs::remove_dir_all(&downloads).with_context(|| format!("removing {}", downloads.display()))
 }
 
 /// Whether there is a kubectl that is new enough: 1.25 was the first that lets the server check fields.

@@ -1,8 +1,15 @@
 //! `cargo xtask sim`: a cluster in simulated time, by seeds (docs/design/simulation.md).
 
-use crate::{process, workspace};
-use anyhow::Result;
-use std::process::ExitCode;
+use crate::process::{forward, must};
+use crate::{peers, workspace};
+use anyhow::{Context, Result};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
+/// Seeds whose profile guides the compiler.
+const TRAINING_SEEDS: &str = "100";
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -21,13 +28,21 @@ pub struct Options {
     /// How many at a time
     #[arg(long, default_value_t = 2)]
     threads: u64,
+    /// Build twice, the second time guided by a profile of the first build; for tens of thousands of seeds
+    #[arg(long, conflicts_with = "seed")]
+    tuned: bool,
 }
 
 pub fn run(options: &Options) -> Result<ExitCode> {
-    let mut command = workspace::cargo();
-    // One seed runs as in the tests, with their assertions.
-    let profile = if options.seed.is_some() { "dev" } else { "sim" };
-    command.args(["run", "--profile", profile, "--package", "sim", "--example", "sim", "--"]);
+    let mut command = if options.tuned {
+        Command::new(build_tuned()?)
+    } else {
+        // One seed runs as in the tests, with their assertions.
+        let profile = if options.seed.is_some() { "dev" } else { "sim" };
+        let mut cargo = workspace::cargo();
+        cargo.args(["run", "--profile", profile]).args(SIMULATOR).arg("--");
+        cargo
+    };
     match options.seed {
         Some(seed) => command.arg("--seed").arg(seed.to_string()),
         None => command
@@ -38,5 +53,31 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if options.trace {
         command.arg("--trace");
     }
-    process::forward(&mut command)
+    forward(&mut command)
+}
+
+/// Builds the simulator with profile-guided optimisation. The profile is kept until the code changes.
+fn build_tuned() -> Result<PathBuf> {
+    let profdata = peers::llvm_profdata()?;
+    let dir = workspace::target_dir()?.join("tuning");
+    let (counts, profile) = (dir.join("seeds.profraw"), dir.join("seeds.profdata"));
+    let counting = build(&format!("-Cprofile-generate={}", dir.display()))?;
+    let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+    if modified(&profile) < modified(&counting) {
+        println!("profiling {TRAINING_SEEDS} seeds");
+        let mut training = Command::new(counting);
+        training.env("LLVM_PROFILE_FILE", &counts).args(["--seeds", TRAINING_SEEDS, "--threads", "1"]);
+        must(&mut training).context("the seeds for the profile must pass")?;
+        must(Command::new(profdata).args(["merge", "-o"]).arg(&profile).arg(&counts))?;
+    }
+    build(&format!("-Cprofile-use={}", profile.display()))
+}
+
+/// Builds the simulator with this flag in place of `RUSTFLAGS`. Naming the target keeps the flag away from build scripts.
+fn build(flag: &str) -> Result<PathBuf> {
+    let host = workspace::compiler("host")?;
+    let mut cargo = workspace::cargo();
+    cargo.env("CARGO_ENCODED_RUSTFLAGS", flag).args(["build", "--profile", "sim", "--target", &host]);
+    must(cargo.args(SIMULATOR))?;
+    Ok(workspace::target_dir()?.join(host).join("sim/examples/sim"))
 }

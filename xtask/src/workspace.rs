@@ -33,6 +33,13 @@ pub fn metadata() -> Result<Value> {
     serde_json::from_str(&json).context("reading the answer of cargo metadata")
 }
 
+/// A line of `rustc -vV`, such as `host`.
+pub fn compiler(fact: &str) -> Result<String> {
+    let facts = output(Command::new("rustc").arg("-vV"))?;
+    let value = facts.lines().find_map(|line| line.strip_prefix(fact)?.strip_prefix(": "));
+    Ok(value.with_context(|| format!("`rustc -vV` names no {fact}"))?.to_owned())
+}
+
 /// Where cargo puts what it builds.
 pub fn target_dir() -> Result<PathBuf> {
     let metadata = metadata()?;
