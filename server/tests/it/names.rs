@@ -11,7 +11,7 @@ const OTHERS: [(&str, &[&str]); 11] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr"]),
     ("cargo", &["release", "bin", "example", "features", "locked", "path"]),
-    ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots"]),
+    ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots", "tuned"]),
     ("curl", &["data-binary"]),
     (
         "kubectl",
