@@ -206,6 +206,11 @@ impl View {
         self.nodes.get(&node).is_some_and(|peer| peer.health == Health::Up)
     }
 
+    /// Whether a node is a member that is not down. A removed node may stay in the placement until its move ends.
+    pub fn is_live(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
+    }
+
     /// Shards with fewer copies than are wanted on nodes that answer, and shards without a majority of their copies there.
     pub fn under_replicated(&self) -> (usize, usize) {
         let up = |node: NodeId| self.answers(node);

@@ -8,7 +8,7 @@ use super::message::{Ask, PIECE_BYTES_MAX, Reply, Request};
 use super::work::{Done, Local};
 use crate::machine::{Level, Machine, Now};
 use crate::placement::{NodeId, Phase as MovePhase, ReplicaState};
-use crate::view::{Health, View};
+use crate::view::View;
 use bytes::Bytes;
 use model::{BLOCK_PAGE, Import, Shard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,7 +256,7 @@ impl Bootstrap {
         }
         let has_deleted = self.view.as_ref().is_some_and(|before| before.deleted < view.deleted);
         // A fill does not wait for the time-outs of a peer that is down or removed.
-        let in_vain = self.questions.iter().filter(|(_, question)| !is_live(&view, question.peer));
+        let in_vain = self.questions.iter().filter(|(_, question)| !view.is_live(question.peer));
         for token in in_vain.map(|(token, _)| *token).collect::<Vec<_>>() {
             if let Some(question) = self.take(token) {
                 self.restore(question);
@@ -732,10 +732,5 @@ fn pieces(range: Range<u64>, piece_bytes: u64) -> impl Iterator<Item = Range<u64
 fn live(view: &View, shard: Shard) -> Vec<NodeId> {
     let replicas = view.placement.replicas(shard).iter();
     let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
-    holders.filter(|node| *node != view.me && is_live(view, *node)).collect()
-}
-
-/// Whether a node is a member that is not down. A removed node may stay in the placement until its move ends.
-fn is_live(view: &View, node: NodeId) -> bool {
-    view.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
+    holders.filter(|node| *node != view.me && view.is_live(*node)).collect()
 }

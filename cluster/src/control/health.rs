@@ -71,7 +71,7 @@ pub const COPIES_MAX: usize = 1024;
 /// What this node knows of the liveness of all nodes.
 #[derive(Default)]
 pub(super) struct Watch {
-    nodes: BTreeMap<NodeId, Signs>,
+    nodes: BTreeMap<NodeId, Liveness>,
     /// Since when this node leads.
     since_ms: u64,
     /// Ticks are this process's own: while it does not run, no peer counts as silent.
@@ -80,7 +80,7 @@ pub(super) struct Watch {
 
 /// The signs of life of one node.
 #[derive(Default)]
-struct Signs {
+struct Liveness {
     /// Its last heartbeat to this node as the leader, and when that came.
     beat: Option<(u64, Beat)>,
     /// What came with that heartbeat.
@@ -96,7 +96,7 @@ struct Signs {
 }
 
 /// A node of which nothing is known.
-static NO_SIGNS: Signs = Signs {
+static NO_SIGNS: Liveness = Liveness {
     beat: None,
     tidings: Tidings { copies: Copies { complete: Vec::new(), progress: Vec::new() }, sees: Vec::new() },
     heard: Heard { by: 0, of: 0 },
@@ -106,11 +106,11 @@ static NO_SIGNS: Signs = Signs {
 };
 
 impl Watch {
-    fn of(&self, node: NodeId) -> &Signs {
+    fn of(&self, node: NodeId) -> &Liveness {
         self.nodes.get(&node).unwrap_or(&NO_SIGNS)
     }
 
-    fn of_mut(&mut self, node: NodeId) -> &mut Signs {
+    fn of_mut(&mut self, node: NodeId) -> &mut Liveness {
         self.nodes.entry(node).or_default()
     }
 
@@ -150,7 +150,7 @@ impl Watch {
 
     /// A node that the leader hears, and that has heard of `node` lately.
     pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
-        let sees = |signs: &Signs| {
+        let sees = |signs: &Liveness| {
             signs.tidings.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
         };
         self.nodes.iter().find(|(_, signs)| sees(signs)).map(|(from, _)| *from)
@@ -198,12 +198,12 @@ impl Watch {
     }
 
     /// The age of a node's last heartbeat, or of this node's leadership if none came since.
-    fn age_ms(&self, now_ms: u64, signs: &Signs) -> u64 {
+    fn age_ms(&self, now_ms: u64, signs: &Liveness) -> u64 {
         now_ms.saturating_sub(signs.beat.map_or(0, |(at, _)| at).max(self.since_ms))
     }
 
     /// A node's health by its heartbeats alone.
-    fn by_beat(&self, now_ms: u64, signs: &Signs, options: &Options) -> Health {
+    fn by_beat(&self, now_ms: u64, signs: &Liveness, options: &Options) -> Health {
         let is_leaving = signs.beat.is_some_and(|(_, beat)| beat.leaving);
         by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
     }
@@ -252,7 +252,7 @@ impl Watch {
         self.judge(now_ms, self.of(node), leads, options)
     }
 
-    fn judge(&self, now_ms: u64, signs: &Signs, leads: bool, options: &Options) -> Health {
+    fn judge(&self, now_ms: u64, signs: &Liveness, leads: bool, options: &Options) -> Health {
         match signs.seen.map(|(at, lost)| (now_ms.saturating_sub(at), lost)) {
             // A connection does not show that its node stops soon.
             Some((age, false)) if age < options.suspect_ms => match signs.said(leads) {
@@ -267,7 +267,7 @@ impl Watch {
     }
 }
 
-impl Signs {
+impl Liveness {
     /// Its last heartbeat: the leader receives it, and the other nodes are told.
     fn said(&self, leads: bool) -> Option<&Beat> {
         if leads {

@@ -756,8 +756,7 @@ impl Repair {
     }
 
     fn is_up(&self, peer: NodeId) -> bool {
-        let peer = self.view.as_ref().and_then(|view| view.nodes.get(&peer));
-        peer.is_some_and(|peer| peer.health != Health::Down)
+        self.view.as_ref().is_some_and(|view| view.is_live(peer))
     }
 
     /// Damage, then copies of shards that move here, then what was reported, the newest first, then what is due for longest.

@@ -135,9 +135,11 @@ impl Replay {
                 Filler::Here(group) => Some(*group),
                 Filler::Beside(_) => None,
             });
-            let beside =
-                threads.into_iter().map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            (outcome, Replayed::of(here.chain(beside).collect(), shards))
+            let mut groups: Vec<ShardGroup> = here.collect();
+            for thread in threads {
+                groups.push(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            }
+            (outcome, Replayed::of(groups, shards))
         })
     }
 

@@ -10,7 +10,6 @@ type Ready = Arc<Mutex<Vec<u64>>>;
 
 #[derive(Default)]
 pub struct Executor {
-    /// By ascending number.
     tasks: Vec<(u64, Pending<()>, Waker)>,
     ready: Ready,
     spawned: u64,
