@@ -31,6 +31,21 @@ pub struct Response {
     pub body: String,
 }
 
+/// A request whose answer has not been read yet.
+pub struct Sent(TcpStream);
+
+impl Sent {
+    /// Waits for the answer. Gives its status and everything behind its first line.
+    pub fn answer(mut self) -> Result<(u16, String), String> {
+        let mut answer = vec![];
+        self.0.read_to_end(&mut answer).map_err(|error| format!("the answer broke off: {error}"))?;
+        let text = String::from_utf8_lossy(&answer).into_owned();
+        let (first, rest) = text.split_once("\r\n").ok_or("an empty answer")?;
+        let status = first.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Ok((status.ok_or_else(|| format!("{first:?} is no status line"))?, rest.to_owned()))
+    }
+}
+
 impl Response {
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -158,6 +173,11 @@ impl Client {
         headers: &str,
         body: &[u8],
     ) -> Result<(u16, String), String> {
+        self.begin("POST", path, &format!("{headers}\r\n"), body)?.answer()
+    }
+
+    /// Writes a whole request and does not wait for its answer. Each of `headers` ends with CRLF.
+    pub fn begin(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Result<Sent, String> {
         let address = self.base.trim_start_matches("http://");
         let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
         let bound = Some(Duration::from_secs(60));
@@ -165,19 +185,15 @@ impl Client {
             .set_read_timeout(bound)
             .and_then(|()| stream.set_write_timeout(bound))
             .expect("a time is no zero");
-        let head = format!("POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {}\r\n", body.len());
+        let head =
+            format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {}\r\n", body.len());
         // As plain senders do: everything is written before anything is read, and a write that fails is a failure.
-        let head = format!("{head}Connection: close\r\n{headers}\r\n\r\n");
+        let head = format!("{head}Connection: close\r\n{headers}\r\n");
         stream
             .write_all(head.as_bytes())
             .and_then(|()| stream.write_all(body))
             .map_err(|error| format!("the request could not be written: {error}"))?;
-        let mut answer = vec![];
-        stream.read_to_end(&mut answer).map_err(|error| format!("the answer broke off: {error}"))?;
-        let text = String::from_utf8_lossy(&answer).into_owned();
-        let (first, rest) = text.split_once("\r\n").ok_or("an empty answer")?;
-        let status = first.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Ok((status.ok_or_else(|| format!("{first:?} is no status line"))?, rest.to_owned()))
+        Ok(Sent(stream))
     }
 
     /// Writes what is in memory to blocks. The node counts as about to stop until it is started again.

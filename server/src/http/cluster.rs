@@ -92,7 +92,7 @@ pub async fn apply_namespaces(
     State(app): State<Arc<App>>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    let db = app.database()?;
+    let db = caught_up(&app).await?;
     let (parts, body) = request.into_parts();
     let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
     let dry_run = params.flag("dry_run")?;
@@ -126,13 +126,23 @@ pub async fn delete_namespace(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
-    let db = app.database()?;
+    let db = caught_up(&app).await?;
     if let Some(why) = namespaces::refuse_deletion(&db.cluster.view().namespaces, &name) {
         let status = (name != namespaces::DEFAULT).then_some(StatusCode::NOT_FOUND);
         return Err(ApiError { status, ..ApiError::bad_data(why) });
     }
     propose(&db, Command::DeleteNamespace { name }).await?;
     Ok(answer(&api::NamespaceDeleted { deleted: true }))
+}
+
+/// The database, once this node has heard of the changes that other nodes have confirmed. Without a leader, the node goes on
+/// with what it knows.
+pub(super) async fn caught_up(app: &App) -> Result<Arc<Database>, ApiError> {
+    let db = app.database()?;
+    if db.cluster.view().leader.is_some() {
+        let _ = db.cluster.catch_up().await;
+    }
+    Ok(db)
 }
 
 /// Has a change agreed on.

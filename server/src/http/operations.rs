@@ -3,7 +3,7 @@
 //! Every operation is a job ([`cluster::jobs`]): it is agreed on before it is answered, and goes on without its client.
 
 use super::body::{self, Bounds};
-use super::cluster::{BODY_BYTES_MAX, propose};
+use super::cluster::{BODY_BYTES_MAX, caught_up, propose};
 use super::error::{ApiError, Kind};
 use super::status::data;
 use crate::app::{App, Database};
@@ -12,7 +12,7 @@ use api::{OperationRequest, Throttle};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use cluster::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
 use cluster::node::Status;
 use cluster::placement::NodeId;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Jobs that are over and are told with the status.
 const OVER_SHOWN: usize = 8;
-/// The longest name of who asks that is kept.
+/// The longest requester's name that is kept.
 const BY_CHARS_MAX: usize = 60;
 
 /// `POST /api/v1/admin/cluster/{operation}`
@@ -135,7 +135,7 @@ fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operatio
 fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
     let starts = |id: &&NodeId| !given.is_empty() && id.to_string().starts_with(given);
     let mut ids: Vec<&NodeId> = view.nodes.keys().filter(starts).collect();
-    // Who asks for what is done already means one that is gone.
+    // A repeated request may name a node that is gone by now.
     if ids.is_empty() {
         ids = view.gone.keys().filter(starts).collect();
     }
@@ -158,7 +158,7 @@ fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
     }
 }
 
-/// Who answers is not lost: its copies are taken from it before it goes.
+/// A node that answers is not lost: its copies are taken from it before it goes.
 fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
     let Some(node) = kind.leaving() else { return Ok(()) };
     match view.nodes.get(&node) {
@@ -182,21 +182,15 @@ fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
 }
 
 /// `GET /api/v1/admin/jobs`
-pub async fn jobs(State(app): State<Arc<App>>) -> Response {
-    match app.database() {
-        Ok(db) => answer(&all(&db.cluster.status())),
-        Err(error) => error.into_response(),
-    }
+pub async fn jobs(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    Ok(answer(&all(&caught_up(&app).await?.cluster.status())))
 }
 
 /// `GET /api/v1/admin/jobs/{id}`
-pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Response {
-    let found = app.database().and_then(|db| {
-        let status = db.cluster.status();
-        let (id, job) = find_job(&status.view, &id)?;
-        Ok(answer(&describe_job(id, job, &status.outlook)))
-    });
-    found.unwrap_or_else(IntoResponse::into_response)
+pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, ApiError> {
+    let status = caught_up(&app).await?.cluster.status();
+    let (id, job) = find_job(&status.view, &id)?;
+    Ok(answer(&describe_job(id, job, &status.outlook)))
 }
 
 /// `POST /api/v1/admin/jobs/{id}/{step}`: pause, resume, cancel.
@@ -205,7 +199,7 @@ pub async fn step(
     Path((id, step)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let (id, step) = (id.as_str(), step.as_str());
-    let db = app.database()?;
+    let db = caught_up(&app).await?;
     let step = match step {
         "pause" => Step::Pause,
         "resume" => Step::Resume,

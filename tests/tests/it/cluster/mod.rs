@@ -8,6 +8,7 @@ mod healing;
 mod hostile;
 mod joining;
 mod kill;
+mod lagging;
 mod majority;
 mod moves;
 mod operations;
