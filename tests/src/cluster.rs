@@ -310,9 +310,15 @@ impl Cluster {
     /// Waits until every node says that every shard has its copies, and that there are as many nodes as here.
     pub fn await_safe(&self) {
         for node in &self.nodes {
-            let status = node.await_safety("safe");
-            let seen = status["nodes"].as_array().map_or(0, Vec::len);
-            assert_eq!(seen, self.nodes.len(), "{status}");
+            until(&format!("{} to be safe with {} nodes", node.address, self.nodes.len()), BOUND, || {
+                let status = node.status()?;
+                let seen = status["nodes"].as_array().map_or(0, Vec::len);
+                if status["safety"] == "safe" && seen == self.nodes.len() {
+                    Ok(())
+                } else {
+                    Err(status.to_string())
+                }
+            });
         }
     }
 

@@ -41,7 +41,10 @@ fn listed(at: &Member, address: &str) -> Result<Value, String> {
 }
 
 fn id(at: &Member, address: &str) -> String {
-    listed(at, address).expect("a member")["id"].as_str().expect("an id").to_owned()
+    until(&format!("{address} to be a member"), PATIENCE, || listed(at, address))["id"]
+        .as_str()
+        .expect("an id")
+        .to_owned()
 }
 
 /// Waits until a node holds so many shards and none moves.
@@ -82,10 +85,12 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     settles(first, &address, 48);
     let fourth = id(first, &address);
 
-    // What would be done, before anything is.
-    let plan = says(first, &["cluster", "drain", &fourth[..12], "--dry-run"]);
+    // What would be done, before anything is. A busy node may be suspect for a moment, and then is no live copy.
+    let plan = until("a plan with three live copies", PATIENCE, || {
+        let plan = says(first, &["cluster", "drain", &fourth[..12], "--dry-run"]);
+        if plan.contains("every shard keeps 3 live copies or more") { Ok(plan) } else { Err(plan) }
+    });
     assert!(plan.starts_with("ORDER  SHARD  FROM") && plan.contains("is draining"), "{plan}");
-    assert!(plan.contains("every shard keeps 3 live copies or more"), "{plan}");
     assert!(plan.ends_with("nothing was changed (--dry-run)\n"), "{plan}");
     let plan = json(first, &["cluster", "drain", &fourth, "--dry-run"]);
     assert_eq!(plan["plan"]["moves"].as_array().map(Vec::len), Some(48), "{plan}");
@@ -106,6 +111,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     says(first, &["jobs", "resume", "1"]);
     watch(&cluster.nodes[2], "1");
     settles(first, &address, 0);
+    first.await_safety("safe");
     let status = json(first, &["status"]);
     assert_eq!(status["shards"]["min_copies"], 3, "{status}");
     let job = &status["jobs"][0];
