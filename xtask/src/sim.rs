@@ -10,6 +10,8 @@ use std::process::{Command, ExitCode};
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Seeds whose profile guides the compiler.
 const TRAINING_SEEDS: &str = "100";
+/// Seeds that `cargo xtask test` runs in the optimised build.
+const TEST_SEEDS: &str = "2000";
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -38,10 +40,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Command::new(build_tuned()?)
     } else {
         // One seed runs as in the tests, with their assertions.
-        let profile = if options.seed.is_some() { "dev" } else { "sim" };
-        let mut cargo = workspace::cargo();
-        cargo.args(["run", "--profile", profile]).args(SIMULATOR).arg("--");
-        cargo
+        simulator(if options.seed.is_some() { "dev" } else { "sim" })
     };
     match options.seed {
         Some(seed) => command.arg("--seed").arg(seed.to_string()),
@@ -54,6 +53,23 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         command.arg("--trace");
     }
     forward(&mut command)
+}
+
+/// Builds the optimised simulator at the lowest priority, so that it takes only the time that running tests leave.
+pub fn build_in_idle_time() -> Result<()> {
+    must(workspace::idle_cargo().args(["build", "--quiet", "--profile", "sim"]).args(SIMULATOR))
+}
+
+/// Runs the seeds that every change must pass.
+pub fn test() -> Result<()> {
+    must(simulator("sim").args(["--seeds", TEST_SEEDS]))
+}
+
+/// `cargo run` of the simulator, ready for its arguments.
+fn simulator(profile: &str) -> Command {
+    let mut cargo = workspace::cargo();
+    cargo.args(["run", "--profile", profile]).args(SIMULATOR).arg("--");
+    cargo
 }
 
 /// Builds the simulator with profile-guided optimisation. The profile is kept until the code changes.

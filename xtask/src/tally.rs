@@ -1,5 +1,8 @@
 //! Sums what the test binaries say.
 
+/// Lines of one panic that are repeated at the end of a run.
+const PANIC_LINES_MAX: usize = 12;
+
 /// Results over all test binaries of one run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -9,11 +12,16 @@ pub struct Tally {
     pub ignored: Vec<String>,
     /// Names of tests that failed.
     pub failures: Vec<String>,
+    /// The first lines of the failed tests' panics. A long run's log is often read from its end only.
+    pub panics: Vec<String>,
+    /// Lines that may still be kept of the panic that is being printed.
+    panic_lines_left: usize,
 }
 
 impl Tally {
     /// Takes in one line of the output of `cargo test`.
     pub fn line(&mut self, line: &str) {
+        self.keep_panic(line);
         if let Some(result) = line.strip_prefix("test result: ") {
             self.passed += number_before(result, " passed");
             self.failed += number_before(result, " failed");
@@ -25,6 +33,35 @@ impl Tally {
                 }
                 _ => {}
             }
+        }
+    }
+
+    fn keep_panic(&mut self, line: &str) {
+        if line.starts_with("thread '") && line.contains(" panicked at ") {
+            self.panic_lines_left = PANIC_LINES_MAX;
+        } else if line.is_empty() || line.starts_with("note: run with") {
+            self.panic_lines_left = 0;
+        }
+        if self.panic_lines_left > 0 {
+            self.panic_lines_left -= 1;
+            self.panics.push(line.into());
+        }
+    }
+
+    /// Adds the results of another run.
+    pub fn add(&mut self, other: Tally) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.ignored.extend(other.ignored);
+        self.failures.extend(other.failures);
+        self.panics.extend(other.panics);
+    }
+
+    /// Counts a test that is a program of its own.
+    pub fn count(&mut self, name: &str, result: anyhow::Result<()>) {
+        match result {
+            Ok(()) => self.passed += 1,
+            Err(error) => self.fail(format!("{name}: {error:#}")),
         }
     }
 
@@ -77,6 +114,16 @@ mod tests {
         assert_eq!(tally.summary(), "13 passed, 1 failed, 1 skipped");
         assert_eq!(tally.failures, ["wal::survives"]);
         assert_eq!(tally.ignored, ["prometheus::answers_agree, needs prometheus"]);
+    }
+
+    #[test]
+    fn the_message_of_a_panic_is_kept_without_the_rest_of_the_output() {
+        let panic = ["thread 'wal::survives' (71) panicked at src/wal.rs:9:5:", "assertion failed: synced"];
+        let (mut all, mut run) = (Tally::default(), Tally::default());
+        let output = [&["---- wal::survives stdout ----", "SEED=7", ""][..], &panic, &["", "failures:"]];
+        output.concat().into_iter().for_each(|line| run.line(line));
+        all.add(run);
+        assert_eq!(all.panics, panic);
     }
 
     #[test]

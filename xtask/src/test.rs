@@ -5,11 +5,10 @@
 
 use crate::process::{must, output};
 use crate::tally::Tally;
-use crate::{peers, ui, workspace};
+use crate::{peers, sim, ui, workspace};
 use anyhow::{Context, Result};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::Mutex;
 use std::thread;
 
 #[derive(clap::Args)]
@@ -73,17 +72,26 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     } else {
         runs.push(everything);
     }
-    let tally = Mutex::new(tally);
+    let is_whole = options.filter.is_none();
     thread::scope(|scope| {
-        let runs: Vec<_> = runs.iter_mut().map(|run| scope.spawn(|| follow(run, &tally))).collect();
-        runs.into_iter().try_for_each(|run| run.join().expect("BUG: a run panicked"))
+        // A build that fails here fails again, and is counted, when the seeds run.
+        is_whole.then(|| scope.spawn(sim::build_in_idle_time));
+        let runs: Vec<_> = runs.iter_mut().map(|run| scope.spawn(|| follow(run))).collect();
+        runs.into_iter()
+            .try_for_each(|run| run.join().expect("BUG: a run panicked").map(|run| tally.add(run)))
     })?;
-    test_page(options, &tally)?;
-    let tally = tally.into_inner().expect("BUG: a run panicked");
+    // The seeds print their speed and some tests of the page measure time, so each has the machine to itself.
+    if is_whole {
+        tally.count("sim::optimised_seeds", sim::test());
+    }
+    test_page(options, &mut tally)?;
 
     println!();
     for test in &tally.ignored {
         println!("SKIPPED  {test}");
+    }
+    for line in &tally.panics {
+        println!("{line}");
     }
     for test in &tally.failures {
         println!("FAILED   {test}");
@@ -92,8 +100,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     Ok(if tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs the tests of the web page. They come after all others, since some of them measure time.
-fn test_page(options: &Options, tally: &Mutex<Tally>) -> Result<()> {
+/// Runs the tests of the web page.
+fn test_page(options: &Options, tally: &mut Tally) -> Result<()> {
     let filter = options.filter.as_deref();
     if filter.is_some_and(|filter| !filter.starts_with(ui::PREFIX)) {
         return Ok(());
@@ -102,12 +110,11 @@ fn test_page(options: &Options, tally: &Mutex<Tally>) -> Result<()> {
         true => Ok(Err("needs chromium and Node.js".to_owned())),
         false => ui::tests(filter, options.release),
     };
-    let lock = || tally.lock().expect("BUG: a run panicked");
     match command {
-        Ok(Ok(mut command)) => follow(command.stdout(Stdio::piped()), tally)?,
-        Ok(Err(missing)) => lock().ignored.push(format!("{}*: {missing}", ui::PREFIX)),
+        Ok(Ok(mut command)) => tally.add(follow(command.stdout(Stdio::piped()))?),
+        Ok(Err(missing)) => tally.ignored.push(format!("{}*: {missing}", ui::PREFIX)),
         // A download that fails must not cost the results of the other tests.
-        Err(error) => lock().fail(format!("{}*: {error:#}", ui::PREFIX)),
+        Err(error) => tally.fail(format!("{}*: {error:#}", ui::PREFIX)),
     }
     Ok(())
 }
@@ -119,18 +126,18 @@ fn tests(which: &[&str]) -> Command {
 }
 
 /// Runs tests, passes on what they print, and counts them.
-fn follow(command: &mut Command, tally: &Mutex<Tally>) -> Result<()> {
+fn follow(command: &mut Command) -> Result<Tally> {
+    let mut tally = Tally::default();
     let mut child = command.spawn().context("starting cargo test")?;
     let mut lines = BufReader::new(child.stdout.take().context("cargo test's output was not captured")?);
     let mut line = vec![];
     // Tests may print anything; lines are passed on as the bytes that they are.
     while lines.read_until(b'\n', &mut line).context("reading the output of cargo test")? > 0 {
-        let mut tally = tally.lock().expect("BUG: another run panicked");
         std::io::stdout().write_all(&line).context("passing on the output of cargo test")?;
         tally.line(String::from_utf8_lossy(&line).trim_end());
         line.clear();
     }
     let success = child.wait().context("waiting for cargo test")?.success();
-    tally.lock().expect("BUG: another run panicked").exited(success);
-    Ok(())
+    tally.exited(success);
+    Ok(tally)
 }

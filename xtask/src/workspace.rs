@@ -3,6 +3,7 @@
 use crate::process::output;
 use anyhow::{Context, Result};
 use serde_json::Value;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,7 +14,21 @@ pub fn root() -> PathBuf {
 
 /// `cargo`, started at the root; the one that runs us if it says so.
 pub fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    at_root(Command::new(cargo_program()))
+}
+
+/// The same at the lowest priority.
+pub fn idle_cargo() -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(cargo_program());
+    at_root(nice)
+}
+
+fn cargo_program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
+fn at_root(mut command: Command) -> Command {
     command.current_dir(root());
     // What `cargo run` has told this program about itself. Build scripts look at it, so that much would be built anew.
     let own = std::env::vars_os().map(|(name, _)| name);

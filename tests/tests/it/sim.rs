@@ -12,9 +12,10 @@ fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
+/// These seeds run with debug assertions. `cargo xtask test` runs 2,000 in the optimised build as well.
 #[test]
 fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
-    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 2_000));
+    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400));
     println!("SIM_FIRST={first} SIM_SEEDS={seeds}");
     let tally = run_all(first..first + seeds, 2, false, || ());
     let failures: Vec<String> = tally.failures.iter().map(describe).collect();
