@@ -322,6 +322,19 @@ impl Cluster {
         }
     }
 
+    /// Waits until the control plane has so many voters and a leader, and gives the leader's address.
+    pub fn await_voters(&self, count: usize) -> String {
+        until(&format!("a leader of {count} voters"), BOUND, || {
+            let status = self.nodes[0].status()?;
+            let nodes = status["nodes"].as_array().ok_or("no nodes")?;
+            let voters = nodes.iter().filter(|node| node["voter"] == true).count();
+            let leader = nodes.iter().find(|node| node["id"] == status["leader"] && voters == count);
+            leader
+                .and_then(|node| node["address"].as_str().map(str::to_owned))
+                .ok_or_else(|| status.to_string())
+        })
+    }
+
     /// Waits until all nodes have the same digests over a range, and says how long that took.
     pub fn await_equal_digests(&self, min: i64, max: i64, bound: Duration) -> Duration {
         let start = std::time::Instant::now();

@@ -92,7 +92,7 @@ pub async fn apply_namespaces(
     State(app): State<Arc<App>>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    let db = caught_up(&app).await?;
+    let db = app.database()?;
     let (parts, body) = request.into_parts();
     let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
     let dry_run = params.flag("dry_run")?;
@@ -105,6 +105,9 @@ pub async fn apply_namespaces(
             "the body is not of the form {{\"default\":{{\"retention\":\"30d\"}}}}: {error}"
         ))
     })?;
+    if !dry_run {
+        try_to_catch_up(&db).await;
+    }
     let (changed, changes) =
         namespaces::apply(&db.cluster.view().namespaces, &wanted).map_err(ApiError::bad_data)?;
     let shorter =
@@ -126,7 +129,7 @@ pub async fn delete_namespace(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
-    let db = caught_up(&app).await?;
+    let db = app.database()?;
     if let Some(why) = namespaces::refuse_deletion(&db.cluster.view().namespaces, &name) {
         let status = (name != namespaces::DEFAULT).then_some(StatusCode::NOT_FOUND);
         return Err(ApiError { status, ..ApiError::bad_data(why) });
@@ -135,14 +138,10 @@ pub async fn delete_namespace(
     Ok(answer(&api::NamespaceDeleted { deleted: true }))
 }
 
-/// The database, once this node has heard of the changes that other nodes have confirmed. Without a leader, the node goes on
-/// with what it knows.
-pub(super) async fn caught_up(app: &App) -> Result<Arc<Database>, ApiError> {
-    let db = app.database()?;
-    if db.cluster.view().leader.is_some() {
-        let _ = db.cluster.catch_up().await;
-    }
-    Ok(db)
+/// Waits until this node has heard of every change that another node has confirmed. When no leader answers in time, the node
+/// goes on with what it knows.
+pub(super) async fn try_to_catch_up(db: &Database) {
+    let _ = db.cluster.catch_up().await;
 }
 
 /// Has a change agreed on.

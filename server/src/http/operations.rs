@@ -3,7 +3,7 @@
 //! Every operation is a job ([`cluster::jobs`]): it is agreed on before it is answered, and goes on without its client.
 
 use super::body::{self, Bounds};
-use super::cluster::{BODY_BYTES_MAX, caught_up, propose};
+use super::cluster::{BODY_BYTES_MAX, propose, try_to_catch_up};
 use super::error::{ApiError, Kind};
 use super::status::data;
 use crate::app::{App, Database};
@@ -183,12 +183,12 @@ fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
 
 /// `GET /api/v1/admin/jobs`
 pub async fn jobs(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&all(&caught_up(&app).await?.cluster.status())))
+    Ok(answer(&all(&newest_status(&app).await?)))
 }
 
 /// `GET /api/v1/admin/jobs/{id}`
 pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, ApiError> {
-    let status = caught_up(&app).await?.cluster.status();
+    let status = newest_status(&app).await?;
     let (id, job) = find_job(&status.view, &id)?;
     Ok(answer(&describe_job(id, job, &status.outlook)))
 }
@@ -199,7 +199,7 @@ pub async fn step(
     Path((id, step)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let (id, step) = (id.as_str(), step.as_str());
-    let db = caught_up(&app).await?;
+    let db = app.database()?;
     let step = match step {
         "pause" => Step::Pause,
         "resume" => Step::Resume,
@@ -211,11 +211,21 @@ pub async fn step(
             ));
         }
     };
+    try_to_catch_up(&db).await;
     let view = db.cluster.view();
     let (id, job) = find_job(&view, id)?;
     let at_ms = u64::try_from(time::now().0).unwrap_or(0);
     let outcome = propose(&db, Command::ChangeJob { id, revision: job.revision, step, at_ms }).await?;
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
+}
+
+/// The status after catching up. A node that knows of no leader answers at once.
+async fn newest_status(app: &App) -> Result<Status, ApiError> {
+    let db = app.database()?;
+    if db.cluster.view().leader.is_some() {
+        try_to_catch_up(&db).await;
+    }
+    Ok(db.cluster.status())
 }
 
 fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), ApiError> {

@@ -1,63 +1,64 @@
 //! Requests behind a load balancer reach one node after another, and a node may not have heard of the last change yet.
 
 use super::*;
-use serde_json::Value;
 use tests::cluster::{Cluster, Member};
 use tests::until::until;
 
-const ADMIN: &str = "/api/v1/admin";
+/// A method, a path below `/api/v1/admin`, and a body.
+type Request<'a> = (&'a str, &'a str, &'a str);
 
-/// The leader of the control plane, and a node that follows it.
-fn leader_and_follower(cluster: &Cluster) -> (&Member, &Member) {
-    let address = until("a leader of three voters", PATIENCE, || {
-        let status = cluster.nodes[0].status()?;
-        let nodes = status["nodes"].as_array().ok_or("no nodes")?;
-        let leader = nodes.iter().find(|node| node["id"] == status["leader"]);
-        let leader = leader.filter(|_| nodes.iter().all(|node| node["voter"] == true));
-        leader.map(|node| node["address"].clone()).ok_or_else(|| status.to_string())
+/// Sends a request, again while the answer is 503, and gives the successful answer. `sent` runs before the answer is read.
+fn ask(node: &Member, (method, path, body): Request<'_>, sent: impl Fn()) -> String {
+    let (status, text) = until(&format!("an answer to {method} {path}"), PATIENCE, || {
+        let request = node.client.begin(method, &format!("/api/v1/admin/{path}"), "", body.as_bytes());
+        sent();
+        let (status, text) = request?.answer()?;
+        if status == 503 { Err(text) } else { Ok((status, text)) }
     });
-    let find = |leads: bool| cluster.nodes.iter().find(|node| (address == node.address) == leads);
-    (find(true).expect("a leader"), find(false).expect("a follower"))
-}
-
-fn post(node: &Member, path: &str, body: &str) -> Value {
-    let answer =
-        node.client.send("POST", &format!("{ADMIN}/{path}"), &[], body.as_bytes()).expect("an answer");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-    answer.json()
-}
-
-/// Makes a change while a follower is frozen. The follower wakes up to a request, and this gives its successful answer.
-fn ask_after(cluster: &Cluster, change: (&str, &str), (method, path, body): (&str, &str, &str)) -> String {
-    let (leader, follower) = leader_and_follower(cluster);
-    let process = follower.process.as_ref().expect("it runs");
-    process.signal(libc::SIGSTOP);
-    post(leader, change.0, change.1);
-    let sent = follower.client.begin(method, &format!("{ADMIN}/{path}"), "", body.as_bytes());
-    process.signal(libc::SIGCONT);
-    let (status, text) = sent.and_then(|sent| sent.answer()).expect("an answer");
-    assert_eq!(status, 200, "{method} {path} after {change:?}: {text}");
+    assert_eq!(status, 200, "{method} {path}: {text}");
     text
 }
 
+/// Makes a change while a follower is frozen. The follower wakes up to the request.
+fn ask_after(cluster: &Cluster, change: Request<'_>, request: Request<'_>) -> String {
+    let address = cluster.await_voters(3);
+    let find = |leads: bool| cluster.nodes.iter().find(|node| (node.address == address) == leads);
+    let (leader, follower) = (find(true).expect("a leader"), find(false).expect("a follower"));
+    let process = follower.process.as_ref().expect("it runs");
+    process.signal(libc::SIGSTOP);
+    ask(leader, change, || ());
+    ask(follower, request, || process.signal(libc::SIGCONT))
+}
+
+/// Starts a job that waits for more nodes, and so never ends.
+const START: Request<'_> = ("POST", "cluster/replication-factor", r#"{"factor":5}"#);
+
 #[test]
-fn a_node_knows_the_jobs_and_namespaces_that_another_has_just_changed() {
+fn a_node_shows_a_job_as_another_node_has_just_left_it() {
     let dir = folder();
     let cluster = Cluster::start(dir.path(), 3);
-
-    // This job waits for more nodes, so it never ends.
-    ask_after(&cluster, ("cluster/replication-factor", r#"{"factor":5}"#), ("GET", "jobs/1", ""));
-    let jobs = ask_after(&cluster, ("jobs/1/pause", ""), ("GET", "jobs", ""));
+    ask_after(&cluster, START, ("GET", "jobs/1", ""));
+    let jobs = ask_after(&cluster, ("POST", "jobs/1/pause", ""), ("GET", "jobs", ""));
     assert!(jobs.contains(r#""state":"paused""#), "{jobs}");
-    let job = ask_after(&cluster, ("jobs/1/resume", ""), ("POST", "jobs/1/cancel", ""));
-    assert!(job.contains(r#""state":"cancelled""#), "{job}");
+}
 
-    let longer = ("namespaces", r#"{"default":{"retention":"999d"}}"#);
+#[test]
+fn a_node_cancels_a_job_that_another_node_has_just_started() {
+    let dir = folder();
+    let cluster = Cluster::start(dir.path(), 3);
+    let job = ask_after(&cluster, START, ("POST", "jobs/1/cancel", ""));
+    assert!(job.contains(r#""state":"cancelled""#), "{job}");
+}
+
+#[test]
+fn a_change_of_a_namespace_keeps_the_setting_that_another_node_has_just_changed() {
+    let dir = folder();
+    let cluster = Cluster::start(dir.path(), 3);
+    let longer = ("POST", "namespaces", r#"{"default":{"retention":"999d"}}"#);
     ask_after(&cluster, longer, ("POST", "namespaces", r#"{"default":{"read_consistency":"one"}}"#));
-    let (_, follower) = leader_and_follower(&cluster);
-    until("both changes to hold", PATIENCE, || {
-        let default = follower.client.get(&format!("{ADMIN}/namespaces"))?.json()["data"][0].clone();
-        let both = default["retention"] == "999d" && default["read_consistency"] == "one";
-        if both { Ok(()) } else { Err(default.to_string()) }
+    let default = until("the second change to be known", PATIENCE, || {
+        let default = cluster.nodes[0].client.get("/api/v1/admin/namespaces")?.json()["data"][0].clone();
+        if default["read_consistency"] == "one" { Ok(default) } else { Err(default.to_string()) }
     });
+    assert_eq!(default["retention"], "999d");
 }
