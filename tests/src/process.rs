@@ -3,11 +3,12 @@
 use crate::client::Client;
 use crate::random::{Random, now};
 use crate::until::until;
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The unit in which the kernel tells processor time: `CLK_TCK`, which is 100 on every machine that Linux still runs on.
@@ -21,11 +22,15 @@ pub const BOUND: Duration = Duration::from_secs(120);
 /// It lies below the range that the kernel gives to outgoing connections, so that no client takes it before the
 /// server that it is meant for has bound it, nor between a server's end and its restart.
 pub fn free_port() -> u16 {
-    static CALLS: AtomicU64 = AtomicU64::new(0);
-    let call = CALLS.fetch_add(1, Ordering::Relaxed);
-    let mut random = Random::new(now().as_nanos() as u64 ^ u64::from(std::process::id()) << 32 ^ call << 56);
+    // A port stays taken after its server has ended, since the server may be started again.
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut given = GIVEN.lock().expect("no test has failed to find a port");
+    let mut random = Random::new(now().as_nanos() as u64 ^ u64::from(std::process::id()) << 32);
     until("a free port", BOUND, || {
         let port = 12_000 + random.below(20_000) as u16;
+        if !given.insert(port) {
+            return Err(format!("{port} was given out before"));
+        }
         TcpListener::bind(("127.0.0.1", port)).map(|_| port).map_err(|error| error.to_string())
     })
 }

@@ -62,7 +62,8 @@ pub fn build_in_idle_time() -> Result<()> {
 
 /// Runs the seeds that every change must pass.
 pub fn test() -> Result<()> {
-    must(simulator("sim").args(["--seeds", TEST_SEEDS]))
+    let run = must(simulator("sim").args(["--seeds", TEST_SEEDS]));
+    run.with_context(|| format!("`cargo xtask sim --seeds {TEST_SEEDS}` runs them again"))
 }
 
 /// `cargo run` of the simulator, ready for its arguments.

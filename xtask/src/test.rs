@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     })?;
     // The seeds print their speed and some tests of the page measure time, so each has the machine to itself.
     if is_whole {
-        tally.count("sim::optimised_seeds", sim::test());
+        tally.count("the simulator's seeds", sim::test());
     }
     test_page(options, &mut tally)?;
 

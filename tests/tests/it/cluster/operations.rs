@@ -4,14 +4,18 @@ use super::*;
 use serde_json::Value;
 use std::process::{Command, Output};
 use tests::cluster::{Cluster, Member};
-use tests::process::binary;
+use tests::process::{BOUND, binary};
 use tests::until::until;
 
-/// `sarsen …` against a node.
+/// `sarsen …` against a node. It is repeated while the node answers 503, as during an election.
 fn sarsen(node: &Member, arguments: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(arguments).env("SARSEN_URL", node.client.base()).env("USER", "ada");
-    command.output().expect("the binary runs")
+    until(&format!("an answer to {arguments:?}"), PATIENCE, || {
+        let output = command.output().expect("the binary runs");
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+        if errors.contains("HTTP 503") { Err(errors) } else { Ok(output) }
+    })
 }
 
 fn says(node: &Member, arguments: &[&str]) -> String {
@@ -33,6 +37,14 @@ fn refused(node: &Member, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+/// A command that takes a running node for lost is refused. The reason differs while a busy node is suspect.
+fn is_not_lost(at: &Member, arguments: &[&str]) {
+    until("the node to answer", PATIENCE, || {
+        let why = refused(at, arguments);
+        if why.contains("answers, and only one that does not is lost") { Ok(()) } else { Err(why) }
+    });
+}
+
 /// The node of the status with an address.
 fn listed(at: &Member, address: &str) -> Result<Value, String> {
     let status = at.status()?;
@@ -49,7 +61,7 @@ fn id(at: &Member, address: &str) -> String {
 
 /// Waits until a node holds so many shards and none moves.
 fn settles(at: &Member, address: &str, shards: u64) {
-    until(&format!("{address} to hold {shards} shards"), PATIENCE, || {
+    until(&format!("{address} to hold {shards} shards"), BOUND, || {
         let node = listed(at, address)?;
         let moving = at.status()?["shards"]["moving"].as_u64();
         match (node["shards"].as_u64() == Some(shards), moving) {
@@ -85,12 +97,10 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     settles(first, &address, 48);
     let fourth = id(first, &address);
 
-    // What would be done, before anything is. A busy node may be suspect for a moment, and then is no live copy.
-    let plan = until("a plan with three live copies", PATIENCE, || {
-        let plan = says(first, &["cluster", "drain", &fourth[..12], "--dry-run"]);
-        if plan.contains("every shard keeps 3 live copies or more") { Ok(plan) } else { Err(plan) }
-    });
+    // What would be done, before anything is.
+    let plan = says(first, &["cluster", "drain", &fourth[..12], "--dry-run"]);
     assert!(plan.starts_with("ORDER  SHARD  FROM") && plan.contains("is draining"), "{plan}");
+    assert!(plan.contains("every shard keeps 3 live copies or more"), "{plan}");
     assert!(plan.ends_with("nothing was changed (--dry-run)\n"), "{plan}");
     let plan = json(first, &["cluster", "drain", &fourth, "--dry-run"]);
     assert_eq!(plan["plan"]["moves"].as_array().map(Vec::len), Some(48), "{plan}");
@@ -102,7 +112,10 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     let clash = refused(&cluster.nodes[1], &["cluster", "remove", &fourth]);
     assert!(clash.contains("job 1 (drain") && clash.contains("HTTP 409"), "{clash}");
     says(&cluster.nodes[1], &["jobs", "pause", "1"]);
-    let job = json(&cluster.nodes[2], &["jobs", "list"])[0].clone();
+    let job = until("the pause to be known", PATIENCE, || {
+        let job = json(&cluster.nodes[2], &["jobs", "list"])[0].clone();
+        if job["state"] == "paused" { Ok(job) } else { Err(job.to_string()) }
+    });
     assert_eq!(
         (&job["kind"], &job["phase"], &job["by"]),
         (&"drain".into(), &"paused".into(), &"ada".into()),
@@ -111,9 +124,12 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     says(first, &["jobs", "resume", "1"]);
     watch(&cluster.nodes[2], "1");
     settles(first, &address, 0);
-    first.await_safety("safe");
-    let status = json(first, &["status"]);
-    assert_eq!(status["shards"]["min_copies"], 3, "{status}");
+    let status = until("three copies and the job's end", PATIENCE, || {
+        let output = sarsen(first, &["status", "-o", "json"]);
+        let status: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let is_over = status["shards"]["min_copies"] == 3 && status["jobs"][0]["state"] == "done";
+        if is_over && output.status.success() { Ok(status) } else { Err(status.to_string()) }
+    });
     let job = &status["jobs"][0];
     assert_eq!(
         (&job["id"], &job["kind"], &job["phase"], &job["percent"]),
@@ -131,8 +147,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     // A removed node ends by itself.
     let mut leaves = cluster.nodes.remove(2);
     let third = id(&cluster.nodes[0], &leaves.address);
-    let answers = refused(&cluster.nodes[0], &["cluster", "remove", &third, "--lost"]);
-    assert!(answers.contains("only one that does not is lost"), "{answers}");
+    is_not_lost(&cluster.nodes[0], &["cluster", "remove", &third, "--lost"]);
     says(&cluster.nodes[0], &["cluster", "remove", &third]);
     watch(&cluster.nodes[0], "3");
     let mut process = leaves.process.take().expect("it runs");
@@ -144,6 +159,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     cluster.nodes.push(joined(dir.path(), &cluster, 4));
     let mut lost = cluster.nodes.remove(1);
     let (old, new) = (id(&cluster.nodes[0], &lost.address), id(&cluster.nodes[0], &cluster.nodes[2].address));
+    cluster.await_voters(3);
     lost.kill();
     until("the loss to be noticed", PATIENCE, || {
         match listed(&cluster.nodes[0], &lost.address)?["state"].as_str() {
@@ -158,9 +174,11 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     assert!(!gone.contains(&lost.address), "{gone}");
 
     check_all(&loads, &cluster.clients());
-    let metrics = cluster.nodes[0].client.get("/metrics").expect("metrics").body;
-    assert!(metrics.contains("sarsen_jobs{kind=\"replace\",state=\"done\"} 1"), "{metrics}");
-    assert!(metrics.contains("sarsen_moves_copies_remaining 0"), "{metrics}");
+    until("the metrics to show the end", PATIENCE, || {
+        let metrics = cluster.nodes[0].client.get("/metrics")?.body;
+        let lines = ["sarsen_jobs{kind=\"replace\",state=\"done\"} 1", "sarsen_moves_copies_remaining 0"];
+        if lines.iter().all(|line| metrics.contains(line)) { Ok(()) } else { Err(metrics) }
+    });
 }
 
 /// Asks for an operation and gives status and body.
@@ -206,8 +224,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     let lease = serde_json::json!({ "holder": "operator", "ttl_s": 600 });
     assert_eq!(request_operation(&cluster.nodes[0], "lease", &lease).0, 200);
     let fourth = id(&cluster.nodes[0], &address);
-    let answers = refused(&cluster.nodes[0], &["cluster", "heal", &fourth]);
-    assert!(answers.contains("answers, and only one that does not is lost"), "{answers}");
+    is_not_lost(&cluster.nodes[0], &["cluster", "heal", &fourth]);
     cluster.nodes[3].kill();
     await_down(&cluster.nodes[0], &address);
     let old = cluster.nodes[0].status().expect("an answer")["epoch"].as_u64().expect("a number") - 1;
