@@ -2,6 +2,9 @@
 
 use std::io::{self, Write};
 
+/// Columns of names. A name such as the node id `15871855` may look like a number.
+const NAMES: [&str; 6] = ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"];
+
 /// Prints rows under a header, columns aligned; numbers to the right.
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     io::stdout().lock().write_all(render(header, rows).as_bytes())
@@ -10,7 +13,7 @@ pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
 /// Rows under a header as text.
 pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = header.len();
-    let numeric = |c: usize| rows.iter().all(|r| r[c].parse::<f64>().is_ok());
+    let numeric = |c: usize| !NAMES.contains(&header[c]) && rows.iter().all(|r| r[c].parse::<f64>().is_ok());
     let right: Vec<bool> = (0..columns).map(|c| !rows.is_empty() && numeric(c)).collect();
     let width = |c: usize| {
         let cells = rows.iter().map(|r| r[c].chars().count());
@@ -64,6 +67,16 @@ mod tests {
             "SERIES         VALUE\nup                 1\na_longer_name   12.5\n"
         );
         assert_eq!(render(&["SERIES"], &[]), "SERIES\n");
+    }
+
+    #[test]
+    fn a_name_that_looks_like_a_number_stands_to_the_left() {
+        for header in ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"] {
+            for name in ["15871855", "1587e185"] {
+                let text = render(&[header, "SHARDS"], &[vec![name.into(), "48".into()]]);
+                assert_eq!(text, format!("{header:<8}  SHARDS\n{name}      48\n"));
+            }
+        }
     }
 
     #[test]
