@@ -4,7 +4,7 @@ use super::*;
 use serde_json::Value;
 use std::process::{Command, Output};
 use tests::cluster::{Cluster, Member};
-use tests::process::{BOUND, binary};
+use tests::process::binary;
 use tests::until::until;
 
 /// `sarsen …` against a node. It is repeated while the node answers 503, as during an election.
@@ -61,7 +61,7 @@ fn id(at: &Member, address: &str) -> String {
 
 /// Waits until a node holds so many shards and none moves.
 fn settles(at: &Member, address: &str, shards: u64) {
-    until(&format!("{address} to hold {shards} shards"), BOUND, || {
+    until(&format!("{address} to hold {shards} shards"), PATIENCE, || {
         let node = listed(at, address)?;
         let moving = at.status()?["shards"]["moving"].as_u64();
         match (node["shards"].as_u64() == Some(shards), moving) {
@@ -112,10 +112,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     let clash = refused(&cluster.nodes[1], &["cluster", "remove", &fourth]);
     assert!(clash.contains("job 1 (drain") && clash.contains("HTTP 409"), "{clash}");
     says(&cluster.nodes[1], &["jobs", "pause", "1"]);
-    let job = until("the pause to be known", PATIENCE, || {
-        let job = json(&cluster.nodes[2], &["jobs", "list"])[0].clone();
-        if job["state"] == "paused" { Ok(job) } else { Err(job.to_string()) }
-    });
+    let job = json(&cluster.nodes[2], &["jobs", "list"])[0].clone();
     assert_eq!(
         (&job["kind"], &job["phase"], &job["by"]),
         (&"drain".into(), &"paused".into(), &"ada".into()),
