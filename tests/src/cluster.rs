@@ -129,6 +129,11 @@ impl Member {
         self.await_ready();
     }
 
+    /// Sends its process a signal.
+    pub fn signal(&self, signal: libc::c_int) {
+        self.process.as_ref().expect("the node runs").signal(signal);
+    }
+
     /// SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {

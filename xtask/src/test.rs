@@ -45,17 +45,18 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         everything.env("SARSEN_BIN", workspace::sarsen()?);
     }
     everything.args(&options.filter).arg("--");
+    let is_whole = options.filter.is_none();
     let mut runs = vec![];
     let mut tally = Tally::default();
     if let Some(path) = path {
         everything.arg("--include-ignored");
         let kubernetes = peers::kubernetes(&path)?;
-        if kubernetes.is_err() || options.filter.is_none() {
+        if kubernetes.is_err() || is_whole {
             everything.args(KUBERNETES_TESTS.iter().flat_map(|tests| ["--skip", tests]));
         }
         if let Err(missing) = &kubernetes {
             tally.ignored = KUBERNETES_TESTS.map(|tests| format!("{tests}*: {missing}")).into();
-        } else if options.filter.is_none() {
+        } else if is_whole {
             let mut beside = tests(&["--test", "it"]);
             beside.args(["--", "--include-ignored", KUBERNETES_THREADS]).args(KUBERNETES_TESTS);
             runs.push(beside);
@@ -72,7 +73,6 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     } else {
         runs.push(everything);
     }
-    let is_whole = options.filter.is_none();
     thread::scope(|scope| {
         // A build that fails here fails again, and is counted, when the seeds run.
         is_whole.then(|| scope.spawn(sim::build_in_idle_time));

@@ -24,10 +24,9 @@ fn ask_after(cluster: &Cluster, change: Request<'_>, request: Request<'_>) -> St
     let address = cluster.await_voters(3);
     let find = |leads: bool| cluster.nodes.iter().find(|node| (node.address == address) == leads);
     let (leader, follower) = (find(true).expect("a leader"), find(false).expect("a follower"));
-    let process = follower.process.as_ref().expect("it runs");
-    process.signal(libc::SIGSTOP);
+    follower.signal(libc::SIGSTOP);
     ask(leader, change, || ());
-    ask(follower, request, || process.signal(libc::SIGCONT))
+    ask(follower, request, || follower.signal(libc::SIGCONT))
 }
 
 /// Starts a job that waits for more nodes, and so never ends.

@@ -12,11 +12,6 @@ use tests::until::until;
 /// How long a node that does not answer may be counted as there. The machine may be busy with other tests.
 const SUSPECTED_WITHIN: Duration = Duration::from_secs(4);
 
-fn signal(cluster: &Cluster, node: usize, signal: &str) {
-    let pid = cluster.nodes[node].process.as_ref().expect("it runs").pid();
-    assert!(Command::new("kill").args([signal, &pid.to_string()]).status().expect("kill runs").success());
-}
-
 #[test]
 fn a_node_that_is_frozen_or_killed_is_no_copy_within_seconds() {
     let dir = folder();
@@ -24,7 +19,7 @@ fn a_node_that_is_frozen_or_killed_is_no_copy_within_seconds() {
     for (node, frozen) in [(2, true), (0, true), (1, false)] {
         let began = Instant::now();
         match frozen {
-            true => signal(&cluster, node, "-STOP"),
+            true => cluster.nodes[node].signal(libc::SIGSTOP),
             false => cluster.nodes[node].kill(),
         }
         let others: Vec<usize> = (0..3).filter(|other| *other != node).collect();
@@ -35,7 +30,7 @@ fn a_node_that_is_frozen_or_killed_is_no_copy_within_seconds() {
             assert!(began.elapsed() < SUSPECTED_WITHIN, "only after {:?}", began.elapsed());
         }
         if frozen {
-            signal(&cluster, node, "-CONT");
+            cluster.nodes[node].signal(libc::SIGCONT);
             cluster.await_safe();
         }
     }
