@@ -1,4 +1,4 @@
-//! One answer as it comes in.
+//! Validates a response as its chunks arrive.
 
 use super::coordinator::Why;
 use super::packed::Unpacker;
@@ -6,26 +6,25 @@ use super::wire::Chunk;
 use crate::rows;
 use model::{Digest, Labels, Matcher, Samples, SeriesId, Shard, ShardSet, TimeRange};
 
-/// What a chunk means for its reader.
+/// The result of processing one chunk.
 pub(super) enum Taken<'a> {
-    /// The header came: the replica is at work.
+    /// The header arrived, so the replica is working on the request.
     Begun,
-    /// Content, not looked into yet.
+    /// A content chunk, which the caller must still validate.
     Content(Chunk<'a>),
-    /// The answer is complete.
     Complete { shards: ShardSet, refused: Vec<(Shard, Why)>, truncated: bool, warnings: Vec<String> },
-    /// More series than the request allows.
+    /// The request's series limit was exceeded.
     Limit { max: u64, got: u64 },
-    /// There is no answer.
+    /// The request was refused, or the response is invalid.
     Failed(Why),
 }
 
-/// An answer that is coming in.
+/// The state of a response that is being received.
 pub(super) struct Incoming {
-    /// What was asked for.
+    /// The requested shards.
     asked: ShardSet,
     header: Option<(ShardSet, Vec<(Shard, Why)>)>,
-    /// Content so far, in what the end counts.
+    /// Number of content items received so far, to check against the count in the end chunk.
     count: u64,
     pub open: bool,
 }
@@ -35,17 +34,17 @@ impl Incoming {
         Incoming { asked, header: None, count: 0, open: true }
     }
 
-    /// The shards that content may be of.
+    /// Returns whether the header lists `shard` as covered.
     pub fn covers(&self, shard: Shard) -> bool {
         self.header.as_ref().is_some_and(|(shards, _)| shards.contains(shard))
     }
 
-    /// Counts content that was found right.
+    /// Counts validated content items.
     pub fn add(&mut self, count: u64) {
         self.count += count;
     }
 
-    /// Takes the next chunk.
+    /// Decodes the next chunk and checks that it is valid at this point of the stream.
     pub fn take<'a>(&mut self, bytes: &'a [u8]) -> Taken<'a> {
         let malformed = |what: &str| Taken::Failed(Why::Malformed(what.to_owned()));
         let chunk = match Chunk::decode(bytes) {
@@ -78,35 +77,36 @@ impl Incoming {
     }
 }
 
-/// Rows that arrived, encoded as they came.
+/// Received rows, still in wire encoding.
 #[derive(Default)]
 pub(super) struct Received {
     pub chunks: Vec<Vec<u8>>,
     pub sections: Vec<Packed>,
 }
 
-/// Where the rows of a series are.
+/// The location of one section of a series in [`Received::chunks`].
 pub(super) struct Packed {
     pub id: SeriesId,
-    /// With the first section of a series.
+    /// Present only on the first section of a series, and only if labels were requested.
     pub labels: Option<Labels>,
     pub chunk: u32,
     pub at: u32,
     pub len: u32,
-    /// Of these rows.
+    /// Digest of this section's rows.
     pub digest: Digest,
 }
 
-/// What rows have to satisfy.
+/// Conditions that received rows must satisfy.
 pub(super) struct Rules<'a> {
     pub matchers: &'a [Matcher],
     pub range: TimeRange,
-    /// Whether a series may be there, by its id and whether it has labels.
+    /// Returns whether a series is expected, given its id and whether its section carries labels.
     pub expected: &'a dyn Fn(SeriesId, bool) -> bool,
 }
 
 impl Received {
-    /// Takes a chunk of sections, whose first byte is the chunk's kind; gives their number. What is not right is told.
+    /// Validates and stores a chunk of sections, including its tag byte. Returns the number of sections, or a
+    /// description of the violation.
     pub fn take(&mut self, bytes: &[u8], unpacker: &mut Unpacker, rules: &Rules<'_>) -> Result<u64, String> {
         let mut samples = Samples::default();
         let (mut at, mut count) = (1, 0);

@@ -1,12 +1,12 @@
-//! How often a read is tried while the placement changes.
+//! Retry policy for reads during a placement change.
 
-/// How often a read that met an older or newer placement is tried.
+/// Maximum number of attempts for a read that encounters a different placement epoch.
 const ATTEMPTS: u32 = 4;
 
-/// How long is waited before it is tried again.
+/// Delay before a retry.
 const AGAIN_AFTER_MS: u64 = 100;
 
-/// The tries of one read.
+/// The attempt counter and deadline of one read.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempts {
     made: u32,
@@ -14,23 +14,22 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// Of a read that may take until then.
     pub fn until(deadline_ms: u64) -> Attempts {
         Attempts { made: 0, deadline_ms }
     }
 
-    /// How many tries are over.
+    /// Returns the number of finished attempts.
     pub fn made(&self) -> u32 {
         self.made
     }
 
-    /// When all tries have to be over.
+    /// Returns the deadline shared by all attempts.
     pub fn deadline_ms(&self) -> u64 {
         self.deadline_ms
     }
 
-    /// A try is over. Gives after how long the next one begins, under the view of that moment; `None`: what it came to stands. A try is behind if a replica
-    /// works under another placement.
+    /// Records a finished attempt. Returns the delay before the next one, or `None` if the result is final.
+    /// `is_behind` means that the attempt failed because a replica has a different placement.
     pub fn again_after_ms(&mut self, is_behind: bool, now_ms: u64) -> Option<u64> {
         self.made += 1;
         let is_time = self.deadline_ms.saturating_sub(now_ms) > AGAIN_AFTER_MS;

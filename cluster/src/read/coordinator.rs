@@ -1,16 +1,19 @@
-//! Which replica is asked for which shard, until enough copies have answered.
+//! Chooses the replicas to ask for each shard, until a quorum has responded.
 //!
 //! ```text
-//!                  ┌ silence ─► slow: counts as missing, so the next one is asked; it may still answer
-//! asked ─► pending ┼ answered: whole or digests
-//!                  └ failed (refused, damaged, late, gone): the next one is asked
+//!                  ┌ silence ─► slow: the next replica is asked too; a late response still counts
+//! asked ─► pending ┼ answered: full data or digests
+//!                  └ failed (refused, damaged, timed out, unreachable): the next replica is asked
 //! ```
 //!
-//! A shard is settled when enough replicas have answered and one of them gave everything (*whole*): the others are asked for digests only,
-//! and are compared with it. It is lost when no replica is left to ask.
+//! A shard is settled when enough replicas have responded and one of them sent full data ([`Mode::Whole`]). The others
+//! send only digests, which are compared with that data. A shard is *lost* when no replica is left to ask.
 //!
-//! Invariants: a node is asked for a shard once in each mode; only readers of the placement are asked, and only their answers count; what
-//! was damaged counts only where there is no other copy.
+//! Invariants:
+//!
+//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read.
+//! - Only replicas that the placement lists as readable are asked, and only their responses count.
+//! - A damaged copy counts toward the quorum only if it is the shard's only copy.
 
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
@@ -21,27 +24,27 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// What is wanted of one read.
+/// The parameters of one read attempt.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many copies must answer.
+    /// How many replicas must respond.
     pub consistency: Consistency,
-    /// Whether a shard with too few answers is given as far as it goes, with a warning.
+    /// Whether a shard without a quorum yields partial data and a warning instead of an error.
     pub partial: bool,
-    /// Whether copies are compared by digests; else all give everything.
+    /// Whether replicas are compared by digests. Otherwise every replica sends full data.
     pub digests: bool,
-    /// A replica that has been silent for so long is not waited for alone.
+    /// How long a replica may be silent before another replica is also asked.
     pub hedge_after_ms: u64,
-    /// When a replica that has not answered counts as failed, on the caller's clock.
+    /// Time on the caller's clock at which pending requests count as failed.
     pub deadline_ms: u64,
-    /// What is under way at other nodes, in any unit; of equally near ones the least loaded is asked.
+    /// Current load per node, in any unit. Among equally close replicas, the least loaded is preferred.
     pub load: BTreeMap<NodeId, u64>,
 }
 
-/// What a replica is asked for.
+/// The kind of response requested from a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// Everything.
+    /// Full data.
     Whole,
     /// A digest of each series.
     Digests,
@@ -50,34 +53,31 @@ pub enum Mode {
 /// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Its number in this read.
+    /// Request number, unique within this read.
     pub number: u32,
-    /// The node to ask, which may be this one.
+    /// The target node, which may be the local one.
     pub node: NodeId,
-    /// For which shards.
     pub shards: ShardSet,
-    /// For what of them.
     pub mode: Mode,
-    /// Also where the replica knows that samples may be missing.
+    /// Whether the replica should respond even for shards that it knows to be damaged.
     pub damaged: bool,
 }
 
-/// Why a replica's answer is missing.
+/// The reason why a replica gave no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It has bytes there that failed their checksum.
+    /// The replica's data in the requested range failed a checksum.
     Damaged(String),
-    /// It says that it has no copy of the shard that could be read.
+    /// The replica has no readable copy of the shard.
     NotHeld,
-    /// It has a newer placement; the epoch.
+    /// The request is stale: the replica has this newer placement epoch.
     Stale(u64),
-    /// It has an older placement; the epoch.
+    /// The replica still has this older placement epoch.
     Behind(u64),
-    /// It did not answer in time.
     TimedOut,
-    /// It could not be asked, or failed.
+    /// The replica was unreachable or reported an error.
     Failed(String),
-    /// Its answer makes no sense.
+    /// The request or the response was invalid.
     Malformed(String),
 }
 
@@ -95,63 +95,55 @@ impl fmt::Display for Why {
     }
 }
 
-/// What happened.
+/// An input to the [`Coordinator`]. `number` refers to [`Ask::number`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A part of an answer arrived.
+    /// A chunk of a response arrived.
     Heard {
-        /// Of which ask.
         number: u32,
     },
-    /// An answer is complete.
+    /// A response is complete.
     Answered {
-        /// Of which ask.
         number: u32,
-        /// The shards that it covers.
+        /// The shards that the response covers.
         shards: ShardSet,
-        /// Those that it does not, and why.
+        /// The shards that the replica refused, with the reasons.
         refused: Vec<(Shard, Why)>,
     },
-    /// There will be no answer.
+    /// A request failed.
     Failed {
-        /// To which ask.
         number: u32,
-        /// Why.
         why: Why,
     },
-    /// What a node answered cannot be used any more: it is gone before it gave the rest.
+    /// Invalidates a node's earlier responses, because the node failed before it delivered the remaining data.
     Withdrawn {
-        /// Which.
         node: NodeId,
-        /// Why.
         why: Why,
     },
     /// Time has passed.
     Tick,
 }
 
-/// A replica's answer for a shard.
+/// A record that a replica responded for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// To which ask.
+    /// The [`Ask::number`] of the request.
     pub number: u32,
-    /// The node that answered.
     pub node: NodeId,
-    /// What.
     pub mode: Mode,
 }
 
-/// How a read ends.
+/// The result of a read attempt.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// Every shard has enough answers, or as many as there are and that was allowed.
+    /// Every shard has a quorum, or partial results are allowed.
     Done {
-        /// By shard, in the order in which they arrived.
+        /// The responses for each shard, in order of arrival.
         answers: BTreeMap<Shard, Vec<Answer>>,
-        /// What is missing.
+        /// Warnings about data that may be missing.
         warnings: Vec<String>,
     },
-    /// Too few copies answered, and that was not allowed.
+    /// A shard has no quorum, and partial results are not allowed.
     Unavailable(Error),
 }
 
@@ -166,46 +158,46 @@ enum State {
 struct Tried {
     node: NodeId,
     state: State,
-    /// Asked for what may be incomplete, too.
+    /// Whether the request accepts damaged data.
     damaged: bool,
-    /// Answered before in the other mode.
+    /// Whether this is a second request to the node for this shard.
     again: bool,
 }
 
 struct Reading {
     need: usize,
     replicas: usize,
-    /// Not asked yet, the next one last.
+    /// Replicas not yet asked. The most preferred is last.
     candidates: Vec<NodeId>,
-    /// In the order of asking, and of answering for those that answered.
+    /// Replicas already asked. An entry moves to the end when its response arrives.
     tried: Vec<Tried>,
 }
 
-/// Of the time that is left, the part that this node has for reading its own replica before another replica is asked: one in so many.
+/// A local read is hedged after 1/`OWN_PATIENCE` of the remaining time.
 const OWN_PATIENCE: u64 = 3;
 
 struct Pending {
     node: NodeId,
     heard_ms: u64,
-    /// After so long a silence another replica is asked as well.
+    /// How long the replica may be silent before another replica is also asked.
     patience_ms: u64,
     slow: bool,
     open: bool,
 }
 
-/// Decides on one read. See the module's page.
+/// Replica selection and quorum counting for one read attempt. See the module documentation.
 pub struct Coordinator {
     me: NodeId,
     plan: Plan,
     names: BTreeMap<NodeId, String>,
-    /// The nodes that seem to be well.
+    /// Nodes whose health is `Up`.
     well: BTreeSet<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
 }
 
 impl Coordinator {
-    /// A read of some shards under a view.
+    /// Creates a coordinator that prefers the local replica, then ranks replicas by health, distance and load.
     pub fn new(view: &View, shards: &ShardSet, plan: Plan) -> Coordinator {
         let zone = view.nodes.get(&view.me).map(|peer| &peer.zone);
         let reading = |shard: Shard| {
@@ -231,12 +223,12 @@ impl Coordinator {
         Coordinator { me: view.me, plan, names, well, shards, asks: Vec::new() }
     }
 
-    /// A replica that has not answered by then counts as failed.
+    /// Sets the time at which pending requests count as failed.
     pub(super) fn wait_until(&mut self, deadline_ms: u64) {
         self.plan.deadline_ms = deadline_ms;
     }
 
-    /// Takes what happened and gives the requests to send; the first time with [`Event::Tick`].
+    /// Handles an event and returns the requests to send. The first event must be [`Event::Tick`].
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Ask> {
         match event {
             Event::Heard { number } => {
@@ -265,7 +257,7 @@ impl Coordinator {
         self.ask(now_ms)
     }
 
-    /// When the next [`Event::Tick`] is due, if anything is waited for.
+    /// Returns the time at which the next [`Event::Tick`] is due, or `None` if no request is pending.
     pub fn wake_at_ms(&self) -> Option<u64> {
         let open = self.asks.iter().filter(|ask| ask.open);
         open.map(|ask| match ask.slow {
@@ -275,26 +267,26 @@ impl Coordinator {
         .min()
     }
 
-    /// What a node is called in messages.
+    /// Returns a node's name for use in messages.
     pub fn name_of(&self, node: NodeId) -> String {
         self.names.get(&node).cloned().unwrap_or_else(|| name(node, ""))
     }
 
-    /// Whether the failures so far pass when the placement's change has reached every node.
+    /// Returns whether any request failed because a placement change has not yet reached every node.
     pub fn is_behind(&self) -> bool {
         let passing = |why: &Why| matches!(why, Why::Stale(_) | Why::Behind(_) | Why::NotHeld);
         let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
         tried.any(|tried| matches!(&tried.state, State::Failed(why) if passing(why)))
     }
 
-    /// Whether for every shard that this node has answered for there is a healthy replica that was not asked yet.
+    /// Returns whether every shard that `node` responded for has a healthy replica that has not been asked yet.
     pub(super) fn can_do_without(&self, node: NodeId) -> bool {
         let answered = |reading: &&Reading| reading.tried.iter().any(|t| t.node == node && t.is_answered());
         let spare = |reading: &Reading| reading.candidates.iter().any(|node| self.well.contains(node));
         self.shards.values().filter(answered).all(spare)
     }
 
-    /// How the read ends, when that is settled.
+    /// Returns the outcome, or `None` while it is undecided.
     pub fn outcome(&self) -> Option<Outcome> {
         let lost: Vec<(Shard, &Reading)> =
             self.shards.iter().filter(|(_, r)| r.is_lost()).map(|(s, r)| (*s, r)).collect();
@@ -344,7 +336,7 @@ impl Coordinator {
         }
     }
 
-    /// Asks for what is still missing, one request for all shards that want the same of the same node.
+    /// Returns the requests that are still needed. Shards with the same node and parameters share one request.
     fn ask(&mut self, now_ms: u64) -> Vec<Ask> {
         if now_ms >= self.plan.deadline_ms {
             return Vec::new();
@@ -364,7 +356,7 @@ impl Coordinator {
                 let reading = self.shards.get_mut(shard).expect("BUG: a shard that is not read");
                 reading.begin(node, mode, damaged, number);
             }
-            // A local read is slow only when it is large. Fetching another replica's rows would cost more than it saves.
+            // A local read is slow only when it is large, and fetching the rows remotely would then cost even more.
             let patience_ms = match node == self.me {
                 true => (self.plan.deadline_ms - now_ms) / OWN_PATIENCE,
                 false => self.plan.hedge_after_ms,
@@ -390,7 +382,7 @@ impl Coordinator {
         }
     }
 
-    /// One warning for all shards that lack the same.
+    /// Returns the warnings for a partial result. Shards that failed in the same way share one warning.
     fn partial(&self, lost: &[(Shard, &Reading)]) -> Vec<String> {
         let mut alike: BTreeMap<(usize, usize, BTreeSet<String>), Vec<u16>> = BTreeMap::new();
         for (shard, reading) in lost {
@@ -413,7 +405,7 @@ impl Coordinator {
         })
     }
 
-    /// The node that an ask went to.
+    /// Returns the node that a request was sent to.
     pub fn node_of(&self, number: u32) -> Option<NodeId> {
         self.asks.get(number as usize).map(|ask| ask.node)
     }
@@ -439,17 +431,18 @@ impl Reading {
         self.tried.iter().filter_map(answer).collect()
     }
 
-    /// How many answered, or did so before they were asked for more.
+    /// Returns the number of responses that count toward the quorum.
     fn have(&self) -> usize {
         self.tried.iter().filter(|t| self.counts(t)).count()
     }
 
-    /// Have and need of a read that is lost. Digests only compare rows. If no replica sent the rows, one answer is missing, however many digests there are.
+    /// Returns the responses received and needed for a lost shard. If no replica sent rows, one response is reported as
+    /// missing regardless of the number of digest responses.
     fn lack(&self) -> (usize, usize) {
         (self.have().min(self.need - 1), self.need)
     }
 
-    /// A damaged copy counts only where there is no other.
+    /// Returns whether a response counts toward the quorum. A damaged copy counts only if it is the only copy.
     fn counts(&self, tried: &Tried) -> bool {
         tried.is_answered() && (!tried.damaged || self.replicas == 1)
     }
@@ -466,7 +459,7 @@ impl Reading {
         self.have() >= self.need && self.has_whole()
     }
 
-    /// [`Reading::wanted`] has found no other replica to ask.
+    /// Returns whether the quorum is unreachable. Assumes that the requests from [`Reading::wanted`] have been issued.
     fn is_lost(&self) -> bool {
         !self.is_met() && !self.is_pending()
     }
@@ -478,7 +471,7 @@ impl Reading {
         self.tried.push(Tried { node, state: State::Pending { mode, number }, damaged, again });
     }
 
-    /// Which replica is to be asked now, and for what.
+    /// Returns the replicas to ask now, each with the mode and whether damaged data is accepted.
     fn wanted(&self, slow: &[bool], plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
         let awaited = |tried: &&Tried| match tried.state {
             State::Pending { number, .. } => !slow.get(number as usize).copied().unwrap_or(false),
@@ -501,8 +494,8 @@ impl Reading {
         if !wanted.is_empty() || self.is_pending() || (have >= self.need && has_whole) {
             return wanted;
         }
-        // No other replica is left. A copy with gaps is used if it is the only one, or if a partial answer was requested. A replica that sent digests
-        // can send the rows, if that still helps.
+        // No untried replica is left. Use a damaged copy if it is the only copy or partial results are allowed.
+        // Otherwise ask a replica that sent digests for its rows, if that can still produce a result.
         let gaps = |t: &&Tried| matches!(t.state, State::Failed(Why::Damaged(_))) && !t.damaged;
         if self.replicas == 1 || plan.partial {
             let mode = Mode::Whole;
@@ -516,12 +509,12 @@ impl Reading {
     }
 }
 
-/// `127.0.0.1:7421`, or the id of a node without an address.
+/// Returns the node's address, such as `127.0.0.1:7421`, or its id if it has no address.
 fn name(node: NodeId, address: &str) -> String {
     if address.is_empty() { format!("node {node}") } else { address.to_owned() }
 }
 
-/// Which of equal nodes is asked differs from shard to shard, so that they share the work.
+/// Hashes a shard and a node into a tie-breaker, so that equally ranked replicas share the load.
 fn spread(shard: Shard, node: NodeId) -> u64 {
     let mixed = (node.0 as u64 ^ (node.0 >> 64) as u64).wrapping_add(u64::from(shard.0) << 32 | 1);
     let mixed = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15);

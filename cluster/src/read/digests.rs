@@ -1,16 +1,16 @@
-//! Digests of the series of a set, by several threads.
+//! Computes per-series digests in parallel.
 
 use model::{Digest, Error, Samples, SeriesSet, TimeRange};
 use parking_lot::Mutex;
 
-/// Series that are worth a thread of their own.
+/// Minimum number of series that justifies an additional thread.
 const SERIES_PER_THREAD_MIN: usize = 256;
 
-/// Series between two looks at the clock.
+/// Number of series to hash between deadline checks.
 const SERIES_PER_LOOK: usize = 64;
 
-/// Half of the digest of what each of these series has in `range`: 0 for nothing. Stops at the first series that cannot be read, and when
-/// `expired` says so.
+/// Returns the lower 64 bits of the digest of each listed series in `range`, or 0 for a series without samples there.
+/// Fails at the first unreadable series, or when `expired` returns true.
 pub(super) fn digests(
     set: &dyn SeriesSet,
     series: &[usize],
@@ -36,7 +36,7 @@ pub(super) fn digests(
         return Ok(all);
     }
     let size = series.len().div_ceil(parts);
-    // Each thread takes the next part until none is left, so fewer than were asked for do as well.
+    // Threads take parts from a shared queue, so the work completes even if some threads fail to spawn.
     let left = Mutex::new(series.chunks(size).zip(all.chunks_mut(size)));
     let work = || -> Result<(), Error> {
         loop {
@@ -49,14 +49,14 @@ pub(super) fn digests(
         let start = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
         let others: Vec<_> = (1..parts).filter_map(start).collect();
         let own = work();
-        // All are joined before the first failure is given.
+        // Join all threads before returning the first error.
         let ends: Vec<_> = others.into_iter().map(|t| t.join().expect("BUG: a digest panicked")).collect();
         ends.into_iter().fold(own, Result::and)
     })?;
     Ok(all)
 }
 
-/// What travels of a digest.
+/// Returns the lower 64 bits of a digest, the part that is sent over the wire.
 pub(super) fn half(digest: Digest) -> u64 {
     digest.0 as u64
 }

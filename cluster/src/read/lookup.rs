@@ -1,4 +1,4 @@
-//! One lookup of labels or series as a state machine: the union of what enough copies of every shard have.
+//! State machine for a label or series lookup. The result is the union over a quorum of each shard's replicas.
 
 use super::answer::{Incoming, Taken};
 use super::coordinator::{self, Ask, Coordinator, Mode, Outcome, Plan, Why};
@@ -10,7 +10,7 @@ use model::{Error, LabelQuery, Labels, Limited, ShardSet, labels};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A lookup under way. The node's own replica is asked like the others: by a request that [`super::serve`] answers.
+/// A lookup in progress. The local replica is queried like a remote one, through [`super::serve`].
 pub struct Lookup {
     view: Arc<View>,
     what: What,
@@ -23,7 +23,7 @@ pub struct Lookup {
     end: Option<Result<Limited<Vec<u8>>, Error>>,
 }
 
-/// What one replica answered.
+/// The response of one replica.
 #[derive(Default)]
 struct Got {
     items: Vec<Vec<u8>>,
@@ -32,7 +32,7 @@ struct Got {
 }
 
 impl Lookup {
-    /// A lookup under a view; begins with [`Event::Tick`].
+    /// Creates a lookup. Its first event must be [`Event::Tick`].
     pub fn new(view: Arc<View>, what: What, query: LabelQuery, plan: Plan, bounds: Bounds) -> Lookup {
         let all = ShardSet::all(view.shards());
         let shards = query.shards.as_ref().unwrap_or(&all);
@@ -42,7 +42,7 @@ impl Lookup {
         Lookup { view, what, query, plan, bounds, coordinator, received: 0, incoming, end: None }
     }
 
-    /// Takes what happened and gives what is to be done.
+    /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
         if self.end.is_some() {
             return Vec::new();
@@ -72,32 +72,32 @@ impl Lookup {
         effects
     }
 
-    /// When the next [`Event::Tick`] is due.
+    /// Returns the time at which the next [`Event::Tick`] is due.
     pub fn wake_at_ms(&self) -> u64 {
         self.coordinator.wake_at_ms().unwrap_or(u64::MAX).min(self.plan.deadline_ms)
     }
 
-    /// Whether [`Lookup::finish`] can be called.
+    /// Returns whether the result is available.
     pub fn is_done(&self) -> bool {
         self.end.is_some()
     }
 
-    /// Whether it failed for a reason that passes when a change of the placement has reached every node.
+    /// Returns whether the lookup failed because a placement change has not reached every node, so a retry may succeed.
     pub fn is_behind(&self) -> bool {
         matches!(self.end, Some(Err(Error::Unavailable { .. }))) && self.coordinator.is_behind()
     }
 
-    /// The answer of a lookup of series.
+    /// Returns the result of a series lookup.
     pub fn series(self) -> Result<Limited<Labels>, Error> {
         self.finish(Labels::from_canonical)
     }
 
-    /// The answer of a lookup of names or values.
+    /// Returns the result of a lookup of label names or values.
     pub fn texts(self) -> Result<Limited<String>, Error> {
         self.finish(|item| String::from_utf8_lossy(item).into_owned())
     }
 
-    /// Every replica gives its first items; of their union the first ones are right.
+    /// Sorts the union and applies the limit. This is correct because each replica returns its smallest items.
     fn finish<T: Ord>(self, one: impl Fn(&[u8]) -> T) -> Result<Limited<T>, Error> {
         let found = self.end.expect("BUG: the lookup is not done")?;
         let mut items: Vec<T> = found.items.iter().map(|item| one(item)).collect();

@@ -1,23 +1,28 @@
-//! Reading from many copies as if there were one.
+//! Quorum reads: presents the replicas of all shards as a single data source.
 //!
 //! ```text
-//!   ClusterSource ─► Request ─► Select / Lookup ──► Coordinator        which replica is asked, and when it is enough
+//!   ClusterSource ─► Request ─► Select / Lookup ──► Coordinator        chooses replicas and counts the quorum
 //!                                │        │
-//!                    own replica ┘        └ requests ──► serve (the other side) ──► its replica
+//!                  local replica ┘        └ requests ──► serve (on the peer) ──► the peer's replica
 //!                    lazily, with a                      digests, or rows
 //!                    digest per series
-//!                         └──────── compared ─── what differs is fetched ──► Set
+//!                         └──────── compared ─── differing series are fetched ──► Set
 //! ```
 //!
-//! A read of a majority must see every sample that was acknowledged, yet copies are equal nearly always. So one copy is read, lazily, as a
-//! single node does; and the others are compared with it, as coarsely as possible. First by what copies know anyway, a digest of a shard
-//! over minutes or hours ([`summary`]); where that differs, by a digest of each series; rows travel only for series that differ or are missing.
+//! A majority read must see every acknowledged sample, but replicas are almost always identical. So one replica is read
+//! lazily, as on a single node, and the others are compared with it as coarsely as possible: first by cached digests of
+//! a shard over minutes or hours ([`summary`]), then, where those differ, by per-series digests. Rows are transferred
+//! only for series that differ or are missing.
 //!
-//! [`Coordinator`] counts answers, with no idea of their content. [`Select`] and [`Lookup`] know the
-//! content. [`Request`] tries them again when the placement changes. [`ClusterSource`] performs its effects on the thread of the query.
+//! [`Coordinator`] counts responses without looking at their content. [`Select`] and [`Lookup`] handle the content.
+//! [`Request`] retries them when the placement changes. [`ClusterSource`] performs the effects on the query's thread.
 //!
-//! Invariants: a shard's answer counts only if it came under the same placement epoch, complete, and from a replica that holds the shard
-//! undamaged; rows are only let in under ids that are computed from their labels here; what may be held of other nodes' bytes is bounded.
+//! Invariants:
+//!
+//! - A response counts for a shard only if it is complete, has the same placement epoch, and comes from a replica that
+//!   holds the shard undamaged.
+//! - Rows are accepted only under series ids that this node computed from their labels.
+//! - The number of bytes buffered from other nodes is bounded.
 
 mod answer;
 mod attempts;

@@ -1,4 +1,4 @@
-//! What a node does with its own replica for a read. It is not asked through frames: its set is read lazily, as on a single node.
+//! Reads of the local replica. They bypass the wire format, so samples are read lazily as on a single node.
 
 use super::coordinator::Why;
 use super::digests::digests;
@@ -9,39 +9,35 @@ use model::{Error, Replica, Selection, SeriesSet, Shard, ShardSet, TimeRange};
 use std::fmt;
 use std::sync::Arc;
 
-/// Something to do with the own replica.
+/// A request to the local replica.
 #[derive(Clone, Debug)]
 pub struct OwnAsk {
-    /// For [`super::Event::Own`].
+    /// The number to pass back in [`super::Event::Own`].
     pub number: u32,
-    /// What.
     pub work: OwnWork,
 }
 
-/// What there is to do.
+/// An operation on the local replica.
 #[derive(Clone)]
 pub enum OwnWork {
-    /// Say what is known of these shards without a look at samples. Comes before `Select`: what is read later has at least this.
+    /// Get the shards' cached digests without reading samples. Must precede `Select`, so that the selected data
+    /// includes everything that the summary covers.
     Summary {
-        /// Which.
         shards: ShardSet,
-        /// Of this time.
         range: TimeRange,
     },
-    /// Find the series.
+    /// Select the matching series.
     Select {
-        /// Which. It names its shards.
+        /// Must list its shards.
         selection: Selection,
-        /// Also where samples may be missing.
+        /// Whether to include shards that are known to be damaged.
         damaged: bool,
     },
-    /// Hash what the series of these shards have.
+    /// Compute a digest of each selected series in the given shards and range.
     Digests {
-        /// What `Select` has found.
+        /// The results of `Select`.
         sets: Vec<Arc<dyn SeriesSet>>,
-        /// Which.
         shards: ShardSet,
-        /// Of this time.
         range: TimeRange,
     },
 }
@@ -56,26 +52,24 @@ impl fmt::Debug for OwnWork {
     }
 }
 
-/// What came of it.
+/// The result of an [`OwnWork`].
 pub enum OwnAnswer {
-    /// For [`OwnWork::Summary`].
     Summary(Summaries),
-    /// For [`OwnWork::Select`].
     Select(Result<Own, Error>),
-    /// For [`OwnWork::Digests`]: one for each series of all sets, 0 for those of other shards and for nothing.
+    /// One digest per series of all sets. It is 0 for series in other shards or without samples in the range.
     Digests(Result<Vec<u64>, Error>),
 }
 
-/// What a node gives to its own reads.
+/// The result of a local select.
 pub struct Own {
-    /// The series of the shards that can be answered.
+    /// The matching series of the readable shards.
     pub(super) set: Arc<dyn SeriesSet>,
     pub(super) shards: ShardSet,
     pub(super) refused: Vec<(Shard, Why)>,
 }
 
 impl OwnAsk {
-    /// Does it. Blocking.
+    /// Performs the operation. Blocks.
     pub fn perform(
         &self,
         view: &View,

@@ -1,4 +1,4 @@
-//! Samples of one series in a section of [`crate::rows`] of its own, so that each can be read without the others.
+//! Encodes each series in its own [`crate::rows`] sections, so that it can be decoded independently of the others.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -7,18 +7,18 @@ use crate::wire::Malformed;
 use model::{Batch, HistogramRow, Samples, SeriesId, SeriesKey, Shard};
 use std::sync::Arc;
 
-/// Rows in a section. More are several sections, so that a chunk stays small.
+/// Maximum number of float rows per section. A longer series is split into several sections to keep chunks small.
 pub(super) const ROWS_MAX: usize = 8192;
 pub(super) const HISTOGRAMS_MAX: usize = 128;
 
-/// How a series is named to the receiver.
+/// How a series is identified to the receiver.
 #[derive(Clone, Copy)]
 pub(super) enum Named<'a> {
     Id(SeriesId),
     Labels(SeriesId, &'a [u8]),
 }
 
-/// Appends sections with all samples: the first one has the labels.
+/// Encodes all samples of a series and calls `each` after every section. Only the first section carries the labels.
 pub(super) fn encode(
     encoder: &mut Encoder,
     shard: Shard,
@@ -51,16 +51,16 @@ pub(super) fn encode(
     }
 }
 
-/// Reads sections of one series.
+/// Decodes sections that hold a single series.
 pub(super) struct Unpacker {
     decoder: Decoder,
     batch: Batch,
 }
 
-/// What a section holds.
+/// The identity of the series in a decoded section.
 pub(super) struct Unpacked<'a> {
     pub id: SeriesId,
-    /// Canonical labels, if they came along.
+    /// Canonical label bytes, if the section carries them.
     pub labels: Option<&'a [u8]>,
 }
 
@@ -70,7 +70,7 @@ impl Unpacker {
         Unpacker { decoder: Decoder { key, shards, limits }, batch: Batch::default() }
     }
 
-    /// Replaces the content of `into` with what the section holds.
+    /// Decodes a section, replacing the contents of `into` with its samples.
     pub fn read(&mut self, section: &Section<'_>, into: &mut Samples) -> Result<Unpacked<'_>, Malformed> {
         const BAD: Malformed = Malformed { what: "rows of a series" };
         let batch = &mut self.batch;

@@ -1,9 +1,9 @@
-//! How long a replica may be silent before another one is asked as well.
+//! The adaptive hedging delay: how long a replica may be silent before another replica is also asked.
 
-/// Silences that are remembered.
+/// Number of recent measurements to keep.
 const SILENCES: usize = 128;
 
-/// Silences of other nodes while they answered, the last ones.
+/// Ring buffer with the longest gap between chunks of each recent response, in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Patience {
     recent: [u32; SILENCES],
@@ -14,19 +14,19 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Never less than `min_ms` and never more than `max_ms`.
+    /// Creates an estimator whose delay is clamped to `min_ms..=max_ms`.
     pub fn new(min_ms: u64, max_ms: u64) -> Patience {
         Patience { recent: [0; SILENCES], count: 0, next: 0, min_ms, max_ms }
     }
 
-    /// The longest silence of an answer that came.
+    /// Records the longest gap observed during one response.
     pub fn note(&mut self, silence_ms: u64) {
         self.recent[self.next] = u32::try_from(silence_ms).unwrap_or(u32::MAX);
         self.next = (self.next + 1) % SILENCES;
         self.count = (self.count + 1).min(SILENCES);
     }
 
-    /// What 19 of 20 answers kept below, within the bounds.
+    /// Returns the clamped 95th percentile of the recorded gaps, or the maximum if there are none.
     pub fn hedge_after_ms(&self) -> u64 {
         let mut recent = self.recent[..self.count].to_vec();
         recent.sort_unstable();

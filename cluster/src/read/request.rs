@@ -1,9 +1,9 @@
-//! All selectors of one query, or one lookup, from the first question to the last attempt.
+//! Runs all selectors of one query, or one lookup, including retries.
 //!
 //! ```text
 //! Tick ─► Ask, Work ─► Chunk, Failed, Own ─► Cancel ─► over
 //!  ▲                                           │
-//!  └── a replica works under another placement ┘
+//!  └─── a replica has a different placement ───┘
 //! ```
 
 use super::attempts::Attempts;
@@ -23,49 +23,49 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How a source reads.
+/// Settings for the reads of one source.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many copies must answer.
+    /// How many replicas must respond.
     pub consistency: Consistency,
-    /// Whether too few answers are a warning and no error.
+    /// Whether a missing quorum produces a warning instead of an error.
     pub partial: bool,
-    /// After how long a read fails.
+    /// Timeout for a read, including retries.
     pub timeout_ms: u64,
-    /// Most bytes that other nodes may send for one selector; the key is `limits.query_fetch_bytes_max`.
+    /// Maximum number of bytes that other nodes may send for one selector (`limits.query_fetch_bytes_max`).
     pub fetch_bytes_max: u64,
-    /// Threads that one read may use for digests.
+    /// Maximum number of threads that one read uses to compute digests.
     pub threads: usize,
-    /// What is older is not read. Decided once, so that all copies answer for the same range.
+    /// Oldest timestamp to read. It is fixed up front so that all replicas respond for the same range.
     pub oldest: i64,
 }
 
-/// What all reads of a node share. One lock, held for a moment.
+/// State shared by all reads on a node. The lock is held only briefly.
 pub struct Shared(Mutex<Experience>);
 
-/// What reads have learned of the other nodes.
+/// Latency and load statistics about the other nodes.
 struct Experience {
     patience: Patience,
-    /// Requests under way.
+    /// Number of in-flight requests per node.
     load: BTreeMap<NodeId, u64>,
 }
 
 impl Default for Shared {
-    /// A replica that is silent is given between 20 ms and a second.
+    /// Limits the hedging delay to between 20 ms and one second.
     fn default() -> Shared {
         Shared(Mutex::new(Experience { patience: Patience::new(20, 1000), load: BTreeMap::new() }))
     }
 }
 
-/// One attempt at one selector or lookup.
+/// The state machine for one attempt at one selector or lookup.
 pub trait Reader {
-    /// Takes an event, and gives the questions that follow.
+    /// Handles an event and returns the effects to perform.
     fn step(&mut self, now_ms: u64, event: select::Event) -> Vec<select::Effect>;
-    /// When its next tick is due.
+    /// Returns the time at which the next tick is due.
     fn wake_at_ms(&self) -> u64;
-    /// Whether it has its result.
+    /// Returns whether the result is available.
     fn is_done(&self) -> bool;
-    /// Whether it failed because a replica works under another placement.
+    /// Returns whether the attempt failed because a replica has a different placement.
     fn is_behind(&self) -> bool;
 }
 
@@ -89,7 +89,7 @@ macro_rules! reader {
 }
 reader!(Select, Lookup);
 
-/// Names one question of a request.
+/// Identifies one remote or local read within a [`Request`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token {
     pub(super) attempt: u32,
@@ -97,40 +97,36 @@ pub struct Token {
     pub(super) number: u32,
 }
 
-/// What has happened.
+/// An input to a [`Request`].
 pub enum Event {
-    /// [`Request::wake_at_ms`] has come, and the node works under this view. This is the first event.
+    /// The time from [`Request::wake_at_ms`] was reached. Carries the node's current view. Always the first event.
     Tick(Arc<View>),
-    /// A part of an answer.
+    /// A chunk of a response.
     Chunk(Token, Vec<u8>),
-    /// No more parts come. After a complete answer this means nothing.
+    /// The response stream ended. Ignored if the response was already complete.
     Failed(Token, String),
-    /// The own replica's answer.
+    /// The result of a local read.
     Own(Token, OwnAnswer),
 }
 
-/// What is to be done.
+/// An action that a [`Request`] asks its caller to perform.
 pub enum Effect {
-    /// Ask a peer for an answer in chunks.
+    /// Send a request to a peer and stream the response back in chunks.
     Ask {
-        /// Names the question.
         token: Token,
-        /// The peer.
         peer: NodeId,
-        /// The question's bytes.
+        /// The encoded request.
         request: Vec<u8>,
-        /// How long to wait.
         timeout_ms: u64,
     },
-    /// Read the own replica, on a thread that may block.
+    /// Read the local replica, on a thread that may block.
     Work(Local),
-    /// The questions under way need no answer.
+    /// Cancel all in-flight requests to peers.
     Cancel,
 }
 
-/// A read of the own replica.
+/// A read of the local replica.
 pub struct Local {
-    /// Names the work.
     pub token: Token,
     view: Arc<View>,
     threads: usize,
@@ -140,12 +136,12 @@ pub struct Local {
 
 enum Way {
     Direct(OwnAsk),
-    /// The replica answers an encoded question, as it would for a peer.
+    /// An encoded request, which the local replica serves as it would for a peer.
     Served(Vec<u8>),
 }
 
 impl Local {
-    /// Reads, passes any chunks to `emit`, and gives the last event. Blocks.
+    /// Performs the read, passes any chunks to `emit`, and returns the final event. Blocks.
     pub fn perform(
         self,
         replica: &dyn Replica,
@@ -158,7 +154,7 @@ impl Local {
                 Event::Own(token, ask.perform(&view, replica, threads, &|| now_ms() >= deadline_ms))
             }
             Way::Served(question) => {
-                // It fails only when the reader wants no more.
+                // `serve` fails only if the reader has stopped or the deadline has passed.
                 let _ = serve(&view, replica, &question, 1, now_ms, &mut emit);
                 Event::Failed(token, "the answer ended".to_owned())
             }
@@ -166,10 +162,10 @@ impl Local {
     }
 }
 
-/// Makes the readers of one attempt.
+/// Creates the readers for one attempt.
 type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
 
-/// One read of a client.
+/// The state machine for one client read, across all its attempts.
 pub struct Request<R> {
     begin: Begin<R>,
     options: Options,
@@ -188,7 +184,7 @@ enum Stage {
     Over,
 }
 
-/// A question to a peer.
+/// Timing of a request to a peer.
 struct Asked {
     node: NodeId,
     since_ms: u64,
@@ -207,7 +203,7 @@ impl<R: Reader> Machine for Request<R> {
             Event::Failed(token, why) => (token, select::Event::Failed { number: token.number, why }),
             Event::Own(token, answer) => (token, select::Event::Own { number: token.number, answer }),
         };
-        // An earlier attempt used the same numbers for other questions.
+        // Drop events from earlier attempts, because every attempt reuses the same request numbers.
         if token.attempt != self.attempts.made() && !planted(Mistake::MixAttempts) {
             return;
         }
@@ -236,7 +232,7 @@ impl<R: Reader> Request<R> {
         }
     }
 
-    /// When the next tick is due; `None` when the request is over.
+    /// Returns the time at which the next tick is due, or `None` if the request has finished.
     pub fn wake_at_ms(&self) -> Option<u64> {
         match self.stage {
             Stage::Waiting(at_ms) => Some(at_ms),
@@ -246,14 +242,14 @@ impl<R: Reader> Request<R> {
                     .filter(|reader| !reader.is_done())
                     .map(R::wake_at_ms)
                     .min()
-                    // Past its deadline a reader still waits for the own replica, and must not spin.
+                    // A reader past its deadline may still be waiting for the local replica. Avoid busy-looping.
                     .map(|at_ms| at_ms.max(self.ticked_ms + 1))
             }
             Stage::Over => None,
         }
     }
 
-    /// The readers of the last attempt, with their results.
+    /// Returns the readers of the last attempt, which hold the results.
     pub fn finish(self) -> Vec<R> {
         self.readers
     }
@@ -307,7 +303,7 @@ impl<R: Reader> Request<R> {
         }
     }
 
-    /// Once all readers are done: notes how slow the peers were, and decides on another attempt.
+    /// If all readers are done, records the peers' latencies and decides whether to retry.
     fn end_attempt(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if !matches!(self.stage, Stage::Reading(_)) || !self.readers.iter().all(R::is_done) {
             return;
@@ -317,7 +313,7 @@ impl<R: Reader> Request<R> {
             if let Some(load) = load.get_mut(&asked.node) {
                 *load = load.saturating_sub(1);
             }
-            // A peer that never answered was at least this slow.
+            // For a peer that never responded, the elapsed time is a lower bound on its latency.
             let silence = if asked.heard_ms == asked.since_ms { now_ms - asked.since_ms } else { 0 };
             patience.note(asked.silence_ms.max(silence));
         }

@@ -1,12 +1,12 @@
-//! One select as a state machine: which replica is asked, what is compared, what is fetched.
+//! State machine for one select: asks replicas, compares their digests, and fetches the series that differ.
 //!
 //! ```text
-//! own summary ─► ask ─► own series, digests, whole answers ─► own digests of what differs ─► compare ─► fetch what differs ─► set
-//!                 ▲                                                                                      │ a node went away meanwhile
-//!                 └──────────────────────────────────────────────────────────────────────────────────────┘
+//! local summary ─► ask ─► local series, digests, full data ─► local digests ─► compare ─► fetch differences ─► set
+//!                   ▲                                                                       │ a fetch failed
+//!                   └───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Equality is established once, for the whole range of the selection; after that, reading costs what it costs on a single node.
+//! Replicas are compared once, for the selection's whole range. After that, reading costs the same as on a single node.
 
 use super::answer::{Incoming, Received, Rules, Taken};
 use super::coordinator::{self, Answer, Ask, Coordinator, Mode, Outcome, Plan, Why};
@@ -24,75 +24,68 @@ use model::{Error, Selection, SeriesId, Shard, ShardSet, TimeRange};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Something to do for a read.
+/// An action that a select or lookup asks its caller to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Ask the node's own replica, with [`OwnAsk::perform`]; [`Event::Own`] is the answer.
+    /// Read the local replica with [`OwnAsk::perform`] and deliver the result as [`Event::Own`].
     Own(OwnAsk),
-    /// Send a request to a node. [`Event::Chunk`] are the parts of its answer, [`Event::Failed`] says that no more will come. A lookup
-    /// asks the node itself in this way, too.
+    /// Send a request to a node. Deliver the response as [`Event::Chunk`]s and the end of the stream as
+    /// [`Event::Failed`]. A lookup also queries the local node this way.
     Send {
-        /// The ask's number in this read.
+        /// Request number, unique within this read.
         number: u32,
-        /// The node to ask.
         to: NodeId,
-        /// What.
+        /// The encoded request.
         request: Vec<u8>,
-        /// How long its answer is waited for.
         timeout_ms: u64,
     },
 }
 
-/// What happened.
+/// An input to a select or lookup. `number` is the request number from the corresponding [`Effect`].
 pub enum Event {
-    /// The node's own replica answered.
+    /// A local read finished.
     Own {
-        /// The ask's number.
         number: u32,
-        /// What it gave.
         answer: OwnAnswer,
     },
-    /// A part of an answer.
+    /// A chunk of a response arrived.
     Chunk {
-        /// The ask's number.
         number: u32,
-        /// As it came.
         bytes: Vec<u8>,
     },
-    /// No more will come, whether or not the answer was complete.
+    /// The response stream ended, whether or not the response was complete.
     Failed {
-        /// The ask's number.
         number: u32,
-        /// Why, for people.
+        /// Human-readable reason.
         why: String,
     },
-    /// Time has passed. The first event of a read.
+    /// Time has passed. Always the first event of a read.
     Tick,
 }
 
-/// What bounds a read.
+/// Resource limits for a read.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    /// Most bytes that other nodes may send for it.
+    /// Maximum number of bytes that other nodes may send.
     pub fetch_bytes_max: u64,
 }
 
-/// Ids fetched by one request.
+/// Maximum number of series per fetch request.
 const FETCH_SERIES_MAX: usize = 1 << 16;
 
-/// Numbers of fetches begin here; those below are the coordinator's.
+/// First request number used for fetches. Lower numbers belong to the coordinator.
 const FETCHES: u32 = 1 << 31;
 
-/// How much more silence than a first answer a fetch is allowed, where another replica may do as well.
+/// Idle timeout for a fetch, as a multiple of the hedging delay. Applies only if another replica can take over.
 const FETCH_PATIENCE: u64 = 4;
 
-/// And how much at least: a replica that has much to do computes a chunk for longer than it takes to say that it is there.
+/// Minimum idle timeout for a fetch. A busy replica takes much longer to produce a chunk of rows than a header.
 const FETCH_PATIENCE_MIN_MS: u64 = 1000;
 
-/// This part of a read's time is kept for fetches.
+/// 1/`FETCH_SHARE` of the remaining time is reserved for fetches.
 const FETCH_SHARE: u64 = 4;
 
-/// A select under way.
+/// A select in progress.
 pub struct Select {
     view: Arc<View>,
     selection: Selection,
@@ -101,37 +94,37 @@ pub struct Select {
     coordinator: Coordinator,
     unpacker: Unpacker,
     received: u64,
-    /// What the own copies knew of themselves before they were read.
+    /// Cached digests of the local shards, taken before the shards are read.
     summary: Summary,
-    /// Usually one; a copy with gaps is read apart.
+    /// Results of local selects. Usually there is one; damaged shards are read separately.
     own: Vec<Own>,
-    /// What was hashed of them, and what is being hashed.
+    /// Local digest computations, finished or pending, indexed by request number.
     stretches: Vec<Stretch>,
     incoming: BTreeMap<u32, (Incoming, Got)>,
     union: Option<Union>,
     fetches: BTreeMap<u32, Fetch>,
     fetch_number: u32,
     begun: bool,
-    /// The own copy was lost after others were compared with what it knew: the read has to begin anew.
+    /// Whether the local copy failed after peers were compared with its summary, so that the read must be retried.
     is_void: bool,
     end: Option<Result<(), Error>>,
 }
 
 enum Summary {
-    /// These wait for it.
+    /// The summary is being computed. The listed requests are held back until it is ready.
     Awaited(Vec<Ask>),
     Known(Summaries),
 }
 
-/// A part of the own series, in shards and time.
+/// The digests of the local series for a set of shards and a time range.
 struct Stretch {
     shards: ShardSet,
     range: TimeRange,
-    /// By series.
+    /// One digest per local series, or `None` while they are being computed.
     digests: Option<Vec<u64>>,
 }
 
-/// What one replica answered.
+/// The response of one replica.
 #[derive(Default)]
 struct Got {
     compared: Compared,
@@ -142,14 +135,14 @@ struct Got {
 struct Fetch {
     node: NodeId,
     incoming: Incoming,
-    /// Whether labels are needed, and whether it has come.
+    /// For each requested series: whether its labels are needed, and whether it has arrived.
     wanted: HashMap<SeriesId, (bool, bool), ById>,
     rows: Received,
     heard_ms: u64,
 }
 
 impl Select {
-    /// A select under a view; begins with [`Event::Tick`].
+    /// Creates a select. Its first event must be [`Event::Tick`].
     pub fn new(view: Arc<View>, selection: Selection, plan: Plan, bounds: Bounds) -> Select {
         let all = ShardSet::all(view.shards());
         let shards = selection.shards.as_ref().unwrap_or(&all);
@@ -175,7 +168,7 @@ impl Select {
         }
     }
 
-    /// Takes what happened and gives what is to be done.
+    /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
         if self.end.is_some() {
             return Vec::new();
@@ -212,7 +205,7 @@ impl Select {
         effects
     }
 
-    /// Before the first asks: what the own copies know, if others are to be compared with them.
+    /// On the first step, returns the effect that computes the local summary, if peers will be compared with it.
     fn summarize(&self, is_first: bool, asks: &[Ask]) -> Option<Effect> {
         let is_compared =
             self.plan.consistency != Consistency::One && asks.iter().any(|ask| ask.mode == Mode::Digests);
@@ -221,14 +214,15 @@ impl Select {
         (is_first && is_compared).then_some(Effect::Own(OwnAsk { number: own.number, work }))
     }
 
-    /// When the next [`Event::Tick`] is due.
+    /// Returns the time at which the next [`Event::Tick`] is due.
     pub fn wake_at_ms(&self) -> u64 {
         let fetches = self.fetches.values().filter(|fetch| fetch.incoming.open);
         let fetches = fetches.map(|fetch| self.fetch_until_ms(fetch));
         fetches.chain(self.coordinator.wake_at_ms()).min().unwrap_or(u64::MAX).min(self.plan.deadline_ms)
     }
 
-    /// How long a silent fetch is waited for: to the end where there is no other replica, since a slow answer is better than none.
+    /// Returns the time at which a silent fetch times out. If no other replica can take over, this is the read's
+    /// deadline, since a slow response is better than none.
     fn fetch_until_ms(&self, fetch: &Fetch) -> u64 {
         if !self.coordinator.can_do_without(fetch.node) {
             return self.plan.deadline_ms;
@@ -237,18 +231,19 @@ impl Select {
         self.plan.deadline_ms.min(fetch.heard_ms.saturating_add(patience))
     }
 
-    /// Whether [`Select::finish`] can be called.
+    /// Returns whether [`Select::finish`] can be called.
     pub fn is_done(&self) -> bool {
         self.end.is_some()
     }
 
-    /// Whether it failed for a reason that passes when a change of the placement has reached every node.
+    /// Returns whether a retry may succeed: the select failed because a placement change has not reached every node,
+    /// or because the local copy failed after peers were compared with it.
     pub fn is_behind(&self) -> bool {
         matches!(self.end, Some(Err(Error::Unavailable { .. })))
             && (self.is_void || self.coordinator.is_behind())
     }
 
-    /// The series, or why there are none.
+    /// Returns the selected series, or the error that ended the select.
     pub fn finish(self) -> Result<Set, Error> {
         self.end.expect("BUG: the read is not done")?;
         let mut union = self.union.expect("BUG: the read was not settled");
@@ -285,7 +280,7 @@ impl Select {
         })
     }
 
-    /// Keeps a part of the time that is left for fetching what differs.
+    /// Moves the coordinator's deadline earlier to reserve time for fetches.
     fn share_time(&mut self, now_ms: u64) {
         let left = self.plan.deadline_ms.saturating_sub(now_ms);
         self.coordinator.wait_until(self.plan.deadline_ms - left / FETCH_SHARE);
@@ -311,7 +306,7 @@ impl Select {
         }
     }
 
-    /// What is told to a replica that is asked for digests.
+    /// Returns the local summaries to send with a request. Only digest requests carry them.
     fn summaries(&self, mode: Mode, shards: &ShardSet) -> Summaries {
         match &self.summary {
             Summary::Known(known) if mode == Mode::Digests => {
@@ -342,7 +337,7 @@ impl Select {
                 coordinator::Event::Answered { number, shards, refused }
             }
             OwnAnswer::Digests(Ok(digests)) => {
-                // None, where the own copy was given up meanwhile.
+                // The stretch no longer exists if the local copy was withdrawn in the meantime.
                 if let Some(stretch) = self.stretches.get_mut(number as usize) {
                     stretch.digests = Some(digests);
                 }
@@ -358,7 +353,7 @@ impl Select {
             OwnAnswer::Digests(Err(error)) => {
                 let why = match error {
                     Error::Canceled => Why::TimedOut,
-                    // It is known to be damaged from now on, so that it is not asked again.
+                    // Treat any other error as damage to the local copy.
                     error => Why::Damaged(error.to_string()),
                 };
                 self.own.clear();
@@ -371,7 +366,7 @@ impl Select {
         self.coordinator.step(now_ms, event)
     }
 
-    /// Counts what arrives. Whether it may go on.
+    /// Counts received bytes. If they exceed the limit, fails the read and returns false.
     fn count(&mut self, bytes: usize) -> bool {
         self.received += bytes as u64;
         let within = self.received <= self.bounds.fetch_bytes_max;
@@ -459,7 +454,7 @@ impl Select {
         }
     }
 
-    /// No more comes of this ask.
+    /// Handles the end of a response stream, which is a failure unless the response was complete.
     fn failed(&mut self, now_ms: u64, number: u32, why: Why) -> Vec<Ask> {
         if number < FETCHES {
             let Some((incoming, got)) = self.incoming.get_mut(&number) else {
@@ -474,7 +469,7 @@ impl Select {
         match self.fetches.get(&number) {
             Some(fetch) if fetch.incoming.open => {
                 let node = fetch.node;
-                // What was compared was compared with that node, too.
+                // The comparison included this node's digests, so it must be redone.
                 self.fetches.clear();
                 self.union = None;
                 self.share_time(now_ms);
@@ -532,7 +527,7 @@ impl Select {
         failed.map_or(Vec::new(), |why| self.failed(now_ms, number, why))
     }
 
-    /// Compares when enough have answered, and ends when everything that differs is there.
+    /// Compares the responses once there is a quorum, and finishes once all fetches are complete.
     fn settle(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if self.end.is_some() {
             return;
@@ -572,7 +567,8 @@ impl Select {
         }
     }
 
-    /// Replicas say what they have beside the own copy: without it, that means nothing.
+    /// Returns an error if a peer responded relative to the local summary but the local copy could not be read.
+    /// Such a response omits the data that both copies share, so it is useless on its own.
     fn void(&self, answers: &BTreeMap<Shard, Vec<Answer>>) -> Option<Error> {
         let is_relative = |shard: Shard, answer: &Answer| {
             answer.mode == Mode::Digests
@@ -590,7 +586,7 @@ impl Select {
         (!shards.is_empty()).then_some(Error::Unavailable { shards, have: 0, need: 1, missing })
     }
 
-    /// Whether everything that has to be compared has been hashed; what has not is begun.
+    /// Starts any missing local digest computations. Returns whether all digests needed for the comparison are ready.
     fn hash_own(&mut self, used: &Used, effects: &mut Vec<Effect>) -> bool {
         let mut needed: Vec<(ShardSet, TimeRange)> = Vec::new();
         let mut full = ShardSet::default();
@@ -629,7 +625,7 @@ impl Select {
         self.stretches.iter().find(|stretch| is_it(stretch)).and_then(|stretch| stretch.digests.as_deref())
     }
 
-    /// The labels of series that only others have came with what was fetched.
+    /// Fills in the labels of remote-only series from the fetched sections.
     fn take_labels(&mut self) {
         let union = self.union.as_mut().expect("BUG: nothing was compared");
         for packed in self.fetches.values_mut().flat_map(|fetch| &mut fetch.rows.sections) {
@@ -656,7 +652,7 @@ impl Select {
         }
     }
 
-    /// Joins what was answered, and finds what has to be fetched from which replica.
+    /// Joins the responses by series, and determines which series to fetch from which replica.
     fn compare(&self, answers: &BTreeMap<Shard, Vec<Answer>>, used: &Used, warnings: Vec<String>) -> Union {
         let shards = self.view.shards();
         let mut union = Union::default();
@@ -705,13 +701,14 @@ impl Select {
         union
     }
 
-    /// A shard that only digests came of, in a partial answer, has nothing to compare them with.
+    /// Returns whether any replica sent full data for the shard. In a partial result a shard may have only digests,
+    /// which then cannot be compared with anything.
     fn has_whole(&self, answers: &BTreeMap<Shard, Vec<Answer>>, shard: Shard) -> bool {
         answers.get(&shard).is_some_and(|answers| answers.iter().any(|answer| answer.mode == Mode::Whole))
     }
 }
 
-/// Which shards each answer counts for, by ask.
+/// For each request number: the mode, the node, and the shards for which the response counts.
 struct Used(BTreeMap<u32, (Mode, NodeId, ShardSet)>);
 
 impl Used {
@@ -727,7 +724,7 @@ impl Used {
     }
 }
 
-/// Groups in requests of a bounded size.
+/// Splits groups into requests of at most [`FETCH_SERIES_MAX`] series.
 fn requests(groups: Vec<Group>) -> Vec<Vec<Group>> {
     let mut requests = vec![Vec::new()];
     let mut room = FETCH_SERIES_MAX;

@@ -1,4 +1,4 @@
-//! The replica's side: what a node answers of its own copies.
+//! The replica side of a read: serves requests from the local copies.
 
 use super::coordinator::{Mode, Why};
 use super::digests::digests;
@@ -11,17 +11,17 @@ use crate::view::View;
 use model::{Batch, Error, Replica, Samples, Selection, SeriesSet, Shard, ShardSet, TimeRange, exemplar};
 use std::collections::BTreeMap;
 
-/// The receiver wants no more, or time is up.
+/// Signals that the receiver wants no more chunks, or that the request timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stop;
 
-/// Takes the chunks of an answer, each of at most about a MiB.
+/// Callback that receives the chunks of a response, each at most about 1 MiB.
 pub type Emit<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<(), Stop>;
 
-/// Series whose digests are computed before they are sent.
+/// Maximum number of series per chunk of digests.
 const SERIES_PER_CHUNK: usize = 8192;
 
-/// Answers a request. Blocking; stops when `emit` does, and when the request's time is up by `now_ms`.
+/// Serves an encoded request. Blocks. Stops early if `emit` returns [`Stop`] or the request times out.
 pub fn serve(
     view: &View,
     replica: &dyn Replica,
@@ -51,7 +51,7 @@ pub fn serve(
     }
 }
 
-/// Which of some shards a node can answer for, and why not for the others.
+/// Splits `shards` into those that this node can serve and those that it refuses, with the reasons.
 pub(super) fn readable(
     view: &View,
     replica: &dyn Replica,
@@ -198,12 +198,13 @@ impl Answer<'_> {
         Ok((self.emit)(chunk.encode())?)
     }
 
-    /// Time is up: the caller has gone on without this answer.
+    /// Fails if the request has timed out, since the caller no longer waits for the response.
     fn check(&self) -> Result<(), End> {
         if (self.expired)() { Err(End::Stop) } else { Ok(()) }
     }
 
-    /// Says at once what can be expected: a replica that is slow to compute shows that it is there.
+    /// Sends the header and returns the shards to serve. It is sent before any slow work, to show that the replica is
+    /// alive.
     fn header(&mut self, shards: &ShardSet, range: TimeRange, damaged: bool) -> Result<ShardSet, End> {
         let (shards, refused) = readable(self.view, self.replica, shards, range, damaged);
         self.send(&Chunk::Header { shards: shards.clone(), refused })?;
@@ -303,7 +304,7 @@ impl Answer<'_> {
     }
 }
 
-/// Sections that are sent when there are enough of them.
+/// Buffers encoded sections and sends them when they fill a chunk.
 #[derive(Default)]
 struct Sections {
     encoder: Encoder,

@@ -1,4 +1,4 @@
-//! The answer to a select: the node's own series, and what other copies have besides.
+//! The result of a select: the local series plus the rows received from other replicas.
 
 use super::answer::Packed;
 use super::packed::Unpacker;
@@ -8,18 +8,18 @@ use model::{Error, Labels, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, Ti
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// A union of copies.
+/// The union of the replicas' data for one selection.
 ///
-/// Series of the node's own replica come first, in its order, and are read lazily, as on a single node. Rows that were fetched stay encoded
-/// until they are read, and are merged by the conflict rule.
+/// Local series come first, in the local replica's order, and are read lazily as on a single node. Fetched rows stay
+/// encoded until they are read, and are then merged by the conflict rule.
 pub struct Set {
-    /// Outside of this, copies were not compared.
+    /// The time range in which the replicas were compared. Reads are clipped to it.
     pub(super) range: TimeRange,
     pub(super) own: Vec<Arc<dyn SeriesSet>>,
     pub(super) owned: usize,
-    /// Series that the own replica does not have.
+    /// Series that the local replica does not have.
     pub(super) others: Vec<(SeriesId, Labels)>,
-    /// By series, then in any order.
+    /// Fetched sections, sorted by series index.
     pub(super) parts: Vec<FetchedRows>,
     pub(super) chunks: Vec<Vec<u8>>,
     pub(super) key: SeriesKey,
@@ -28,7 +28,7 @@ pub struct Set {
     pub(super) differing: ShardSet,
 }
 
-/// Rows that were fetched for a series.
+/// The location in `Set::chunks` of one fetched section of a series.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FetchedRows {
     pub series: u32,
@@ -44,17 +44,18 @@ impl FetchedRows {
 }
 
 thread_local! {
-    /// Where parts of a series are decoded before they are merged.
+    /// Scratch buffers for decoding the parts of a series before merging them.
     static PARTS: RefCell<Vec<Samples>> = RefCell::default();
 }
 
 impl Set {
-    /// Shards of which copies differ: repair should look at them soon. (Rows on their way to a replica are a difference, too.)
+    /// Returns the shards whose replicas differ, as candidates for repair. Writes still in flight also cause
+    /// differences.
     pub fn differing(&self) -> &ShardSet {
         &self.differing
     }
 
-    /// Where in the node's own replica a series is, if it is there.
+    /// Returns the local set that holds a series and the index within it, or `None` if the series is only remote.
     fn own(&self, mut index: usize) -> Option<(&dyn SeriesSet, usize)> {
         for own in &self.own {
             if index < own.len() {

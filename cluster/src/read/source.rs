@@ -1,7 +1,7 @@
-//! The cluster as a [`Source`]: performs what a [`Request`] decides.
+//! The cluster as a [`Source`]: performs the effects of a [`Request`].
 //!
-//! Blocking, like every `Source`. Requests of all selectors of a query are sent before the own replica is read, on a thread of its own;
-//! answers of all are taken as they come, by the calling thread.
+//! Calls block, as in every `Source`. The requests for all selectors of a query are sent first. The local replica is
+//! then read on a separate thread, while the calling thread processes responses as they arrive.
 
 use super::coordinator::Why;
 use super::lookup::Lookup;
@@ -27,24 +27,24 @@ use std::time::Duration;
 
 /// Sends requests to other nodes.
 pub trait Asker: Send + Sync {
-    /// Sends a request and returns; what comes of it goes into `inbox`. Dropping what is returned cancels the request.
+    /// Sends a request without blocking. The response goes to `inbox`. Dropping the returned guard cancels the request.
     fn ask(&self, to: NodeId, request: Vec<u8>, timeout_ms: u64, inbox: Inbox) -> Box<dyn Any + Send>;
 
-    /// A clock that only goes forward.
+    /// Returns the time of a monotonic clock.
     fn now_ms(&self) -> u64;
 
-    /// Copies of these shards differed in a range: repair may want to know.
+    /// Reports that the replicas of `shards` differed within `range`, so that repair can prioritize them.
     fn differed(&self, _shards: &ShardSet, _range: TimeRange) {}
 }
 
-/// Where the parts of one answer go. Never blocks: what may lie in it is bounded by [`Options::fetch_bytes_max`].
+/// Receives the chunks of one response. Never blocks; queued bytes are bounded by [`Options::fetch_bytes_max`].
 pub struct Inbox {
     mailbox: Mailbox,
     token: Token,
     ended: bool,
 }
 
-/// The sending end for the events of one read.
+/// The sending end of one read's event channel.
 #[derive(Clone)]
 struct Mailbox {
     to: Sender<Event>,
@@ -64,7 +64,7 @@ impl Mailbox {
 }
 
 impl Inbox {
-    /// Takes a part of the answer. After [`Stop`] the reader wants no more.
+    /// Queues a chunk of the response. Returns [`Stop`] if the reader is gone or the queue is full.
     pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
         let Mailbox { to, queued, bytes_max } = &self.mailbox;
         if queued.load(Ordering::Relaxed) > *bytes_max {
@@ -75,14 +75,14 @@ impl Inbox {
         to.send(Event::Chunk(self.token, chunk)).map_err(|_| Stop)
     }
 
-    /// The answer ends here, as far as the sender knows.
+    /// Ends the response. The reader treats this as a failure unless the response was already complete.
     pub fn fail(&mut self, why: impl Into<String>) {
         self.end(Event::Failed(self.token, why.into()));
     }
 
     fn end(&mut self, last: Event) {
         if !std::mem::replace(&mut self.ended, true) {
-            // A reader that has gone needs no answer.
+            // The reader may already be gone.
             let _ = self.mailbox.to.send(last);
         }
     }
@@ -90,12 +90,12 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        // Ignored if the answer was complete.
+        // Ignored if the response was complete.
         self.fail("the connection ended");
     }
 }
 
-/// A whole cluster, read through one of its nodes.
+/// A [`Source`] that reads the whole cluster through one node.
 pub struct ClusterSource<A> {
     view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     replica: Arc<dyn Replica>,
@@ -104,11 +104,11 @@ pub struct ClusterSource<A> {
     options: Options,
 }
 
-/// How long other nodes are waited for when all are asked for metadata or exemplars.
+/// Timeout for metadata and exemplar requests, which are broadcast to all other nodes.
 const OTHERS_WAIT_MS: u64 = 2000;
 
 impl<A: Asker> ClusterSource<A> {
-    /// Reads through the node with this replica.
+    /// Creates a source on the node that owns `replica`.
     pub fn new(
         view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
         replica: Arc<dyn Replica>,
@@ -119,7 +119,7 @@ impl<A: Asker> ClusterSource<A> {
         ClusterSource { view, replica, asker, shared, options }
     }
 
-    /// The request that reads these selections.
+    /// Creates the request for `selections`, with one reader per selection.
     pub fn begin_selects(&self, selections: &[Selection]) -> Request<Select> {
         let kept = |selection: &Selection| {
             let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
@@ -138,10 +138,10 @@ impl<A: Asker> ClusterSource<A> {
         )
     }
 
-    /// The series that were read for these selections. Repair hears of copies that differed.
+    /// Returns the series read for `selections`, and reports differing replicas to repair.
     ///
     /// # Errors
-    /// When too few copies answered, or a limit was reached.
+    /// Fails if too few replicas responded or a limit was exceeded.
     pub fn finish_selects(&self, selections: &[Selection], readers: Vec<Select>) -> Result<Vec<Set>, Error> {
         let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
         for (set, selection) in sets.iter().zip(selections) {
@@ -152,7 +152,7 @@ impl<A: Asker> ClusterSource<A> {
         Ok(sets)
     }
 
-    /// The request that looks up series, names or values. It has one reader.
+    /// Creates the request for a lookup of series, label names or label values. It has exactly one reader.
     pub fn begin_lookup(&self, what: What, query: &LabelQuery) -> Request<Lookup> {
         let (range, shards) = self.kept(query.range, query.shards.as_ref());
         let query = LabelQuery { range, shards, ..query.clone() };
@@ -166,13 +166,13 @@ impl<A: Asker> ClusterSource<A> {
         )
     }
 
-    /// Performs a request's effects until it is over.
+    /// Performs a request's effects until the request finishes.
     fn run<R: Reader>(&self, mut request: Request<R>) -> Vec<R> {
         let (mailbox, events) = Mailbox::new(self.options.fetch_bytes_max);
         std::thread::scope(|scope| {
             let (mut effects, mut asked) = (Vec::new(), Vec::new());
             while let Some(wake_at_ms) = request.wake_at_ms() {
-                // What has arrived is taken before any replica is found silent.
+                // Process queued events before a tick, so that a replica that has responded is not taken for slow.
                 let first = match wake_at_ms.saturating_sub(self.asker.now_ms()) {
                     0 => events.try_recv().ok(),
                     wait_ms => events.recv_timeout(Duration::from_millis(wait_ms)).ok(),
@@ -196,7 +196,7 @@ impl<A: Asker> ClusterSource<A> {
                 }
                 if !own.is_empty() {
                     let work = self.own_work(own, &mailbox);
-                    // With no peer to listen to meanwhile, no thread is needed. The system may also have no thread left.
+                    // Read on this thread if no peer was asked, or if spawning a thread fails.
                     if asked.is_empty()
                         || std::thread::Builder::new().spawn_scoped(scope, work.clone()).is_err()
                     {
@@ -208,7 +208,7 @@ impl<A: Asker> ClusterSource<A> {
         request.finish()
     }
 
-    /// Reads of the own replica, as a closure for any thread.
+    /// Returns a closure that performs the local reads and can run on any thread.
     fn own_work(&self, all: Vec<Local>, mailbox: &Mailbox) -> impl Fn() + Clone + Send {
         let all = Arc::new(Mutex::new(all));
         move || {
@@ -220,7 +220,7 @@ impl<A: Asker> ClusterSource<A> {
         }
     }
 
-    /// The part of a range that retention leaves, and the shards that are asked for it: none where it leaves nothing.
+    /// Clips `range` to the retention period. Also returns the shards to ask: none if the clipped range is empty.
     fn kept(&self, range: TimeRange, shards: Option<&ShardSet>) -> (TimeRange, Option<ShardSet>) {
         let range = TimeRange { min: range.min.max(Timestamp(self.options.oldest)), max: range.max };
         match range.min <= range.max {
@@ -233,7 +233,8 @@ impl<A: Asker> ClusterSource<A> {
         self.run(self.begin_lookup(what, query)).pop().expect("BUG: a read without its reader")
     }
 
-    /// Asks all other nodes, whatever they hold, and takes what comes of their answers. Gives the addresses of those that did not answer in full, and why.
+    /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
+    /// Returns the address and failure reason of each node that did not respond completely.
     fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, Why)> {
         let view = (self.view)();
         let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
@@ -271,7 +272,7 @@ impl<A: Asker> ClusterSource<A> {
                 Event::Failed(token, why) => (token, Why::Failed(why)),
                 Event::Own(..) | Event::Tick(_) => continue,
             };
-            // A connection that ends behind the end of an answer is no failure.
+            // A connection that closes after a complete response is not a failure.
             silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
         }
         silent.extend(open.into_values().map(|address| (address.clone(), Why::TimedOut)));
@@ -306,14 +307,14 @@ impl<A: Asker> Source for ClusterSource<A> {
         self.lookup(What::Values(name.to_owned()), query).texts()
     }
 
-    /// What this node knows; only if that is nothing, what the others know.
+    /// Returns the local metadata. Asks the other nodes only if there is none.
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
         let own = self.replica.metadata(family)?;
         if !own.is_empty() {
             return Ok(own);
         }
         let mut found: BTreeMap<String, Metadata> = BTreeMap::new();
-        // What a node is silent about is left out: metadata is help for people.
+        // Ignore nodes that do not respond: metadata is only informational.
         self.ask_others(Body::Metadata { family: family.map(str::to_owned) }, |chunk| {
             let Chunk::Metadata(families) = chunk else { return };
             for known in families.into_iter().filter(|m| family.is_none_or(|f| m.family == f)) {
@@ -326,7 +327,8 @@ impl<A: Asker> Source for ClusterSource<A> {
         Ok(found.into_values().collect())
     }
 
-    /// What any node has. A copy may lack some that another one has, and a node may have some of shards that have left it.
+    /// Returns the union of all nodes' exemplars. Every node is asked, because replicas may have different exemplars
+    /// and a node may still have exemplars of shards that moved away.
     fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Limited<Exemplar>, Error> {
         let (range, _) = self.kept(range, None);
         if range.min > range.max {

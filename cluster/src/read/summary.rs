@@ -1,32 +1,32 @@
-//! What copies know of themselves without a look at samples: digests of pieces of time, shard by shard.
+//! Summaries: per-shard digests of time ranges, which a replica can provide without reading samples.
 //!
 //! ```text
-//! own summary    │ 2 h │ 4 h │ 2 h │ 32 min │ … │ 2 min │ 1 min │ 1 min │
-//! the other's      ==    ==    ==     ==         ==      ==      !=          what differs is compared series by series
+//! local summary  │ 2 h │ 4 h │ 2 h │ 32 min │ … │ 2 min │ 1 min │ 1 min │
+//! peer's digests   ==    ==    ==     ==         ==      ==      !=          compared series by series
 //! ```
 //!
-//! The node that reads sends its summary with the request for digests, taken before it reads its own copy. A replica that knows the same of
-//! a piece has what that copy had, all of it: no series of the piece need be looked at. Only rows that are on their way make pieces
-//! differ, the newest ones, so that most of the time a read compares numbers of some minutes and series by series only the last.
+//! The coordinating node takes its summary before it reads its local copy, and sends it with the digest request. If the
+//! peer has the same digest for a piece, both copies have the same data there and no series needs to be read. Normally
+//! only in-flight writes make pieces differ, so a read usually needs per-series digests only for the last minute.
 
 use super::digests::half;
 use crate::faults::{Mistake, planted};
 use model::{Replica, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 
-/// The lower half of the digest of everything that a shard has in a piece of time.
+/// The digest of all of a shard's data in one time range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Whole; it may reach beyond what is read.
+    /// The piece's full range, which may extend beyond the range being read.
     pub range: TimeRange,
-    /// Of everything there.
+    /// The lower 64 bits of the digest.
     pub digest: u64,
 }
 
-/// By shard, in the order of time. What lies in no piece is not known.
+/// The pieces of each shard, in time order. Ranges that no piece covers have no known digest.
 pub type Summaries = BTreeMap<Shard, Vec<Piece>>;
 
-/// Of a node's own copies.
+/// Returns the summaries of the local copies of `shards`.
 pub(super) fn summaries(replica: &dyn Replica, shards: &ShardSet, range: TimeRange) -> Summaries {
     let of = |shard| {
         let pieces = replica.summary(shard, range).into_iter();
@@ -36,19 +36,19 @@ pub(super) fn summaries(replica: &dyn Replica, shards: &ShardSet, range: TimeRan
     shards.iter().map(of).filter(|(_, pieces)| !pieces.is_empty()).collect()
 }
 
-/// What a replica found when it held summaries against what it knows itself.
+/// The result of comparing received summaries with the local replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Compared {
-    /// These have nothing that the other copy had not.
+    /// Shards that match the summary in the whole range of the read.
     pub equal: ShardSet,
-    /// Of these, what is outside of `range` is equal.
+    /// Shards that match the summary outside of `range`.
     pub partly: ShardSet,
-    /// What of them all may differ.
+    /// The smallest range that covers all possible differences in the `partly` shards.
     pub range: Option<TimeRange>,
 }
 
 impl Compared {
-    /// Holds summaries of a read of `range` against a replica.
+    /// Compares `summaries` with the replica's cached digests, for a read of `range`.
     pub fn of(replica: &dyn Replica, summaries: &Summaries, shards: &ShardSet, range: TimeRange) -> Compared {
         let mut compared = Compared::default();
         for (&shard, pieces) in summaries.iter().filter(|(shard, _)| shards.contains(**shard)) {
@@ -69,7 +69,7 @@ impl Compared {
     }
 }
 
-/// From the first to the last moment of a range that lies in none of these, which are in the order of time.
+/// Returns the smallest range that contains every part of `range` not covered by `equal`, which must be in time order.
 fn rest(range: TimeRange, equal: impl Iterator<Item = TimeRange>) -> Option<TimeRange> {
     let mut rest: Option<TimeRange> = None;
     let mut add = |gap: TimeRange| match &mut rest {

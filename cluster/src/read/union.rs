@@ -1,4 +1,4 @@
-//! What was answered, joined by series; and what of it differs.
+//! Joins the replicas' responses by series and finds the series that differ.
 
 use super::answer::Packed;
 use super::digests::half;
@@ -10,17 +10,17 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// Everything that was answered, by series.
+/// All responses of a select, indexed by series.
 #[derive(Default)]
 pub(super) struct Union {
-    /// How many series the node's own replica has; they come first.
+    /// Number of local series. They have the lowest indexes.
     pub owned: usize,
     pub index: HashMap<SeriesId, u32, ById>,
-    /// Of the first copy of each series, over the whole range; 0 if no digest was requested.
+    /// Per series, the digest of the first copy seen, over the whole range. 0 if no digest was requested.
     pub digests: Vec<u64>,
     pub others: Vec<(SeriesId, Labels)>,
     pub parts: Vec<FetchedRows>,
-    /// By ask: series, and which section.
+    /// For each full-data request number, the (series index, section index) pairs to keep.
     pub whole: BTreeMap<u32, Vec<(u32, u32)>>,
     pub warnings: Vec<String>,
     pub differing: ShardSet,
@@ -28,18 +28,18 @@ pub(super) struct Union {
     groups: BTreeMap<Lacking, Vec<SeriesId>>,
 }
 
-/// Where series have to be fetched.
+/// Key that groups the series to fetch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Lacking {
     node: NodeId,
     from: Timestamp,
     until: Timestamp,
     shard: Shard,
-    /// Whether no other replica has sent their labels.
+    /// Whether the fetch must include labels, because no other replica has provided them.
     labels: bool,
 }
 
-/// What has to be fetched from a node.
+/// The series to fetch from one node for one time range.
 pub(super) struct Wanted {
     pub node: NodeId,
     pub range: TimeRange,
@@ -60,10 +60,10 @@ impl Union {
         series
     }
 
-    /// Rows that came as a whole, of these shards.
+    /// Adds a full-data response for the `covered` shards. Skips series whose digest matches the known one.
     pub fn add_whole(&mut self, number: u32, sections: &[Packed], shards: u32, covered: &ShardSet) {
         let mut rows = Vec::new();
-        // A series' sections stand together.
+        // The sections of a series are contiguous.
         let mut next = 0;
         for same in sections.chunk_by(|a, b| a.id == b.id) {
             let first = next;
@@ -89,7 +89,8 @@ impl Union {
         self.whole.insert(number, rows);
     }
 
-    /// A copy's digest of a series in a range. `own` are those of the node's own series there, if only a part of time was compared.
+    /// Adds a replica's digest of a series, and plans a fetch if it differs. If only part of the selection's range was
+    /// compared, `own` holds the local digests for that part.
     pub fn add_digest(
         &mut self,
         (node, shard, range): (NodeId, Shard, TimeRange),
@@ -115,7 +116,7 @@ impl Union {
         self.groups.entry(lacking).or_default().push(id);
     }
 
-    /// What has to be fetched, once.
+    /// Removes and returns the planned fetches.
     pub fn wanted(&mut self) -> Vec<Wanted> {
         let mut all: Vec<Wanted> = Vec::new();
         for (Lacking { node, from, until, shard, labels }, mut series) in std::mem::take(&mut self.groups) {
@@ -131,7 +132,7 @@ impl Union {
     }
 }
 
-/// An id is a hash already.
+/// Pass-through hasher for series ids, which are already hashes.
 #[derive(Default)]
 pub(super) struct IdHasher(u64);
 

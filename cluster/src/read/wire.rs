@@ -1,7 +1,7 @@
-//! What a coordinator asks and a replica answers. `docs/format/read.md` draws the bytes.
+//! Wire format of read requests and responses. `docs/format/read.md` describes the bytes.
 //!
-//! An answer is a stream of chunks: first a header, which says for which shards it is, then content, then an end, which says how much
-//! content there was. A stream without its end is no answer.
+//! A response is a stream of chunks: a header that lists the shards covered, then the content, then an end chunk with
+//! the number of content items. A stream without an end chunk is incomplete and does not count.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -13,108 +13,99 @@ use model::{
     TimeRange, exemplar, varint,
 };
 
-/// The version in front of every request.
+/// Format version, the first byte of every request.
 pub(super) const VERSION: u8 = 2;
 
-/// Most matchers in a request.
+/// Maximum number of matchers in a request.
 pub(super) const MATCHERS_MAX: usize = 1024;
 
-/// Most bytes of label names, values and regular expressions in the matchers of a request.
+/// Maximum total bytes of label names, values and regular expressions in a request's matchers.
 pub(super) const MATCHER_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes after which a chunk is sent.
+/// Size in bytes at which a chunk is sent.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
-/// Most bytes of a chunk or request: a peer that sends more is refused.
+/// Maximum size of a chunk or request in bytes. Larger messages are rejected.
 pub(super) const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// A request to a replica.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// The sender's placement.
+    /// The sender's placement epoch.
     pub epoch: u64,
-    /// How long the sender waits.
+    /// How long the sender waits for the response.
     pub timeout_ms: u64,
-    /// What is asked for.
     pub body: Body,
 }
 
-/// What is asked for.
+/// The operation that a request asks for.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// The series that match, whole or as digests. The selection names its shards.
+    /// Select matching series, as full data or as digests. The selection must list its shards.
     Select {
-        /// Which.
         selection: Selection,
-        /// How.
         mode: Mode,
-        /// Also where samples may be missing.
+        /// Whether to include shards that are known to be damaged.
         damaged: bool,
-        /// For digests: what the sender's copies know of themselves.
+        /// Summaries of the sender's local copies. Only allowed in digest mode.
         summaries: Summaries,
     },
-    /// Samples of series.
+    /// Fetch the samples of specific series.
     Fetch {
-        /// Of this time.
         range: TimeRange,
-        /// By shard, whether labels are wanted, and ids in order.
         groups: Vec<Group>,
     },
-    /// Labels or series. The query names its shards.
+    /// Look up series, label names or label values. The query must list its shards.
     Lookup {
-        /// What of them.
         what: What,
-        /// Which.
         query: LabelQuery,
-        /// Also where samples may be missing.
+        /// Whether to include shards that are known to be damaged.
         damaged: bool,
     },
-    /// Metric families.
+    /// Get the metadata of metric families.
     Metadata {
-        /// One, or all.
+        /// The family's name, or `None` for all families.
         family: Option<String>,
     },
-    /// Exemplars. Releases that keep none refuse this as malformed.
+    /// Get exemplars. Releases without exemplar support reject this request as malformed.
     Exemplars {
-        /// Of series that satisfy one of these lists.
+        /// A series matches if it satisfies all matchers of at least one selector.
         selectors: Vec<Vec<Matcher>>,
-        /// Of this time.
         range: TimeRange,
     },
 }
 
-/// Series of one shard that are fetched.
+/// The series to fetch from one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The shard.
     pub shard: Shard,
-    /// Whether the sender does not know their labels.
+    /// Whether the response must include the labels, because the sender does not know them.
     pub labels: bool,
-    /// The series, in the order of ids.
+    /// Series ids in ascending order.
     pub series: Vec<SeriesId>,
 }
 
-/// What a lookup gives.
+/// The kind of item that a lookup returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// Label sets, in their canonical bytes.
+    /// Label sets, as canonical bytes.
     Series,
-    /// Names of labels.
+    /// Label names.
     Names,
-    /// Values of this label.
+    /// The values of the named label.
     Values(String),
 }
 
-/// A part of an answer.
+/// One message of a response stream. The letter is the tag byte on the wire.
 #[derive(Debug)]
 pub(super) enum Chunk<'a> {
-    /// `H`: which shards it is for, and which it is not for and why.
+    /// `H`: the shards that the response covers, and the refused shards with their reasons.
     Header { shards: ShardSet, refused: Vec<(Shard, Why)> },
-    /// `R`: nothing is answered.
+    /// `R`: the whole request is refused.
     Refused(Why),
-    /// `P`: what summaries showed. Before all digests.
+    /// `P`: the result of comparing summaries. Precedes all digests.
     Compared(Compared),
-    /// `D`: (id, first half of the digest) of series.
+    /// `D`: pairs of series id and the lower 64 bits of the series' digest.
     Digests(Digests<'a>),
     /// `S`: sections of rows.
     Sections(&'a [u8]),
@@ -124,17 +115,17 @@ pub(super) enum Chunk<'a> {
     Metadata(Vec<Metadata>),
     /// `X`: exemplars.
     Exemplars(Vec<Exemplar>),
-    /// `L`: more series than the request allows.
+    /// `L`: the request's series limit was exceeded.
     Limit { max: u64, got: u64 },
-    /// `E`: the answer is complete.
+    /// `E`: the response is complete.
     End { truncated: bool, warnings: Vec<String>, count: u64 },
 }
 
-/// Series and digests, as they lie.
+/// Pairs of series id and digest, still in wire encoding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Digests<'a>(&'a [[u8; DIGEST_BYTES]]);
 
-/// An id and half a digest: 2^-64 that a difference is not seen is rare enough.
+/// Size of an entry: a 16-byte id and 8 bytes of digest. The 2^-64 chance of missing a difference is acceptable.
 pub(super) const DIGEST_BYTES: usize = 24;
 
 impl Digests<'_> {
@@ -152,7 +143,7 @@ pub(super) fn push_digest(out: &mut Vec<u8>, id: SeriesId, digest: u64) {
 }
 
 impl Question {
-    /// To bytes. A selection or query without shards asks for none.
+    /// Encodes the request. A selection or query whose `shards` is `None` is encoded as asking for no shards.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -404,7 +395,7 @@ fn put_shards(out: &mut Writer, shards: &ShardSet) {
     }
 }
 
-/// Shards in order, each as the distance to the first that could follow.
+/// Decodes an ascending list of shards. Each is encoded as the number of shards skipped since the previous one.
 fn shards(r: &mut Reader<'_>) -> Result<ShardSet, Malformed> {
     let count = r.count()?;
     let mut shards = ShardSet::default();
@@ -431,7 +422,7 @@ fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
     Ok(TimeRange::new(varint::unzigzag(r.varint()?), varint::unzigzag(r.varint()?)))
 }
 
-/// A shard's pieces, in the order of time.
+/// Decodes a shard's summary. Its pieces must be in time order and must not overlap.
 fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
     let shard = shard(r)?;
     let pieces = r.list(|r| Ok(Piece { range: range(r)?, digest: r.u64()? }))?;
@@ -464,7 +455,7 @@ fn group(r: &mut Reader<'_>) -> Result<Group, Malformed> {
     Ok(Group { shard, labels, series })
 }
 
-/// What a request's matchers may still take.
+/// The remaining budget for a request's matchers.
 struct Room {
     matchers: usize,
     bytes: usize,
@@ -492,7 +483,7 @@ fn put_matchers(out: &mut Writer, matchers: &[Matcher]) {
     }
 }
 
-/// Regular expressions travel as they were written, and are compiled here within the bounds of [`Matcher::new`].
+/// Decodes matchers. Regular expressions are sent as text and compiled here, within the limits of [`Matcher::new`].
 fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malformed> {
     let count = r.count()?;
     let mut matchers = Vec::new();
@@ -511,7 +502,6 @@ fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malform
     Ok(matchers)
 }
 
-/// Lists of matchers.
 fn selectors(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Vec<Matcher>>, Malformed> {
     let count = r.count()?;
     let mut selectors = Vec::new();

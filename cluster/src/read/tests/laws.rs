@@ -1,9 +1,9 @@
-//! What holds whichever replica fails, and in whatever order answers arrive.
+//! Properties that hold for any replica failures and any order of responses.
 
 use super::*;
 use proptest::prelude::*;
 
-/// A row that was acknowledged: which series, when, what, and where it is missing.
+/// An acknowledged row. `missing` determines which replicas lack it.
 #[derive(Clone, Debug)]
 struct Row {
     series: u32,
@@ -31,7 +31,7 @@ fn fate() -> impl Strategy<Value = Fate> {
     ]
 }
 
-/// Puts every row on a majority of its shard's replicas; gives what a read must see.
+/// Writes every row to a majority of its shard's replicas. Returns the samples that a read must see.
 fn fill(world: &World, rows: &[Row]) -> Content {
     let mut expected = Content::new();
     for row in rows {
@@ -107,7 +107,7 @@ proptest! {
             let (shards, _) = shards.unwrap_or_else(|| panic!("{warning}"));
             named.extend(shards.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse::<u16>().ok()));
         }
-        // A node that goes may have answered before.
+        // The converse need not hold: a node may have responded before it failed.
         prop_assert!(named.iter().all(|shard| lacking.contains(shard)), "{:?} of {:?}", named, lacking);
         for ((labels, time), bits) in &expected {
             let is_there = partial.get(&(labels.clone(), *time)) == Some(bits);

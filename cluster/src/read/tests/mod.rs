@@ -1,4 +1,5 @@
-//! Replicas in memory, a network whose every step is chosen, and time that passes only when nothing else happens.
+//! Test harness: in-memory replicas, a network with a controlled delivery order, and a clock that advances only when
+//! no message is pending.
 
 mod laws;
 mod refusals;
@@ -21,17 +22,17 @@ pub const RANGE: TimeRange = TimeRange { min: model::Timestamp(0), max: model::T
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Well,
-    /// Cannot be reached.
+    /// Unreachable.
     Gone,
-    /// Never says anything.
+    /// Never responds.
     Silent,
-    /// Answers as many requests, and is gone then.
+    /// Serves this many requests, then becomes unreachable.
     GoesAfter(u32),
-    /// Its answers end in the middle.
+    /// Omits the last chunk of every response.
     CutOff,
 }
 
-/// Changes what a node answers.
+/// Modifies a chunk of a node's response.
 pub type Tamper = fn(&mut Vec<u8>);
 
 pub struct World {
@@ -39,13 +40,13 @@ pub struct World {
     pub nodes: BTreeMap<NodeId, Memory>,
     pub fates: BTreeMap<NodeId, Fate>,
     pub tamper: Option<(NodeId, Tamper)>,
-    /// Views of nodes that know another placement.
+    /// Views of the nodes that have a different placement.
     pub views: BTreeMap<NodeId, View>,
-    /// What was asked of which node.
+    /// The target and the debug-formatted body of each request sent.
     pub log: RefCell<Vec<(NodeId, String)>>,
 }
 
-/// A part of an answer, or why there are no more.
+/// A chunk of a response, or the reason why the stream ended.
 type Streamed = Result<Vec<u8>, String>;
 
 impl World {
@@ -221,7 +222,7 @@ impl Machine for Lookup {
     }
 }
 
-/// Deterministic numbers below a bound.
+/// Returns a deterministic generator of numbers below a given bound.
 pub fn order(mut seed: u64) -> impl FnMut(usize) -> usize {
     move |bound| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -229,10 +230,10 @@ pub fn order(mut seed: u64) -> impl FnMut(usize) -> usize {
     }
 }
 
-/// By labels and time.
+/// The bits of each value, keyed by labels and timestamp.
 pub type Content = BTreeMap<(String, i64), u64>;
 
-/// Everything in a set, read as a whole and in two halves.
+/// Returns all samples of a set, and checks that reading the range in two parts gives the same result.
 pub fn content(set: &dyn SeriesSet) -> Content {
     let mut content = Content::new();
     let mut samples = Samples::default();
@@ -305,7 +306,7 @@ fn only_series_that_differ_are_fetched() {
     for (number, t, v) in [(7, 11, 7.0f64), (30, 12, 30.0), (8, 13, 8.0)] {
         assert_eq!(content[&(series(number).to_string(), t)], v.to_bits());
     }
-    // Series 8 is here more than there: it is fetched, too, since digests do not show which replica has more.
+    // Series 8 has more samples locally. It is fetched anyway, since digests do not show which replica has more.
     assert_eq!(set.parts.len(), 3);
     assert!(set.differing().contains(world.shard(&series(7))));
 }

@@ -1,10 +1,10 @@
-//! Replicas that lie, are damaged, slow, or know another placement.
+//! Tests with replicas that send invalid responses, are damaged or slow, or have a different placement.
 
 use super::*;
 use crate::read::wire::{Chunk, VERSION};
 use model::Damage;
 
-/// Three copies of a series, of which this node lacks a sample.
+/// Creates three replicas. The local one lacks one sample of series 1, and all of series 2.
 fn world() -> World {
     let world = World::new(3, 3, 1);
     for (node, memory) in &world.nodes {
@@ -23,7 +23,7 @@ fn refused(tamper: Tamper, why: &str) {
         world.tamper = Some((NodeId(liar), tamper));
         let set = world.select(world.plan(), &mut order(liar as u64)).unwrap();
         assert_eq!(content(&set).len(), 3, "the other one is believed");
-        // Without it, nothing is left.
+        // Without the other peer, there is no quorum.
         world.fates.insert(NodeId(5 - liar), Fate::Gone);
         let error = world.select(world.plan(), &mut order(liar as u64)).err().unwrap().to_string();
         assert!(error.contains(why) && error.contains(&format!("node-{liar}:7421")), "{error}");
@@ -43,7 +43,7 @@ fn bytes_that_make_no_sense_are_no_answer() {
 
 #[test]
 fn an_answer_that_says_less_than_it_should_is_no_answer() {
-    // The digests are left out, but not the count of them.
+    // Drop the digests but keep their count in the end chunk.
     refused(
         |chunk| {
             if is(chunk, b'D') {
@@ -52,7 +52,7 @@ fn an_answer_that_says_less_than_it_should_is_no_answer() {
         },
         "a part of it is missing",
     );
-    // The header says that no shard is answered.
+    // The header covers no shards.
     refused(
         |chunk| {
             if is(chunk, b'H') {
@@ -65,7 +65,7 @@ fn an_answer_that_says_less_than_it_should_is_no_answer() {
 
 #[test]
 fn rows_of_series_that_were_not_asked_for_are_refused() {
-    // The labels in the rows are changed: they are another series then, whatever the id was.
+    // Changing the labels changes the computed id, so the rows belong to a series that was not requested.
     let other = |chunk: &mut Vec<u8>| {
         if is(chunk, b'S') {
             let at = chunk.windows(3).position(|w| w == [1, b's', 0x12]);
@@ -128,7 +128,7 @@ fn a_damaged_copy_counts_only_where_there_is_no_other() {
         set.warnings()
     );
 
-    // The only copy, and another time that is not read.
+    // A single replica, first with damage outside the range being read.
     let alone = World::new(1, 1, 1);
     alone.nodes[&ME].put(&series(1), &[(10, 1.0)]);
     alone.nodes[&ME].damage_at(damage(TimeRange::new(2_000_000, 3_000_000)));
@@ -144,13 +144,13 @@ fn who_is_silent_is_hedged_and_not_waited_for() {
     let mut world = world();
     for silent in [2, 3] {
         world.fates = BTreeMap::from([(NodeId(silent), Fate::Silent)]);
-        // The deadline is far away: if it were waited for, the answer would be another.
+        // The deadline is never reached in practice, so the read must succeed by hedging.
         let plan = Plan { deadline_ms: u64::MAX, ..world.plan() };
         assert_eq!(content(&world.select(plan, &mut order(1)).unwrap()).len(), 3);
     }
 }
 
-/// A select up to the fetch of what this node lacks, which is left open; what the fetch asks for, and of which node.
+/// Runs a select until it sends its first fetch. Returns the select and the fetch's number, target and request.
 fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
     let matchers = vec![Matcher::equal("__name__", "m")];
     let selection = Selection { matchers, range: RANGE, series_max: 1000, shards: None };
@@ -180,7 +180,7 @@ fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
 #[test]
 fn a_slow_fetch_is_waited_for_where_there_is_nobody_else() {
     let mut world = world();
-    // One of three is known to be away.
+    // One of the three nodes is known to be down.
     for node in [NodeId(2), NodeId(3)] {
         world.view.nodes.get_mut(&node).unwrap().health = crate::view::Health::Up;
     }
@@ -251,7 +251,7 @@ fn digests_of_an_own_copy_that_was_given_up_meanwhile_are_passed_over() {
     let bounds = Bounds { fetch_bytes_max: 1 << 20 };
     let mut select = Select::new(Arc::new(world.view.clone()), selection, world.plan(), bounds);
     select.step(0, Event::Tick);
-    // Of two stretches that were hashed one could not be read, and the other one comes after that.
+    // Of two digest computations, the first fails and the second finishes afterwards.
     let fails = || OwnAnswer::Digests(Err(Error::Canceled));
     select.step(0, Event::Own { number: 0, answer: fails() });
     assert!(select.step(0, Event::Own { number: 1, answer: OwnAnswer::Digests(Ok(vec![7])) }).is_empty());

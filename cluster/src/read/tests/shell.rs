@@ -1,4 +1,4 @@
-//! The blocking source, with threads for other nodes.
+//! Tests of the blocking `ClusterSource`, with threads standing in for the other nodes.
 
 use super::*;
 use model::{Exemplar, Metadata, MetricType, Source};
@@ -7,12 +7,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
-/// Answers from threads.
+/// An `Asker` that serves each request on a new thread.
 struct Threads {
     world: Arc<Mutex<World>>,
     began: Instant,
     differed: Mutex<Vec<Shard>>,
-    /// Requests so far.
+    /// Number of requests sent.
     asked: AtomicUsize,
 }
 
@@ -26,7 +26,7 @@ impl Asker for Threads {
                 (world.fate(to), world.answer(to, &request))
             };
             match fate {
-                // Held open until the test ends.
+                // Leak the inbox so that the response never ends.
                 Fate::Silent => std::mem::forget(inbox),
                 Fate::Gone => inbox.fail("connection refused"),
                 _ => answer.into_iter().flatten().for_each(|chunk| {
@@ -82,7 +82,7 @@ fn selection() -> Selection {
     }
 }
 
-/// A thousand series, of which node 2 and 3 have one sample more than node 1.
+/// Creates 1,000 series. Nodes 2 and 3 have one sample that node 1 lacks.
 fn world() -> World {
     let world = World::new(3, 3, 4);
     for number in 0..1000 {
@@ -116,7 +116,7 @@ fn nobody_is_asked_for_what_is_past_its_retention_and_there_is_nothing() {
     assert!(source.label_names(&query).unwrap().items.is_empty());
     assert!(source.label_values("s", &query).unwrap().items.is_empty());
     assert_eq!(asker.asked.load(Relaxed), 0);
-    // `x or x offset 8d`: the other half of the query has its answer.
+    // As in `x or x offset 8d`: the selector within retention still returns its data.
     let sets = source.select_all(&[selection(), past]).unwrap();
     assert_eq!((content(&*sets[0]).len(), sets[1].len()), (1001, 0));
 }
@@ -141,7 +141,7 @@ fn two_nodes_gone_are_named() {
     world.fates = BTreeMap::from([(NodeId(2), Fate::Gone), (NodeId(3), Fate::Gone)]);
     let (source, _) = source(world);
     let error = source.select(&selection()).err().unwrap().to_string();
-    // As many shards are named as are known to be lost when the first one is.
+    // The read fails at the first lost shard, so the number of shards in the message varies.
     assert!(error.starts_with("shard") && error.contains("1 of the 2 replicas that are needed"), "{error}");
     assert!(error.contains("node-2:7421 (connection refused)"), "{error}");
 }
@@ -193,7 +193,7 @@ fn exemplars_of_all_nodes_are_joined_and_who_is_silent_is_named() {
 #[test]
 fn reads_that_begin_and_end_all_the_time_do_not_wait_for_each_other() {
     let mut world = World::new(3, 3, 4);
-    // No peer needs to be asked for rows, so that little else is done.
+    // The replicas are empty, so no rows are fetched and the reads mostly just start and finish.
     world.fates.insert(NodeId(2), Fate::Gone);
     let (source, _) = source(world);
     let source = Arc::new(source);
