@@ -1,65 +1,59 @@
-//! What can go wrong with files.
+//! Errors of file operations.
 
 use std::io;
 use std::path::PathBuf;
 
-/// A failure of the file system, or of the bytes in it.
+/// A failed file operation, or invalid file contents.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("{op} {}: {source}", path.display())]
     Io {
-        /// The operation.
         op: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// The operating system's error.
         source: io::Error,
     },
-    /// Bytes that fail their checksum or make no sense.
+    /// Data failed its checksum or is malformed.
     #[error("corrupt {} at byte {offset}: {what}", path.display())]
     Corrupt {
-        /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// Byte offset in the file.
         offset: u64,
-        /// What was expected and found.
+        /// Description of the expected and the actual data.
         what: String,
     },
-    /// An earlier write or fsync of this log failed: nothing more can be acknowledged through it.
+    /// The log accepts no more writes, because an earlier write or fsync failed or the log is closed.
     #[error("{} takes no more writes ({reason}); restart on a healthy disk with free space", path.display())]
     Failed {
-        /// The log's folder.
+        /// The log's directory.
         path: PathBuf,
-        /// The first failure.
+        /// The message of the first failure.
         reason: String,
-        /// Whether that was for want of space.
+        /// Whether the first failure satisfied [`Error::is_full`].
         full: bool,
     },
-    /// A bound that keeps memory bounded.
+    /// A memory limit was exceeded.
     #[error("{name} is {max} bytes and {got} were asked for; commit and try again, or split the record")]
     Limit {
-        /// The bound.
         name: &'static str,
-        /// Its value.
+        /// The limit, in bytes.
         max: u64,
-        /// What was asked for.
+        /// The requested size, in bytes.
         got: u64,
     },
-    /// Intact bytes of a format that this program is too old for.
+    /// The file is intact, but this program does not support its format version.
     #[error("{} has format version {found} and this program reads up to {known}; start a newer one", path.display())]
     Version {
-        /// The file.
         path: PathBuf,
-        /// The version it has.
         found: u32,
-        /// The highest version known.
+        /// The highest supported version.
         known: u32,
     },
 }
 
 impl Error {
-    /// Whether there was no room, on the disk or in the table of open files. Nothing is broken then, and it passes.
+    /// Returns whether disk space, quota or file descriptors ran out. The condition is temporary and damages no data.
     pub fn is_full(&self) -> bool {
         match self {
             Error::Io { source, .. } => {
@@ -71,18 +65,17 @@ impl Error {
         }
     }
 
-    /// Whether the file or folder is not there.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Whether too many files are open. That passes, and says nothing about this one.
+    /// Returns whether too many files are open. The condition is temporary and does not indicate damage to the file.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Error::Io { source, .. } if matches!(source.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Whether the content of a file that was there cannot be had any more: the disk does not give it, or the file is gone. Want of
-    /// files, of memory or of rights is another matter, since the content is as it was.
+    /// Returns whether the error means that a file's contents are lost: the disk cannot read them, or the file is gone.
+    /// A lack of file descriptors, memory or permissions is not a loss, because the contents are unaffected.
     pub fn is_loss(&self) -> bool {
         let passing = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN, libc::EACCES, libc::EPERM];
         match self {

@@ -1,4 +1,4 @@
-//! A file system that fails as it is told to.
+//! A file system wrapper that injects faults according to rules.
 //!
 //! ```
 //! # use disk::{CrashVfs, FaultVfs, OpenMode, Vfs, fault::{Fault, Operation, Rule}};
@@ -12,8 +12,8 @@
 //! # Ok::<(), disk::Error>(())
 //! ```
 //!
-//! A failed fsync is not passed on. Over a [`CrashVfs`], [`FaultVfs::dropping`] also does what Linux then does: the un-synced
-//! writes are gone although the next fsync succeeds.
+//! An fsync that fails by injection is not forwarded to the inner file system. [`FaultVfs::dropping`] also simulates
+//! Linux's behavior on a [`CrashVfs`]: the unsynced writes are lost, although the next fsync succeeds.
 
 use crate::Error;
 use crate::crash::{CrashVfs, Dropped};
@@ -27,12 +27,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Kinds of operations.
+/// The kind of operation that a rule applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// `open` of a file that exists.
+    /// `open` of an existing file.
     Open,
-    /// `open` with [`OpenMode::Create`].
+    /// `open` with [`OpenMode::Create`], and `link`.
     Create,
     /// `read_at`.
     Read,
@@ -44,7 +44,7 @@ pub enum Operation {
     SetLen,
     /// `allocate`.
     Allocate,
-    /// `rename`; the path is the old one.
+    /// `rename`. Rules match the old path.
     Rename,
     /// `remove` and `remove_dir`.
     Remove,
@@ -56,22 +56,22 @@ pub enum Operation {
     SyncFolder,
 }
 
-/// What goes wrong.
+/// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The device reports an error. Nothing was done.
+    /// A device error. The operation has no effect.
     Eio,
-    /// The disk is full. Nothing was done.
+    /// The disk is full. The operation has no effect.
     Enospc,
-    /// The process has as many files open as it may. Nothing was done.
+    /// Too many open files. The operation has no effect.
     Emfile,
-    /// A read returns only a part, which is no error. A write is done by half, then the disk is full.
+    /// A read succeeds but is short. A write stores half of its bytes and then fails because the disk is full.
     Short,
-    /// One bit is wrong in what is read or written, and no error is returned.
+    /// One bit of the data read or written is flipped, and no error is returned.
     Flip,
 }
 
-/// When something goes wrong.
+/// A fault and the conditions under which it is injected.
 #[derive(Clone, Debug)]
 pub struct Rule {
     operation: Operation,
@@ -85,7 +85,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Every such operation fails, until the rule is narrowed.
+    /// Creates a rule that matches every call of `operation`. The other methods narrow it.
     pub fn new(operation: Operation, fault: Fault) -> Rule {
         Rule {
             operation,
@@ -99,36 +99,36 @@ impl Rule {
         }
     }
 
-    /// Only on paths that contain this.
+    /// Restricts the rule to paths that contain `part`.
     pub fn path(self, part: &str) -> Rule {
         Rule { path: part.to_owned(), ..self }
     }
 
-    /// Only the n-th matching operation after the rule was added, counted from 1.
+    /// Restricts the rule to the n-th matching operation after it is added, counting from 1.
     pub fn nth(self, n: u64) -> Rule {
         Rule { first: n, last: n, ..self }
     }
 
-    /// The n-th matching operation and all after it.
+    /// Restricts the rule to the n-th and all later matching operations.
     pub fn from_nth(self, n: u64) -> Rule {
         Rule { first: n, last: u64::MAX, ..self }
     }
 
-    /// Only reads and writes that touch these bytes of the file, as on a disk with a bad sector.
+    /// Restricts the rule to reads and writes that overlap this byte range, to simulate a bad sector.
     pub fn bytes(self, bytes: Range<u64>) -> Rule {
         Rule { bytes, ..self }
     }
 
-    /// Only so many of a hundred, by the lots of [`FaultVfs::seeded`].
+    /// Injects the fault with this probability. [`FaultVfs::seeded`] sets the random seed.
     pub fn percent(self, percent: u64) -> Rule {
         Rule { percent, ..self }
     }
 }
 
-/// What happens to a file after a failed fsync.
+/// Callback that receives the file's path after an injected fsync failure.
 type AfterFailedSync = dyn Fn(&Path) + Send + Sync;
 
-/// Wraps a file system and injects faults into it; clones share the rules.
+/// Wraps a file system and injects faults into it. Clones share the rules.
 #[derive(Clone)]
 pub struct FaultVfs<V> {
     inner: V,
@@ -142,7 +142,8 @@ struct Plan {
 
 struct State {
     rules: Vec<Rule>,
-    /// By operation and path. Paths are text here: comparing them part by part was a fifth of a simulation's time.
+    /// Call counts by path and operation. The keys are strings because comparing `Path`s by component took a fifth of a
+    /// simulation's run time.
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
     bytes_read: u64,
@@ -150,12 +151,12 @@ struct State {
 }
 
 impl<V: Vfs> FaultVfs<V> {
-    /// Without any rule yet.
+    /// Wraps `inner`, initially without rules.
     pub fn new(inner: V) -> FaultVfs<V> {
         FaultVfs::with(inner, 0, Box::new(|_| ()))
     }
 
-    /// Without any rule yet, and with a seed for rules that go by probability and for the choice of bits.
+    /// Like `new`, with a seed for probabilistic rules and for choosing the bits to flip.
     pub fn seeded(inner: V, seed: u64) -> FaultVfs<V> {
         FaultVfs::with(inner, seed, Box::new(|_| ()))
     }
@@ -171,45 +172,44 @@ impl<V: Vfs> FaultVfs<V> {
         FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
     }
 
-    /// Adds a rule. Of several that match, the oldest wins.
+    /// Adds a rule. If several rules match, the oldest applies.
     pub fn add(&self, rule: Rule) {
         self.plan.state.lock().rules.push(rule);
     }
 
-    /// Heals the disk.
+    /// Removes all rules.
     pub fn clear(&self) {
         self.plan.state.lock().rules.clear();
     }
 
-    /// How many faults there were.
+    /// Returns the number of faults injected so far.
     pub fn injected(&self) -> u64 {
         self.plan.state.lock().injected
     }
 
-    /// How many bytes all reads have asked for.
+    /// Returns the total number of bytes requested by reads.
     pub fn bytes_read(&self) -> u64 {
         self.plan.state.lock().bytes_read
     }
 
-    /// How often an operation was called, whatever became of it, on paths that contain `part`.
+    /// Returns the number of calls of `operation`, including failed calls, on paths that contain `part`.
     pub fn calls(&self, operation: Operation, part: &str) -> u64 {
         let state = self.plan.state.lock();
         let paths = state.calls.iter().filter(|(path, _)| path.to_string_lossy().contains(part));
         paths.flat_map(|(_, calls)| calls).filter(|(op, _)| *op == operation).map(|(_, n)| n).sum()
     }
 
-    /// What is below.
     pub fn inner(&self) -> &V {
         &self.inner
     }
 }
 
 impl FaultVfs<CrashVfs> {
-    /// A failed fsync throws the file's un-synced writes away, as Linux does.
+    /// Like `new`, but a failed fsync discards the file's unsynced writes, as on Linux.
     pub fn dropping(inner: CrashVfs, dropped: Dropped) -> FaultVfs<CrashVfs> {
         let below = inner.clone();
         let drop_pages = move |path: &Path| {
-            // A file that was removed meanwhile has nothing left to lose.
+            // The file may have been removed, in which case there is nothing to discard.
             let _ = below.drop_unsynced(path, dropped);
         };
         FaultVfs::with(inner, 0, Box::new(drop_pages))
@@ -217,12 +217,12 @@ impl FaultVfs<CrashVfs> {
 }
 
 impl Plan {
-    /// What goes wrong with this call, if anything, and a random number for the details.
+    /// Counts a call and returns the fault to inject, if any, with a random number that selects the bit to flip.
     fn fault(&self, operation: Operation, path: &Path) -> Option<(Fault, u64)> {
         self.fault_at(operation, path, 0..u64::MAX)
     }
 
-    /// The same for an operation on some bytes of the file.
+    /// Like `fault`, for an operation on a byte range of the file.
     fn fault_at(&self, operation: Operation, path: &Path, bytes: Range<u64>) -> Option<(Fault, u64)> {
         let mut state = self.state.lock();
         let State { rules, calls, injected, bytes_read, lots } = &mut *state;
@@ -246,7 +246,7 @@ impl Plan {
         found
     }
 
-    /// For operations that are done or fail, with nothing in between.
+    /// Returns the injected error, if any, for an operation that cannot partially succeed.
     fn check(&self, operation: Operation, op: &'static str, path: &Path) -> Result<()> {
         match self.fault(operation, path) {
             None => Ok(()),

@@ -1,8 +1,9 @@
-//! The only door to files.
+//! File access. All other crates read and write files through this crate.
 //!
-//! [`Vfs`] has three implementations: the real one, one that simulates crashes, one that injects faults; and
-//! [`ReadOnlyVfs`], which keeps another from being changed, and [`ReserveVfs`], which has room for another when the disk is full. The segment
-//! [`log`] is what the write-ahead log and the Raft log are made of.
+//! [`RealVfs`] implements [`Vfs`] on the operating system's file system, and [`CrashVfs`] in memory, with simulated
+//! crashes. Three wrappers add behavior: [`FaultVfs`] injects faults, [`ReadOnlyVfs`] rejects changes, and
+//! [`ReserveVfs`] reserves space for when the disk is full. The segment [`log`] underlies both the write-ahead log and
+//! the Raft log.
 
 pub mod crash;
 pub mod error;

@@ -1,6 +1,6 @@
-//! Seeded lots for the simulations.
+//! Seeded random numbers for the simulated file systems.
 
-/// Random numbers that depend on nothing but the seed (splitmix64, Steele, Lea and Flood 2014).
+/// A deterministic random number generator (splitmix64, Steele, Lea and Flood 2014).
 pub(crate) struct Lots(pub u64);
 
 impl Lots {

@@ -1,4 +1,4 @@
-//! A file system on which nothing can be changed, whatever the caller tries.
+//! A file system wrapper that rejects all changes.
 
 use crate::Error;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Lets reading through and refuses everything else, [`Vfs::lock`] included, since it may create a file.
+/// Forwards reads and rejects all other operations, including [`Vfs::lock`], which may create a file.
 #[derive(Clone)]
 pub struct ReadOnlyVfs(pub Arc<dyn Vfs>);
 

@@ -1,7 +1,8 @@
 //! The operating system's file system.
 //!
-//! Positioned reads and writes only, so that a file has no cursor to share. `sync_data` is `fdatasync`, which also makes
-//! the length durable; a folder is synced by opening it and calling `fsync`. Calls interrupted by a signal are repeated.
+//! All reads and writes are positioned, so threads share no file cursor. `sync_data` is `fdatasync`, which also makes
+//! the length durable. A directory is synced by opening it and calling `fsync`. Calls interrupted by a signal are
+//! retried.
 
 #![expect(clippy::disallowed_methods, reason = "this is the door that every other crate must use")]
 
@@ -12,11 +13,11 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The file system of the machine.
+/// The [`Vfs`] that is backed by the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealVfs;
 
-/// An open file and the name it was opened by, for errors.
+/// An open file, with its path for error messages.
 struct RealFile {
     file: fs::File,
     path: PathBuf,
@@ -26,7 +27,7 @@ fn at<T>(op: &'static str, path: &Path, result: io::Result<T>) -> Result<T> {
     result.map_err(|source| Error::Io { op, path: path.to_owned(), source })
 }
 
-/// Repeats a call for as long as signals interrupt it.
+/// Retries `call` while it is interrupted by signals.
 fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
@@ -81,11 +82,12 @@ impl Vfs for RealVfs {
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
-        // From the deepest folder that exists downwards, so that no entry is durable before its parent is.
+        // Create the directories from the top down, so that no entry becomes durable before its parent.
         let missing: Vec<&Path> =
             path.ancestors().take_while(|p| !p.as_os_str().is_empty() && !p.is_dir()).collect();
         if missing.is_empty() {
-            // A run that was killed may have made it without syncing the parent. A process that may not read the parent did not make it.
+            // A killed process may have created the directory without syncing its parent. If the parent is unreadable,
+            // Sarsen did not create the directory, so no sync is needed.
             return match self.sync_parent(path) {
                 Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => Ok(()),
                 result => result,
@@ -107,7 +109,7 @@ impl Vfs for RealVfs {
             let entry = at("list", path, entry)?;
             let name = match entry.file_name().into_string() {
                 Ok(name) => name,
-                // Nothing of ours has such a name.
+                // Sarsen creates only UTF-8 file names.
                 Err(_) => continue,
             };
             match fs::metadata(entry.path()) {
@@ -115,7 +117,7 @@ impl Vfs for RealVfs {
                     let is_dir = meta.is_dir();
                     entries.push(Entry { name, is_dir, len: if is_dir { 0 } else { meta.len() } });
                 }
-                // Removed since the folder was read, or a dangling link.
+                // The entry was removed after the directory was read, or is a dangling symlink.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return at("stat", &entry.path(), Err(error)),
             }
@@ -143,7 +145,7 @@ impl Vfs for RealVfs {
         })?;
         let stat = uninterrupted(|| {
             let mut stat = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-            // SAFETY: `name` ends in NUL and `stat` is writable; it is read only when the call says that it was filled.
+            // SAFETY: `name` is NUL-terminated and `stat` is writable. `stat` is read only if the call succeeds.
             match unsafe { libc::statvfs(name.as_ptr(), stat.as_mut_ptr()) } {
                 0 => Ok(unsafe { stat.assume_init() }),
                 _ => Err(io::Error::last_os_error()),
@@ -202,7 +204,7 @@ impl File for RealFile {
     }
 }
 
-/// Reserves blocks where the file system can, and otherwise only extends the file.
+/// Allocates disk blocks if the file system supports it, and otherwise only extends the file.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "fallocate has no safe wrapper in std; it takes a descriptor and two numbers")]
 fn allocate(file: &fs::File, len: u64) -> io::Result<()> {

@@ -1,21 +1,18 @@
-//! Room for what must be written although the disk is full.
+//! Reserved disk space for writes that must succeed when the disk is full.
 //!
-//! ```text
-//! <reserve>    a file of room that was taken ahead, given back piece by piece when a write finds no other
-//! ```
-//!
-//! [`ReserveVfs`] is another file system whose writes may use that room, and one more open file. It is meant for little and important files: others that fill the disk
-//! cannot take more of it than one piece at a time, and only in the moment between giving and writing.
+//! [`ReserveVfs`] preallocates a reserve file and shrinks it piece by piece when a write fails for lack of space. It
+//! also closes that file to free one file descriptor when the process runs out. It is meant for small, important files.
+//! Other writers can take at most one piece at a time, in the moment between its release and the retry.
 
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What is given back at a time: some blocks of every file system.
+/// Bytes released from the reserve at a time: at least a few blocks on any file system.
 const PIECE: u64 = 64 << 10;
 
-/// A file system with room in reserve. Clones share it.
+/// A file system wrapper that falls back on reserved space. Clones share the reserve.
 #[derive(Clone)]
 pub struct ReserveVfs {
     vfs: Arc<dyn Vfs>,
@@ -26,7 +23,7 @@ struct Reserve {
     vfs: Arc<dyn Vfs>,
     path: PathBuf,
     bytes: u64,
-    /// Open once it is there.
+    /// The reserve file. `None` until it is opened, and after it is closed to free its descriptor.
     file: Mutex<Option<Box<dyn File>>>,
 }
 
@@ -38,7 +35,7 @@ impl Reserve {
         }
     }
 
-    /// Takes the room, or what was given of it, if there is plenty.
+    /// Grows the reserve file to its full size, if the disk has more than twice that size free.
     fn fill(&self) -> Result<()> {
         let mut held = self.file.lock();
         let file = match held.take() {
@@ -53,7 +50,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Gives a piece back; whether there was one.
+    /// Releases one piece of the reserve. Returns whether any space was released.
     fn give_room(&self) -> bool {
         let mut held = self.file.lock();
         if held.is_none() {
@@ -66,12 +63,12 @@ impl Reserve {
         }
     }
 
-    /// Closes its own file, so that another one can be open; whether it was open.
+    /// Closes the reserve file to free its descriptor. Returns whether it was open.
     fn give_file(&self) -> bool {
         self.file.lock().take().is_some()
     }
 
-    /// Does what opens a file.
+    /// Runs `act`. If it runs out of file descriptors, closes the reserve file and retries once.
     fn opening<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
         match act() {
             Err(error) if error.is_out_of_files() && self.give_file() => act(),
@@ -79,7 +76,7 @@ impl Reserve {
         }
     }
 
-    /// Does what may need room.
+    /// Runs `act`. While it fails for lack of space, releases a piece of the reserve and retries.
     fn with<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
         loop {
             match self.opening(&act) {
@@ -91,7 +88,7 @@ impl Reserve {
 }
 
 impl ReserveVfs {
-    /// Takes `bytes` of room into the file `path`, as far as there is plenty. Its folder must exist.
+    /// Reserves `bytes` in the file `path` if there is ample free space. The parent directory must exist.
     pub fn new(vfs: Arc<dyn Vfs>, path: &Path, bytes: u64) -> ReserveVfs {
         let reserve = Reserve { vfs: vfs.clone(), path: path.to_owned(), bytes, file: Mutex::new(None) };
         let reserving = ReserveVfs { vfs, reserve: Arc::new(reserve) };
@@ -99,9 +96,9 @@ impl ReserveVfs {
         reserving
     }
 
-    /// Takes room again that was given back, when there is plenty. Call it now and then.
+    /// Restores the reserve to its full size if there is ample free space. Should be called periodically.
     pub fn refill(&self) {
-        // Without it there is less in reserve, and nothing else is wrong.
+        // A failure only leaves the reserve smaller.
         let _ = self.reserve.fill();
     }
 }
@@ -119,7 +116,7 @@ impl File for ReserveFile {
         self.reserve.with(|| self.file.write_all_at(bytes, offset))
     }
     fn sync_data(&self) -> Result<()> {
-        // Never tried again after an error.
+        // A failed fsync must never be retried.
         self.file.sync_data()
     }
     fn len(&self) -> Result<u64> {
@@ -189,7 +186,7 @@ mod tests {
         let held = || full.open(path, OpenMode::Read).unwrap().len().unwrap();
         assert_eq!(held(), 3 * PIECE);
         let file = vfs.open(Path::new("/node"), OpenMode::Create).unwrap();
-        // Another program takes the first piece that is given.
+        // Simulate another program taking the first piece that is released.
         full.add(Rule::new(Operation::Write, Fault::Enospc).path("node").nth(1));
         full.add(Rule::new(Operation::Write, Fault::Enospc).path("node").nth(2));
         file.write_all_at(b"kept", 0).unwrap();
@@ -205,7 +202,7 @@ mod tests {
     fn a_full_table_of_open_files_has_room_for_one_more() {
         let full = FaultVfs::new(CrashVfs::new());
         let vfs = ReserveVfs::new(Arc::new(full.clone()), Path::new("/reserve"), PIECE);
-        // The reserve's own file has to be closed for the first, and there is none to close for the next.
+        // Closing the reserve file lets the first open succeed. No descriptor is left to free for the second.
         full.add(Rule::new(Operation::Create, Fault::Emfile).path("log").nth(1));
         vfs.open(Path::new("/log1"), OpenMode::Create).unwrap();
         full.add(Rule::new(Operation::Create, Fault::Emfile).path("log"));

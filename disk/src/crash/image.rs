@@ -1,4 +1,4 @@
-//! What a disk holds: files by pages that are shared until they are written to, so that copying an image costs little.
+//! The contents of a simulated disk. Files consist of copy-on-write pages, so cloning an image is cheap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 const PAGE_BYTES: usize = 4096;
 
-/// A file or folder, whatever its name.
+/// Identifies a file or directory independently of its name, like an inode number.
 pub(super) type NodeId = u64;
 
-/// The folder that every path begins in.
+/// The root directory.
 pub(super) const ROOT: NodeId = 0;
 
-/// The bytes of a file. Pages that are not there are zeros.
+/// The bytes of a file. Missing pages read as zeros.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     len: u64,
@@ -72,10 +72,10 @@ pub(super) enum Node {
     Folder(Arc<BTreeMap<String, NodeId>>),
 }
 
-/// A change of one name in one folder: what it leads to now, if anything.
+/// A change to a directory entry: the directory, the name, and the new target (`None` removes the entry).
 pub(super) type Link = (NodeId, Arc<str>, Option<NodeId>);
 
-/// Files and folders by number. Nodes without a name are kept for as long as they may be open.
+/// Files and directories by id. Unlinked nodes are kept, because they may still be open.
 #[derive(Clone, Debug)]
 pub(super) struct Image {
     nodes: BTreeMap<NodeId, Node>,
@@ -124,7 +124,6 @@ impl Image {
         };
     }
 
-    /// The node that a path leads to.
     pub fn resolve(&self, path: &Path) -> Option<NodeId> {
         let mut node = ROOT;
         for name in path.to_str()?.split('/').filter(|name| !matches!(*name, "" | ".")) {
@@ -133,7 +132,7 @@ impl Image {
         Some(node)
     }
 
-    /// What can be reached from the root or from these nodes.
+    /// Returns the nodes that are reachable from the root or from the nodes in `also`.
     pub fn reachable(&self, also: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
         let mut reached = BTreeSet::new();
         let mut todo: Vec<NodeId> = also.chain([ROOT]).collect();
@@ -145,7 +144,7 @@ impl Image {
         reached
     }
 
-    /// Forgets what no name leads to: after a crash no process has it open.
+    /// Drops unlinked nodes. After a crash, no process has them open.
     pub fn sweep(&mut self) {
         let reached = self.reachable(std::iter::empty());
         self.nodes.retain(|id, _| reached.contains(id));

@@ -1,4 +1,4 @@
-//! What was done to a disk, and what can be left of it.
+//! The recorded operations of a simulated disk, and the states that a crash can leave it in.
 
 use super::CrashVfs;
 use super::image::{Content, Image, Link, Node, NodeId};
@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// An operation that changes what is on disk, or what is sure to be there.
+/// An operation that changes the contents of the disk or makes earlier changes durable.
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     Write {
@@ -23,13 +23,13 @@ pub(super) enum Op {
     SyncFile {
         node: NodeId,
     },
-    /// The un-synced writes of this file were thrown away.
+    /// The unsynced writes to this file were discarded, as after a failed fsync.
     Dropped {
         node: NodeId,
     },
-    /// Names change, all or none. A name that leads to a node of which nothing is known makes an empty file.
+    /// An atomic change of directory entries. An entry that points to an unknown node creates an empty file.
     Links(Arc<[Link]>),
-    /// A folder was made, durably.
+    /// The creation of a directory, which is durable immediately.
     Folder(Link),
     SyncFolder {
         node: NodeId,
@@ -37,7 +37,7 @@ pub(super) enum Op {
 }
 
 impl Op {
-    /// Does to a file's bytes what the operation says.
+    /// Applies a write or length change to `content`. Ignores all other operations.
     pub fn apply_data(&self, content: &mut Content) {
         match self {
             Op::Write { offset, bytes, .. } => content.write(bytes, *offset),
@@ -51,21 +51,22 @@ impl Op {
     }
 }
 
-/// Everything that happened to a [`CrashVfs`], in order.
+/// All operations performed on a [`CrashVfs`], in order.
 #[derive(Clone)]
 pub struct Journal {
     base: Image,
     ops: Arc<[Op]>,
 }
 
-/// How far to look at each crash point.
+/// Controls how many disk states are generated for each crash point.
 #[derive(Clone, Copy, Debug)]
 pub struct Exploration {
-    /// Try every subset of the un-synced operations as long as there are no more than this many; else prefixes, 64 at most.
+    /// Maximum number of subsets of the unsynced operations to try. If there are more subsets, up to 64 prefixes are
+    /// tried instead.
     pub subsets_max: u64,
-    /// How many further disks to draw by lot, with torn writes and all.
+    /// Number of additional random states, which include torn writes.
     pub samples: u64,
-    /// What the lots depend on.
+    /// Seed for the random states.
     pub seed: u64,
 }
 
@@ -75,28 +76,26 @@ impl Default for Exploration {
     }
 }
 
-/// Which un-synced operations are found on the disk after the crash.
+/// Selects the unsynced operations that survive a crash.
 ///
-/// Its text (`prefix:3`) can be parsed again, to repeat a crash with [`Journal::crash`].
+/// The `Display` form (`prefix:3`) can be parsed to reproduce a crash with [`Journal::crash`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survivors {
-    /// None.
     Nothing,
-    /// All.
     Everything,
-    /// The first so many.
+    /// The first n operations.
     Prefix(u32),
-    /// Those whose bit is set, the oldest in the lowest.
+    /// The operations whose bit is set. The lowest bit is the oldest operation.
     Subset(u64),
-    /// Names and lengths, but not a byte of data.
+    /// Directory entries and file lengths, but no data.
     NamesOnly,
-    /// Data and lengths, but no name.
+    /// Data and file lengths, but no directory entries.
     DataOnly,
-    /// All but the last write, of which only so many 512-byte sectors are there; behind them is what was before.
+    /// All operations, but only the first n 512-byte sectors of the last write. Its other sectors keep their old bytes.
     Torn(u32),
-    /// As `Torn`, but garbage where the file had never been durable.
+    /// Like `Torn`, but lost sectors beyond the file's durable length contain garbage.
     TornGarbage(u32),
-    /// A lot for every operation, sector, name and length.
+    /// A random outcome for every operation, sector, directory entry and length, derived from this seed.
     Lots(u64),
 }
 
@@ -138,13 +137,11 @@ impl FromStr for Survivors {
     }
 }
 
-/// A disk after a crash. Its text tells how to make it again.
+/// A disk state after a crash. Its `Display` form contains the arguments that reproduce it.
 pub struct Crash {
-    /// How many operations had been done.
+    /// Number of operations completed before the crash.
     pub after: usize,
-    /// What of the un-synced ones is left.
     pub survivors: Survivors,
-    /// The disk.
     pub vfs: CrashVfs,
 }
 
@@ -159,18 +156,16 @@ impl Journal {
         Journal { base, ops: ops.into() }
     }
 
-    /// How many operations there were.
+    /// Returns the number of operations.
     pub fn len(&self) -> usize {
         self.ops.len()
     }
 
-    /// Whether nothing happened.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// The disks that can be found after a crash at any point, made one by one. The first crash comes before the first
-    /// operation, the last one after the last.
+    /// Lazily generates possible disk states for every crash point, from before the first operation to after the last.
     pub fn states(&self, exploration: &Exploration) -> impl Iterator<Item = Crash> {
         let exploration = *exploration;
         self.points().flat_map(move |point| {
@@ -183,13 +178,13 @@ impl Journal {
         })
     }
 
-    /// One disk, to repeat what a failure printed.
+    /// Returns a single crash state, for example to reproduce a test failure.
     pub fn crash(&self, after: usize, survivors: Survivors) -> Crash {
         let vfs = self.point(after).crash(survivors);
         Crash { after, survivors, vfs }
     }
 
-    /// The un-synced operations at a crash point, one a line, for reading a failure.
+    /// Lists the unsynced operations at a crash point, one per line, for debugging.
     pub fn pending(&self, after: usize) -> String {
         let point = self.point(after);
         let line = |(index, op): &(usize, Op)| match op {
@@ -229,13 +224,13 @@ impl Journal {
     }
 }
 
-/// A moment in which the power may fail.
+/// A crash point: the state of the disk after the first `after` operations.
 #[derive(Clone)]
 struct Point {
     after: usize,
-    /// What is there for certain.
+    /// The contents that are guaranteed to survive.
     durable: Image,
-    /// What may be there as well, with its number in the journal.
+    /// Unsynced operations, with their indexes in the journal.
     pending: Vec<(usize, Op)>,
 }
 
@@ -278,7 +273,7 @@ impl Point {
                 });
             }
             Op::Dropped { node } => {
-                // The length is in the inode, which is a matter of the journal and not of the pages.
+                // Length changes remain: the length is inode metadata, which is not stored in the dropped pages.
                 let mut len = self.durable.file(*node).map_or(0, |content| content.len());
                 for (_, op) in &mut self.pending {
                     match op {
@@ -304,7 +299,7 @@ impl Point {
             }
             _ => true,
         });
-        // What became of files that no name can lead to any more makes no difference.
+        // Pending changes to unreachable files cannot affect any crash state.
         let names = self.pending.iter().filter_map(|(_, op)| match op {
             Op::Links(links) => Some(links.iter().filter_map(|(.., node)| *node)),
             _ => None,
@@ -316,7 +311,7 @@ impl Point {
         });
     }
 
-    /// What to try here.
+    /// Returns the outcomes to try at this crash point.
     fn survivors(&self, exploration: &Exploration) -> Vec<Survivors> {
         let pending = self.pending.len();
         let mut all = vec![Survivors::Nothing];
@@ -343,7 +338,7 @@ impl Point {
             self.pending.iter().rev().find(|(_, op)| matches!(op, Op::Write { .. }))
         {
             let sectors = sectors(*offset, bytes.len(), SECTOR_BYTES).count();
-            // A long write is cut at its ends and at some places between.
+            // Tear a long write at no more than 16 evenly spaced sectors.
             let step = sectors.div_ceil(16).max(1);
             for cut in (1..sectors).step_by(step) {
                 all.extend([Survivors::Torn(cut as u32), Survivors::TornGarbage(cut as u32)]);
@@ -374,14 +369,14 @@ impl Point {
         CrashVfs::from_image(image)
     }
 
-    /// What becomes of each pending operation.
+    /// Returns the outcome of each pending operation.
     fn fates(&self, survivors: Survivors) -> Vec<Fate> {
         let last_write = self.pending.iter().rposition(|(_, op)| matches!(op, Op::Write { .. }));
         let mut lots = Lots(match survivors {
             Survivors::Lots(seed) => seed,
             _ => self.after as u64,
         });
-        // Each lot first draws how this crash treats operations, so that unlike crashes are tried.
+        // Choose the probabilities per crash, so that the random crashes differ widely.
         let keep = [10, 50, 90][lots.below(3)];
         let tear = [0, 20, 60][lots.below(3)];
         let sector = [SECTOR_BYTES, 4096][lots.below(2)];
@@ -426,9 +421,9 @@ const SECTOR_BYTES: u64 = 512;
 #[derive(Clone, Copy)]
 struct Fate {
     data: Data,
-    /// Whether the file is at least as new in length as this operation made it.
+    /// Whether the file length set by this operation, or a later length, survives.
     length: bool,
-    /// Put garbage instead of zeros where lost bytes lie beyond what was durable.
+    /// Seed for garbage that replaces lost bytes beyond the durable length. `None` leaves zeros.
     garbage: Option<u64>,
 }
 
@@ -436,19 +431,19 @@ struct Fate {
 enum Data {
     Lost,
     Whole,
-    /// Only the first so many sectors.
+    /// Only the first n sectors survive.
     First(u32),
-    /// Every sector by lot.
+    /// Each sector survives with a probability of 50 %.
     Some {
         seed: u64,
         sector: u64,
     },
 }
 
-/// Brings a file's durable bytes to what the crash left of it.
+/// Applies the surviving parts of `ops` to a file's durable content.
 fn settle(content: &mut Content, ops: &[(&Op, Fate)]) {
     let durable_len = content.len();
-    // The length is that after the last operation whose length counts; shortenings after it did not happen.
+    // The last operation whose length survives determines the file length. Later truncations are lost.
     let lengths = ops.iter().rposition(|(_, fate)| fate.length).map_or(0, |last| last + 1);
     let mut len = durable_len;
     for (n, (op, fate)) in ops.iter().enumerate() {
@@ -492,7 +487,7 @@ fn write_survivors(content: &mut Content, offset: u64, bytes: &[u8], fate: Fate,
     }
 }
 
-/// The parts of a write that lie in different sectors of the file.
+/// Splits a write at sector boundaries into `(start, end)` file offsets.
 fn sectors(offset: u64, len: usize, sector: u64) -> impl Iterator<Item = (u64, u64)> {
     let end = offset + len as u64;
     let mut from = offset;

@@ -1,8 +1,8 @@
-//! A file system in memory that can lose power.
+//! An in-memory file system that simulates power loss.
 //!
-//! [`CrashVfs`] behaves like a disk behind a page cache and writes down every operation. [`CrashVfs::journal`] takes the
-//! record; from it come, for a crash after any number of operations, the disks that could be found afterwards. Each is
-//! a `CrashVfs` again, so that what recovers on it can crash too.
+//! [`CrashVfs`] behaves like a disk behind a page cache and records every operation. The [`Journal`] returned by
+//! [`CrashVfs::journal`] generates the disk states that a crash after any operation could leave. Each state is itself a
+//! `CrashVfs`, so crashes during recovery can be tested too.
 //!
 //! ```
 //! # use disk::{CrashVfs, OpenMode, Vfs, crash::Exploration};
@@ -12,7 +12,7 @@
 //! let file = vfs.open(path, OpenMode::Create)?;
 //! file.write_all_at(b"hello", 0)?;
 //! file.sync_data()?;
-//! let before = vfs.operations(); // what was promised so far holds for crashes after this many operations
+//! let before = vfs.operations(); // the file must exist after any crash later than this
 //! vfs.sync_dir(Path::new("/"))?;
 //! for crash in vfs.journal().states(&Exploration::default()) {
 //!     assert!(crash.after <= before || crash.vfs.exists(path)?, "{crash}");
@@ -20,16 +20,17 @@
 //! # Ok::<(), disk::Error>(())
 //! ```
 //!
-//! What may happen to an operation that was not synced:
+//! Possible outcomes of unsynced operations:
 //!
-//! * a write reaches the disk whole, not at all, or by any of its sectors; what is missing inside the file shows the bytes
-//!   from before, beyond the durable length zeros or garbage;
-//! * the file's length is that after any of the operations on this file since its last sync, whatever became of the data;
-//! * names made, renamed or removed since their folder was synced are each as before or as after, in any combination.
-//!   `sync_data` of a file does not make its name durable. A rename is atomic, and durable with either of its folders.
+//! * Any subset of a write's sectors may reach the disk. A lost sector keeps its old bytes or, beyond the durable
+//!   length, contains zeros or garbage.
+//! * A file may have any length that it had since its last sync, regardless of which data survives.
+//! * Each creation, rename or removal since the last sync of its directory survives or is lost independently.
+//!   `sync_data` does not make a file's name durable. A rename is atomic, and is durable once either of its
+//!   directories is synced.
 //!
-//! Folders made by `create_dir_all` are durable at once, as the trait promises, and so are the other names in their
-//! parents. Lock files leave no trace.
+//! Directories created by `create_dir_all` are durable immediately, as the trait requires, and so are the other entries
+//! of their parents. Locking creates no file.
 
 mod image;
 mod journal;
@@ -47,36 +48,36 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The crash-simulating file system; clones share it.
+/// The crash-simulating file system. Clones share the same disk.
 #[derive(Clone)]
 pub struct CrashVfs {
     world: Arc<Mutex<World>>,
 }
 
 struct World {
-    /// What was durable at the beginning.
+    /// The initial, durable contents.
     base: Image,
-    /// What a running program sees.
+    /// The contents as a running program sees them, including unsynced changes.
     live: Image,
     ops: Vec<Op>,
     next_node: NodeId,
-    /// By [`Vfs::unique`].
+    /// Number of calls to [`Vfs::unique`].
     drawn: u64,
-    /// By how many guards; an exclusive lock counts as [`ALONE`].
+    /// Number of shared guards for each locked path, or [`ALONE`] for an exclusive lock.
     locked: BTreeMap<PathBuf, u32>,
 }
 
-/// What reads show once the kernel has given up on dirty pages.
+/// The data that reads return after the kernel has dropped dirty pages because of a failed fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dropped {
-    /// The new bytes, for as long as the page stays in memory: it is called clean although the disk never got it.
+    /// The new bytes: the page stays in the cache and is marked clean, although it never reached the disk.
     Readable,
-    /// The old bytes: the page was evicted and read again.
+    /// The old bytes: the page was evicted and read from the disk again.
     Evicted,
 }
 
 impl CrashVfs {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> CrashVfs {
         CrashVfs::from_image(Image::empty())
     }
@@ -94,18 +95,19 @@ impl CrashVfs {
         CrashVfs { world: Arc::new(Mutex::new(world)) }
     }
 
-    /// How many operations that change something there were. A promise made now is checked in crashes after this many or more.
+    /// Returns the number of operations recorded so far. Data that is durable now must survive every crash after at
+    /// least this many operations.
     pub fn operations(&self) -> usize {
         self.world.lock().ops.len()
     }
 
-    /// Everything that happened so far.
+    /// Returns a snapshot of the operations recorded so far.
     pub fn journal(&self) -> Journal {
         let world = self.world.lock();
         Journal::new(world.base.clone(), world.ops.clone())
     }
 
-    /// Changes a bit of a file on the disk. Readers that have it open see that, too.
+    /// Durably flips one bit of a file to simulate bit rot. Open handles see the change too.
     pub fn rot(&self, path: &Path, at: u64, bit: u32) -> Result<()> {
         let file = self.open(path, OpenMode::Write)?;
         let mut byte = [0];
@@ -114,8 +116,8 @@ impl CrashVfs {
         file.sync_data()
     }
 
-    /// Does to a file's un-synced writes what Linux does when fsync fails: they will never reach the disk, while a later
-    /// fsync reports success. The length is kept.
+    /// Discards a file's unsynced writes, as Linux does when fsync fails. They never reach the disk, even though a
+    /// later fsync succeeds. The file length is kept.
     pub fn drop_unsynced(&self, path: &Path, dropped: Dropped) -> Result<()> {
         let mut world = self.world.lock();
         let node = world.file("drop pages", path)?;
@@ -158,7 +160,7 @@ impl World {
         }
     }
 
-    /// The folder that holds `path`, and the name in it.
+    /// Returns the parent directory and the file name of `path`.
     fn parent(&self, op: &'static str, path: &Path) -> Result<(NodeId, Arc<str>)> {
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
             return fail(op, path, io::ErrorKind::InvalidInput);
@@ -174,7 +176,7 @@ impl World {
         id
     }
 
-    /// Changes names, all or none of them.
+    /// Changes directory entries atomically.
     fn link(&mut self, links: Vec<Link>) {
         links.iter().for_each(|link| self.live.link(link));
         self.ops.push(Op::Links(links.into()));
@@ -331,7 +333,7 @@ impl Vfs for CrashVfs {
     fn unique(&self) -> u64 {
         let mut world = self.world.lock();
         world.drawn += 1;
-        // Every file that was ever made has raised the first, so that a disk after a crash goes on with other numbers.
+        // `next_node` grows as files are created, so the disk left by a crash continues with different numbers.
         Lots(world.next_node << 32 ^ world.drawn).next()
     }
 }

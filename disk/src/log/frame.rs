@@ -1,7 +1,7 @@
-//! The bytes of a segment: one header, then frames. `docs/format/log.md` draws them.
+//! The segment file format: a header followed by frames. See `docs/format/log.md` for the byte layout.
 //!
-//! A frame's checksum covers the log's id, the segment's number and the frame's own offset, so that bytes which belong
-//! elsewhere (a misdirected write, a renamed file, blocks left over from another log) are never taken for a record.
+//! A frame's checksum covers the log id, the segment number and the frame's offset. Misplaced bytes (a misdirected
+//! write, a renamed file, disk blocks left over from another log) are therefore never mistaken for a record.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -9,21 +9,21 @@ use super::SegmentNumber;
 
 /// First bytes of every segment.
 pub(super) const MAGIC: [u8; 8] = *b"SarsnLog";
-/// The format this program writes and reads.
+/// The format version that this program reads and writes.
 pub(super) const VERSION: u32 = 1;
-/// Length of a segment's header, where its first frame begins.
+/// Length of the segment header, which is also the offset of the first frame.
 pub(super) const HEADER_BYTES: u64 = 40;
 /// Length of a frame without its payload.
 pub(super) const FRAME_BYTES: usize = 17;
-/// The longest payload. Longer than any request, short enough that a frame always fits into memory.
+/// Maximum payload length. Larger than any request, but small enough for a frame to fit in memory.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;
 
-/// What a frame is; also the byte that a scan for the next frame looks for, so never zero.
+/// The first byte of a frame. Recovery searches for it to find the next frame, so it must not be zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A caller's record.
+    /// A record appended by a caller.
     Record = b'R' as isize,
-    /// The end of an orderly run: without payload, it only testifies that all before it had been made durable.
+    /// Marks a clean shutdown. It has no payload and only proves that all earlier frames were durable.
     Seal = b'S' as isize,
 }
 
@@ -37,17 +37,16 @@ impl Kind {
     }
 }
 
-/// Whose frames these are.
+/// Identifies a segment by log id and segment number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// The log's random id.
     pub log: u64,
-    /// The segment within the log.
     pub segment: SegmentNumber,
 }
 
 impl Place {
-    /// The checksum's state after log and segment, with which every frame's checksum begins.
+    /// Returns the CRC of the log id and segment number, which is the initial state of every frame checksum.
     pub fn seed(self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.log.to_le_bytes());
@@ -55,12 +54,13 @@ impl Place {
         hasher.finalize()
     }
 
-    /// The name of the file. It repeats what the header says, so that frames can be verified under a damaged header.
+    /// Returns the segment's file name. It repeats the log id and segment number from the header, so that frames can
+    /// be verified even if the header is damaged.
     pub fn file_name(self) -> String {
         format!("{:016x}-{:016x}.log", self.segment.0, self.log)
     }
 
-    /// The place that a file's name tells, if it is a segment's name.
+    /// Parses a segment file name. Returns `None` for any other name.
     pub fn from_file_name(name: &str) -> Option<Place> {
         let (segment, log) = name.strip_suffix(".log")?.split_once('-')?;
         let number = |s: &str| {
@@ -68,19 +68,16 @@ impl Place {
             canonical.then(|| u64::from_str_radix(s, 16).ok())?
         };
         let place = Place { log: number(log)?, segment: SegmentNumber(number(segment)?) };
-        // Leaves room to keep counting, whatever file names are found.
+        // Reject huge segment numbers, so that incrementing them cannot overflow.
         (place.segment.0 < 1 << 62).then_some(place)
     }
 }
 
-/// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
-    /// Format version.
     pub version: u32,
-    /// Log and segment.
     pub place: Place,
-    /// The log's [`super::Position`] at the segment's first frame; with it a segment proves how long the one before it is.
+    /// The log's [`super::Position`] at the segment's first frame. It also determines the previous segment's length.
     pub base: u64,
 }
 
@@ -107,7 +104,7 @@ impl Header {
         bytes
     }
 
-    /// `None` when the checksum or the magic is wrong.
+    /// Returns `None` if the checksum or the magic is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Header> {
         let bytes: &[u8; HEADER_BYTES as usize] = bytes.first_chunk()?;
         let mut rest = bytes.as_slice();
@@ -132,14 +129,14 @@ pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     Some(*head)
 }
 
-/// A frame without its payload.
+/// The fixed-size part of a frame, which precedes the payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub kind: Kind,
-    /// Length of the payload.
+    /// Payload length in bytes.
     pub len: u32,
-    /// How many bytes of this segment right before this frame belong to the same commit. All bytes before those were
-    /// durable when this frame was written: the testimony by which recovery tells corruption from a torn tail.
+    /// Number of bytes before this frame in this segment that belong to the same commit. All earlier bytes were durable
+    /// when this frame was written. Recovery uses this to distinguish corruption from a torn tail.
     pub back: u32,
     /// CRC-32 of the payload.
     pub payload_crc: u32,
@@ -161,7 +158,7 @@ impl Frame {
         bytes
     }
 
-    /// `None` when these bytes are not a frame of this segment at this offset.
+    /// Returns `None` unless `bytes` start with a valid frame that was written for this segment and offset.
     pub fn decode(bytes: &[u8], seed: u32, offset: u64) -> Option<Frame> {
         let bytes: &[u8; FRAME_BYTES] = bytes.first_chunk()?;
         let mut rest = bytes.as_slice();
@@ -177,7 +174,7 @@ impl Frame {
         valid.then_some(Frame { kind, len, back, payload_crc })
     }
 
-    /// Length with payload.
+    /// Returns the length of the frame including its payload.
     pub fn bytes(&self) -> u64 {
         FRAME_BYTES as u64 + u64::from(self.len)
     }
@@ -203,14 +200,14 @@ mod tests {
 
     const PAGE: &str = include_str!("../../../docs/format/log.md");
 
-    /// The bytes of the page's example: hexadecimal pairs between the offset and the explanation of each line.
+    /// Returns the bytes of the example in the format document. They are in the second column, in hexadecimal.
     fn example() -> Vec<u8> {
         let block = PAGE.split("```example").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let pairs = |line: &'static str| line.split('|').nth(1).unwrap_or_default().split_whitespace();
         block.lines().flat_map(pairs).map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
     }
 
-    /// Writes what the page says was written.
+    /// Performs the writes that the example describes and returns the segment's bytes.
     fn written() -> Vec<u8> {
         let vfs = CrashVfs::new();
         let dir = Path::new("/wal");

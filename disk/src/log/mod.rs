@@ -1,26 +1,25 @@
-//! The segment log: what is appended and committed is there after any crash, in order, or reported as damaged.
+//! The segment log. After any crash, committed records are either recovered in order or reported as damaged.
 //!
 //! ```text
 //!  append ──► pending batch (memory) ──commit──► segment 7, segment 8, …  (files, one header and then frames each)
 //!             frames ready to write              only the last one is written to
 //! ```
 //!
-//! [`Log::append`] copies a record into the pending batch. [`Log::commit`] writes the batch and syncs the file. The first caller does so for all
-//! waiting callers (group commit). Records that arrive meanwhile form the next batch. Batches are written strictly one after the other: a batch goes
-//! to disk only when the one before is durable. So a frame can testify, by telling where its batch begins, that everything before its batch had been
-//! durable; recovery tells a torn
-//! tail from corruption by that (see `scan.rs`). `docs/format/log.md` draws the bytes.
+//! [`Log::append`] copies a record into the pending batch. [`Log::commit`] writes the batch and fsyncs the file. The
+//! first caller does this on behalf of all waiting callers (group commit), and records appended meanwhile form the next
+//! batch. A batch is written only after the previous batch is durable. Each frame stores where its batch starts, which
+//! proves that all earlier bytes were durable. Recovery uses this to distinguish a torn tail from corruption (see
+//! `scan.rs`). See `docs/format/log.md` for the byte layout.
 //!
-//! Invariants
+//! # Invariants
 //!
-//! * A record is durable when `commit` says so, and not a moment earlier: after the file's fsync, and for the first
-//!   records of a segment after the fsync of its header and of the folder.
-//! * All of a segment is durable before the next one exists. Only the last segment is ever torn.
-//! * After one failed write or fsync the log has failed for ever. fsync is not tried again: the kernel may have dropped
-//!   the pages and would report success.
-//! * What recovery delivers after a crash is a prefix of what was appended, at least up to the last commit that returned.
+//! * `commit` returns only after the file's fsync and, in a new segment, the fsyncs of the header and the directory.
+//! * A segment is fully durable before the next one is created, so only the last segment can be torn.
+//! * After a failed write or fsync, the log has failed permanently. fsync is never retried, because the kernel may have
+//!   dropped the dirty pages and would then report success.
+//! * After a crash, recovery delivers a prefix of the appended records that includes every successful commit.
 //!
-//! Lock order: `writer`, then the file of [`reach`] or `state`; `removal`, then `state`. No I/O happens under `state`.
+//! Lock order: `writer` before the [`reach`] file or `state`; `removal` before `state`. No I/O is done under `state`.
 
 mod frame;
 mod reach;
@@ -44,21 +43,23 @@ use std::sync::Arc;
 use std::task::Waker;
 use writer::{Batch, Home, Run, Writer};
 
-/// When so much is pending, the committing thread is called even if more is about to come, so that the disk does not wait.
-/// A request with 2,000 new series has half as much, and gets by with one fsync.
+/// Pending bytes at which the commit thread is woken even if more records are about to follow, to keep the disk busy.
+/// A request with 2,000 new series produces half as much, so it needs only one fsync.
 const CALL_BYTES: usize = 1 << 20;
 
-/// How a log is kept.
+/// Configuration of a [`Log`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A segment is left for a new one before it grows beyond this; only a longer record makes a longer segment.
+    /// Maximum segment size. A segment exceeds it only to hold a single larger record.
     pub segment_bytes: u64,
-    /// Appends are refused while this much waits for a commit, so that a stalled disk costs bounded memory: at most twice
-    /// this (one batch on its way to disk, one filling) plus one record each.
+    /// Uncommitted bytes at which appends are rejected. This bounds memory use when the disk stalls: there are at most
+    /// two batches (one being written, one filling), each of this size plus one record.
     pub pending_bytes_max: usize,
-    /// Reserve a whole segment when it is made, so that fsync need not write the file's length and a full disk is noticed early.
+    /// Whether to allocate a segment's full size on creation, so that fsync does not have to update the file length and
+    /// a full disk is detected early.
     pub preallocate: bool,
-    /// Keep beside the folder how far the log reaches, so that missing last segments are noticed, and a missing folder.
+    /// Whether to record the end of the log in a file next to its directory, so that recovery can detect missing final
+    /// segments or a missing directory.
     pub reach: bool,
 }
 
@@ -68,116 +69,112 @@ impl Default for Options {
     }
 }
 
-/// Where a record ends in the stream of all records ever appended. Grows from append to append, across segments and restarts.
+/// The byte offset of a record's end in the stream of all frames ever appended. Increases across segments and restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 
-/// Number of a segment; the first is 1.
+/// The number of a segment, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentNumber(pub u64);
 
 impl SegmentNumber {
-    /// The one that follows.
     pub fn next(self) -> SegmentNumber {
         SegmentNumber(self.0 + 1)
     }
 }
 
-/// A record on its way out of the log.
+/// A record read from the log.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// The segment that holds it.
     pub segment: SegmentNumber,
-    /// Where in that segment its frame begins.
+    /// Byte offset of the record's frame in the segment.
     pub offset: u64,
-    /// What was appended.
     pub payload: &'a [u8],
 }
 
-/// A segment that is there.
+/// The number and size of an existing segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its number.
     pub segment: SegmentNumber,
-    /// Bytes in use, header included.
+    /// Bytes in use, including the header.
     pub bytes: u64,
 }
 
-/// What recovery found.
+/// The result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// Records delivered.
+    /// Number of records delivered.
     pub records: u64,
-    /// Bytes of their payloads.
+    /// Total payload bytes of the delivered records.
     pub bytes: u64,
-    /// The unacknowledged tail that a crash tore and recovery cut.
+    /// The unacknowledged tail that a crash left incomplete. [`Log::recover`] truncates it.
     pub torn: Option<Torn>,
-    /// Bytes that had been durable and are not intact: acknowledged records may be missing there. They stay as they are.
+    /// Damaged ranges that were once durable, so acknowledged records may be lost. Recovery does not repair them.
     pub corrupt: Vec<CorruptRange>,
-    /// Segments of which no file is there, each gap with its first and last. Their bytes are in `corrupt`, too.
+    /// The first and last number of each run of missing segments. They are also reported in `corrupt`.
     pub missing: Vec<(SegmentNumber, SegmentNumber)>,
-    /// Files in the folder that are segments of another log. They were not read and are left alone.
+    /// Segment files in the directory that belong to another log. They are neither read nor modified.
     pub foreign: Vec<PathBuf>,
 }
 
-/// A torn tail.
+/// The incomplete last commit that a crash left at the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Torn {
-    /// The segment, always the last.
+    /// Always the last segment.
     pub segment: SegmentNumber,
-    /// Where it was cut.
+    /// Byte offset at which the segment is truncated.
     pub offset: u64,
-    /// How much stood behind that.
+    /// Number of bytes discarded, excluding trailing zeros.
     pub bytes_cut: u64,
 }
 
 /// A damaged part of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptRange {
-    /// The segment. If it is missing altogether, this is the first that is missing and the range is the length of all that are.
+    /// For a run of missing segments, this is the first of them, and the range has their combined length.
     pub segment: SegmentNumber,
-    /// First damaged byte.
+    /// Offset of the first damaged byte.
     pub from: u64,
-    /// End of the damaged bytes.
+    /// End offset, exclusive.
     pub to: u64,
 }
 
-/// An append-only log in a folder of its own. Shared between threads by reference or in an `Arc`.
+/// An append-only log in its own directory. Threads share it by reference or through an `Arc`.
 pub struct Log {
     shared: Arc<Shared>,
 }
 
-/// What a log and its tickets share.
+/// State shared between a log and its tickets.
 pub(crate) struct Shared {
     home: Arc<Home>,
     log: u64,
-    /// None in a log that is only read.
+    /// `None` if the log is read-only.
     writer: Mutex<Option<Writer>>,
     state: Mutex<State>,
-    /// Signalled when a batch is done, well or badly.
+    /// Signalled when a commit succeeds or fails.
     done: Condvar,
-    /// Signalled when the committing thread is called, or the log is closed or failed.
+    /// Signalled when a commit is requested, and when the log is closed or fails.
     work: Condvar,
     removal: Mutex<()>,
 }
 
 struct State {
     pending: Batch,
-    /// The buffer of the previous batch, for the next one.
+    /// The previous batch's buffers, kept for reuse.
     spare: Batch,
-    /// Where the next frame goes.
+    /// Segment and offset of the next frame.
     segment: SegmentNumber,
     offset: u64,
-    /// CRC state that frames of `segment` begin with.
+    /// Initial CRC state for frames in `segment`.
     seed: u32,
     appended: Position,
     durable: Position,
-    /// Number of the batch that is filling; all below are written or on their way.
+    /// Sequence number of the pending batch. All earlier batches are written or being written.
     batch: u64,
-    /// Batches below this are durable.
+    /// Number of durable batches.
     batches_durable: u64,
     committing: bool,
-    /// Whether the committing thread has been called for what is pending.
+    /// Whether the commit thread has been woken for the pending batch.
     called: bool,
     closed: bool,
     failed: Option<Failure>,
@@ -193,10 +190,10 @@ struct Failure {
 }
 
 impl Log {
-    /// Opens the log in `dir`, which is made if it is missing, and streams every record in order to `visit`.
-    /// Memory stays constant. A torn tail is cut; damage is reported and never a reason to refuse.
+    /// Opens the log in `dir`, creating the directory if needed, and passes every record to `visit` in order, using
+    /// constant memory. Truncates a torn tail. Corruption is reported in [`Recovered`] and is not an error.
     ///
-    /// The caller makes sure that no other process has the folder open ([`Vfs::lock`]).
+    /// The caller must ensure that no other process uses the directory ([`Vfs::lock`]).
     pub fn recover(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -208,10 +205,10 @@ impl Log {
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Write, visit)?))
     }
 
-    /// Streams every record of the log in `dir` like [`Log::recover`] and changes nothing: no segment is made, cut or
-    /// removed, a torn tail is only reported. The log that is returned is closed from the beginning.
+    /// Like [`Log::recover`], but read-only: no segment is created, truncated or removed, and a torn tail is only
+    /// reported. The returned log is already closed.
     ///
-    /// The caller makes sure that no process writes meanwhile ([`Vfs::lock_shared`]).
+    /// The caller must ensure that no process writes to the log meanwhile ([`Vfs::lock_shared`]).
     pub fn read(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -257,21 +254,23 @@ impl Log {
         (Log { shared: Arc::new(shared) }, opened.recovered)
     }
 
-    /// Copies a record into the pending batch, tells where it ends, and calls the committing thread. Does no I/O and never waits for any.
+    /// Copies a record into the pending batch, wakes the commit thread, and returns the record's end position. Never
+    /// performs or waits for I/O.
     ///
     /// # Errors
-    /// [`Error::Failed`] after a failed commit or [`Log::close`]; [`Error::Limit`] when too much is pending or the record is too long.
+    /// [`Error::Failed`] after a failed commit or [`Log::close`]. [`Error::Limit`] if the pending batch is full or the
+    /// record is too long.
     pub fn append(&self, record: &[u8]) -> Result<Position, Error> {
         let position = self.append_part(record)?;
         self.call();
         Ok(position)
     }
 
-    /// [`Log::append`] for one of several records that are to share an fsync: the committing thread sleeps on until [`Log::call`],
-    /// unless much is pending already.
+    /// Like [`Log::append`], for one of several records that should share an fsync. The commit thread is not woken
+    /// until [`Log::call`], unless the pending batch is already large.
     ///
     /// # Errors
-    /// Those of [`Log::append`].
+    /// The same as for [`Log::append`].
     pub fn append_part(&self, record: &[u8]) -> Result<Position, Error> {
         if record.len() > RECORD_BYTES_MAX {
             return Err(Error::Limit {
@@ -298,7 +297,7 @@ impl Log {
         Ok(position)
     }
 
-    /// Calls the committing thread for what is pending, unless it was called already.
+    /// Wakes the commit thread, unless the pending batch is empty or the thread was already woken for it.
     pub fn call(&self) {
         let mut state = self.shared.state.lock();
         if state.called || state.pending.is_empty() {
@@ -309,33 +308,34 @@ impl Log {
         self.shared.work.notify_all();
     }
 
-    /// Bytes that wait for a commit.
+    /// Returns the size of the pending batch.
     pub fn pending_bytes(&self) -> usize {
         self.shared.state.lock().pending.bytes.len()
     }
 
-    /// The end of everything appended so far.
+    /// Returns the end position of the last appended record.
     pub fn appended(&self) -> Position {
         self.shared.state.lock().appended
     }
 
-    /// The end of everything known to be durable.
+    /// Returns the position up to which the log is known to be durable.
     pub fn durable(&self) -> Position {
         self.shared.state.lock().durable
     }
 
-    /// Returns when everything up to `upto` is durable. The first caller writes and syncs all that is pending, the others wait for it.
+    /// Blocks until the log is durable up to `upto`. The first caller writes and fsyncs the whole pending batch, and
+    /// concurrent callers wait for it.
     pub fn commit(&self, upto: Position) -> Result<(), Error> {
         self.shared.commit(upto)
     }
 
-    /// A future of `commit`.
+    /// Returns a future that resolves when the log is durable up to `upto`. Polling it does not start a commit.
     pub fn ticket(&self, upto: Position) -> Ticket {
         Ticket { shared: self.shared.clone(), upto, id: None }
     }
 
-    /// Blocks until the committing thread is called for what is pending (`true`), or until the log is closed or has failed
-    /// and it may end (`false`).
+    /// Blocks the commit thread until there is a batch to commit (`true`), or until the thread should exit because the
+    /// log is closed or has failed (`false`).
     pub fn wait_pending(&self) -> bool {
         let mut state = self.shared.state.lock();
         loop {
@@ -352,8 +352,8 @@ impl Log {
         }
     }
 
-    /// Commits everything and begins a new segment, unless the current one is empty. Everything appended before the call
-    /// lies in segments below the returned number.
+    /// Commits all pending records and starts a new segment, unless the current one is empty. All records appended
+    /// before the call are in segments below the returned number.
     pub fn rotate(&self) -> Result<SegmentNumber, Error> {
         let mut state = self.shared.state.lock();
         self.shared.check_open(&state)?;
@@ -365,8 +365,8 @@ impl Log {
         Ok(segment)
     }
 
-    /// Removes the segments below `segment`, lowest first; never the last one. Each removal is made durable before the
-    /// next, so that a crash cannot leave a gap that would look like a lost segment.
+    /// Removes the segments below `segment`, oldest first, but never the last segment. Each removal is made durable
+    /// before the next, so that a crash cannot leave a gap that looks like a lost segment.
     pub fn remove_before(&self, segment: SegmentNumber) -> Result<(), Error> {
         let shared = &*self.shared;
         let _removal = shared.removal.lock();
@@ -384,10 +384,10 @@ impl Log {
         }
     }
 
-    /// Streams the records of a segment that is not written to any more. Takes memory for all of it.
+    /// Passes the records of a finished segment to `visit`. Loads the whole segment into memory.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the segment does not even begin as one; damage behind that is told in [`Decoded::corrupt`].
+    /// [`Error::Corrupt`] if the segment has no valid header. Other damage is reported in [`Decoded::corrupt`].
     pub fn read_segment(
         &self,
         segment: SegmentNumber,
@@ -406,18 +406,18 @@ impl Log {
         })
     }
 
-    /// The log's random id.
+    /// Returns the log's random id.
     pub fn id(&self) -> u64 {
         self.shared.log
     }
 
-    /// The segments on disk, in order.
+    /// Returns the segments on disk, oldest first.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         self.shared.state.lock().segments.clone()
     }
 
-    /// Commits what is pending, notes that the end is orderly, and takes no more records. A failure on the way is reported to the waiting callers.
-    /// Dropping a log without closing it is like a crash, and as safe.
+    /// Commits pending records, marks a clean shutdown, and rejects further appends. Errors are reported to the callers
+    /// that wait for a commit. Dropping a log without closing it is equivalent to a crash, and equally safe.
     pub fn close(&self) {
         let shared = &*self.shared;
         let mut state = shared.state.lock();
@@ -441,10 +441,10 @@ impl Log {
             let place = Place { log: shared.log, segment: state.segment };
             let reach = Reach { place, position: state.durable.0 };
             drop(state);
-            // Only less is known then.
+            // Best effort: an outdated end marker only makes recovery's check for missing data less precise.
             let _ = shared.home.reached(reach);
         }
-        // The failure is kept in the state, where the waiting found it and the next caller will.
+        // Any failure is stored in the state, where waiters and later callers see it.
         drop(result);
         shared.work.notify_all();
     }
@@ -452,7 +452,7 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        // Wakes threads that wait for work, since none will come.
+        // Wake the threads in `wait_pending`, because no more work will arrive.
         self.shared.state.lock().closed = true;
         self.shared.work.notify_all();
     }
@@ -484,7 +484,7 @@ impl Shared {
         }
     }
 
-    /// Whether `upto` is durable or never will be; `None` while that is open.
+    /// Returns `Ok` if `upto` is durable, an error if the log failed first, and `None` while the commit is pending.
     fn verdict(&self, state: &State, upto: Position) -> Option<Result<(), Error>> {
         if state.durable >= upto {
             return Some(Ok(()));
@@ -498,7 +498,7 @@ impl Shared {
         self.lead(state, |state| state.durable >= upto)
     }
 
-    /// Returns when `reached` holds, committing batches while no other thread does.
+    /// Blocks until `reached` returns true, committing batches whenever no other thread is committing.
     fn lead<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -547,7 +547,7 @@ impl Shared {
         }
     }
 
-    /// Wakes the waiters that the new state concerns.
+    /// Wakes the tickets that are now durable, or all tickets after a failure, and notifies blocked threads.
     fn announce(&self, state: &mut MutexGuard<'_, State>) {
         let first_later = (Position(state.durable.0 + 1), 0);
         let later = match state.failed {
@@ -556,7 +556,7 @@ impl Shared {
         };
         let now = std::mem::replace(&mut state.wakers, later);
         if !now.is_empty() {
-            // A waker may do anything, even come back to this log.
+            // Release the lock, because a waker may call back into this log.
             MutexGuard::unlocked(state, || now.into_values().for_each(Waker::wake));
         }
         self.done.notify_all();
@@ -566,7 +566,7 @@ impl Shared {
     }
 }
 
-/// Makes a panic of the file system below a failure of the log, instead of a wait without end for all others.
+/// Guard that fails the log if a commit panics, so that other threads do not wait forever.
 struct Leader<'a> {
     shared: &'a Shared,
     finished: bool,
@@ -584,13 +584,13 @@ impl Drop for Leader<'_> {
 }
 
 impl State {
-    /// Begins a batch where the last frame ended.
+    /// Starts a batch at the end of the last frame.
     fn begin_batch(&mut self) {
         let run = Run { segment: self.segment, offset: self.offset, at: 0, base: self.appended.0 };
         self.pending.runs.push(run);
     }
 
-    /// Takes what is pending and begins the next batch in the spare buffers.
+    /// Takes the pending batch and starts the next one in the spare buffers.
     fn take_batch(&mut self) -> Batch {
         let mut next = std::mem::take(&mut self.spare);
         next.bytes.clear();
@@ -622,7 +622,7 @@ impl State {
             self.begin_segment(shared.log);
         }
         let run = self.pending.runs.last().expect("BUG: a batch without a run");
-        // Bounded by `pending_bytes_max` and one record, which together are below 4 GiB.
+        // Fits in a `u32`: `pending_bytes_max` plus one record is below 4 GiB.
         let back = (self.offset - run.offset) as u32;
         let frame = Frame { kind, len: payload.len() as u32, back, payload_crc };
         self.pending.bytes.extend_from_slice(&frame.encode(self.seed, self.offset));
@@ -642,32 +642,31 @@ impl State {
 }
 
 impl Batch {
-    /// Gives back memory that a burst or a stalled disk has left, once a batch has needed far less.
+    /// Frees excess capacity left by a burst or a stalled disk, once a batch uses only a small part of it.
     fn trim(&mut self) {
         if self.bytes.capacity() > 8 * self.bytes.len().max(16 << 10) {
             self.bytes.shrink_to(2 * self.bytes.len());
         }
     }
 
-    /// Whether there is nothing to do: no bytes and no new segment.
+    /// Returns whether the batch neither contains frames nor starts a new segment.
     fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.runs.len() <= 1
     }
 }
 
-/// What [`decode_segment`] found in the bytes of a segment.
+/// The result of [`decode_segment`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
-    /// Records delivered.
+    /// Number of records delivered.
     pub records: u64,
-    /// Where the torn tail begins, if there is one.
+    /// Byte offset of the torn tail, if any.
     pub torn: Option<u64>,
-    /// Damage.
     pub corrupt: Vec<CorruptRange>,
 }
 
-/// Reads the bytes of one segment as if it were the last of its log, trusting nothing. `None` when they do not begin
-/// with an intact header of a version that is known.
+/// Decodes untrusted bytes as the last segment of a log. Returns `None` unless they start with an intact header of a
+/// supported version.
 pub fn decode_segment(mut bytes: &[u8], visit: &mut dyn FnMut(Record<'_>)) -> Option<Decoded> {
     let header = Header::decode(bytes).filter(|header| header.version == frame::VERSION)?;
     // Reading from memory cannot fail.

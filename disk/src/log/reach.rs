@@ -1,13 +1,14 @@
-//! How far a log reaches, kept beside its folder: what the last segments cannot say of themselves once they are missing.
+//! The end marker: a file next to the log's directory that records how far the log extends. Without it, the loss of the
+//! last segments would leave no trace.
 //!
 //! ```text
-//! <folder>.end     two places, at 0 and at 4096, written in turn; the one with the greater count says it:
+//! <folder>.end     two slots, at offsets 0 and 4096, written alternately; the slot with the higher count is current:
 //!     magic 8 · version u32 · count u64 · log id u64 · segment u64 · position u64 · CRC u32
 //! ```
 //!
-//! A segment is named here after it was made and before the first record goes into it. So a segment that is named was there, and
-//! so were all bytes up to the position. Both places are overwritten where they stand: that needs no room on a full disk, and a
-//! write that a crash tears leaves the other place.
+//! A segment is recorded after its creation and before its first record is written. A recorded segment therefore
+//! existed, as did all bytes up to the position. The slots are overwritten in place, which works on a full disk, and a
+//! torn write leaves the other slot intact.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -21,15 +22,14 @@ use std::path::{Path, PathBuf};
 const MAGIC: [u8; 8] = *b"SarsnEnd";
 const VERSION: u32 = 1;
 const BYTES: usize = 48;
-/// Between the two places: no sector and no page holds both.
+/// Distance between the two slots in bytes, chosen so that they never share a sector or page.
 const APART: u64 = 4096;
 
-/// What is known to have been durable.
+/// The point up to which a log is known to have been durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reach {
-    /// The log and its last segment.
+    /// The log id and the last segment.
     pub place: Place,
-    /// The log's position up to which all was durable.
     pub position: u64,
 }
 
@@ -90,7 +90,7 @@ fn read_from(file: &dyn File) -> Result<Option<(u64, Reach)>, Error> {
     Ok(newest)
 }
 
-/// How far the log in `dir` is known to reach; `None` if that was never written, or cannot be trusted.
+/// Reads the end marker of the log in `dir`. Returns `None` if the file is missing or neither slot is valid.
 pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Reach>, Error> {
     match vfs.open(&path(dir), OpenMode::Read) {
         Ok(file) => Ok(read_from(&*file)?.map(|(_, reach)| reach)),
@@ -99,7 +99,7 @@ pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Reach>, Error> {
     }
 }
 
-/// The file, open to be written.
+/// The end marker file, open for writing.
 pub(super) struct ReachFile {
     file: Box<dyn File>,
     count: u64,
@@ -107,7 +107,7 @@ pub(super) struct ReachFile {
 }
 
 impl ReachFile {
-    /// Opens the file of a log, or makes it, to say this.
+    /// Opens or creates the log's end marker file and records `reach` in it.
     pub fn open(home: &Home, reach: Reach) -> Result<ReachFile, Error> {
         let (vfs, path) = (&*home.vfs, path(&home.dir));
         let file = match vfs.open(&path, OpenMode::Write) {
@@ -126,7 +126,7 @@ impl ReachFile {
         Ok(file)
     }
 
-    /// Makes it say so, durably. What is known of the same log already is not taken back.
+    /// Durably records `reach`, unless the same or a later point of the same log is already recorded.
     pub fn write(&mut self, reach: Reach) -> Result<(), Error> {
         let is_news = self.last.is_none_or(|last| {
             last.place.log != reach.place.log
@@ -167,10 +167,10 @@ mod tests {
         }
         file.write(reach(4, 400)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(5, 500)));
-        // The fifth write went to the second place.
+        // The fifth write went to the second slot.
         vfs.open(&path(dir), OpenMode::Write).unwrap().write_all_at(b"torn", APART + 20).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(4, 400)));
-        // It goes on from there.
+        // The file is still usable after the torn write.
         ReachFile::open(&home, reach(7, 700)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(7, 700)));
     }

@@ -1,4 +1,4 @@
-//! Opening a log: reading all of it, and making its end fit to be written to.
+//! Log recovery: reads all segments and prepares the last one for appending.
 
 use super::frame::{HEADER_BYTES, Header, Place, VERSION};
 use super::reach::{self, Reach, ReachFile};
@@ -9,26 +9,25 @@ use crate::Error;
 use crate::vfs::OpenMode;
 use std::sync::Arc;
 
-/// What a log is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
     Write,
 }
 
-/// What the log goes on with.
+/// The state of a log after recovery.
 pub(super) struct Opened {
     /// The log's id.
     pub log: u64,
-    /// Only for [`Access::Write`].
+    /// `None` for [`Access::Read`].
     pub writer: Option<Writer>,
     pub segments: Vec<SegmentInfo>,
-    /// The position at the log's end.
+    /// The position at the end of the log.
     pub end: u64,
     pub recovered: Recovered,
 }
 
-/// A segment as its name and header tell.
+/// An open segment file with its parsed name and header.
 struct Found {
     place: Place,
     bytes: FileBytes,
@@ -38,7 +37,7 @@ struct Found {
 #[derive(Clone, Copy)]
 enum Head {
     Good(Header),
-    /// Intact, but of another segment: the file was renamed or copied.
+    /// The header is intact but belongs to another segment: the file was renamed or copied.
     Foreign,
     Damaged,
 }
@@ -66,7 +65,7 @@ pub(super) fn recover(
             last = Some((found, base));
             break;
         };
-        // All of it was durable before the next one was made; the next one's header says how much "all" is.
+        // This segment was fully durable before the next one was created, and the next header gives its length.
         let next_base = match next.header {
             Head::Good(header) if header.base >= base => Some(header.base),
             _ => None,
@@ -121,10 +120,10 @@ pub(super) fn recover(
     };
     segments.push(SegmentInfo { segment: writer.place().segment, bytes: writer.end() });
     if home.options.reach {
-        // What is missing can be told without it from now on: by the gap before the segment that was just made.
+        // Overwriting the marker loses nothing: missing segments now show as a gap before the new segment.
         match ReachFile::open(home, Reach { place: writer.place(), position: end }) {
             Ok(file) => *home.reach.lock() = Some(file),
-            // The log is as good without it.
+            // The log works without the end marker.
             Err(error) if error.is_full() => {}
             Err(error) => return Err(error),
         }
@@ -132,21 +131,21 @@ pub(super) fn recover(
     Ok(Opened { log, writer: Some(writer), segments, end, recovered })
 }
 
-/// What the end of the log needs before it can be written to.
+/// The action needed before the log can be appended to.
 enum Tail {
-    /// A segment that is not there.
+    /// Create a new segment.
     Create { place: Place, base: u64 },
-    /// A segment that a crash left without header.
+    /// Reinitialize a segment that a crash left without a header.
     Recreate { place: Place, base: u64 },
-    /// A segment that goes on at `end`, below which all from `durable` on was written by the last commit. `cut`: its file ends elsewhere.
+    /// Continue a segment at `end`. The last commit wrote `durable..end`. `cut` is set if the file must be resized.
     Reopen { place: Place, base: u64, durable: u64, end: u64, cut: bool },
-    /// Recovery cannot tell whether its contents were acknowledged. It must not be cut.
+    /// The tail is unreadable and may contain acknowledged records, so it must not be truncated.
     Unreadable(Error),
 }
 
 impl Tail {
-    /// What is to be done if segments are known that are not there: the log goes on behind them. So their files can be put back, and until
-    /// then every start finds the gap.
+    /// Reports segments that the end marker lists but that are missing, and continues the log after them. Their files
+    /// can then be restored, and until they are, every recovery finds the gap.
     fn behind(self, known: Reach, segments: &mut Vec<SegmentInfo>, recovered: &mut Recovered) -> Tail {
         let (last, position) = match &self {
             Tail::Create { place, base } => (place.segment.0 - 1, *base),
@@ -169,8 +168,8 @@ impl Tail {
     }
 }
 
-/// The log's id and its segments in order. The id is the one that most files carry, of equals the one that got furthest;
-/// files of another log are reported and left alone.
+/// Returns the log id and its segments in order. The id with the most files wins, and the highest segment number breaks
+/// ties. Files of other logs are reported and left untouched.
 fn places(home: &Home, known: Option<Reach>, recovered: &mut Recovered) -> Result<(u64, Vec<Place>), Error> {
     let entries = match home.vfs.list(&home.dir) {
         Err(error) if error.is_not_found() => Vec::new(),
@@ -215,7 +214,7 @@ fn note(recovered: &mut Recovered, walked: Walked) {
     walked.corrupt.into_iter().for_each(|range| scan::report(&mut recovered.corrupt, range));
 }
 
-/// Reads the last segment, and tells how its torn tail is to be cut.
+/// Reads the last segment and decides how the log continues after it.
 fn read_last(
     mut found: Found,
     base: u64,
@@ -228,7 +227,7 @@ fn read_last(
     match found.header {
         Head::Good(_) => {}
         Head::Damaged if !scan::any_frame(&mut found.bytes, place)? => {
-            // A header is durable before the first frame is written: without either, the crash came in between.
+            // The header is durable before any frame is written, so the crash happened while creating this segment.
             let used = scan::used(&mut found.bytes, 0, len)?;
             if let Some((from, error)) = found.bytes.unreadable() {
                 recovered.corrupt.push(CorruptRange { segment: place.segment, from, to: len });
@@ -241,12 +240,12 @@ fn read_last(
         }
         Head::Damaged => note_header(&found, &mut recovered.corrupt),
         Head::Foreign => {
-            // Not ours to overwrite: go on in a segment of a new number.
+            // The file contains another segment's data. Keep it and continue in a new segment.
             recovered.corrupt.push(CorruptRange { segment: place.segment, from: 0, to: len });
             return Ok(Tail::Create { place: Place { segment: place.segment.next(), ..place }, base });
         }
     }
-    // Without the header it is not known where in the log the segment begins.
+    // Without the header the segment's base is unknown, so the marker's position cannot be mapped to an offset.
     let known = known.filter(|_| matches!(found.header, Head::Good(_)));
     let had_been = match known {
         Some(known) if known.place.segment > place.segment => Durable::All(None),
@@ -257,7 +256,7 @@ fn read_last(
     };
     let walked = scan::walk(&mut found.bytes, place, had_been, visit)?;
     let (end, durable, torn) = (walked.end, walked.durable, walked.torn);
-    // The file may have been cut off: then it is made longer.
+    // A file that is shorter than its known end must be extended again.
     let is_short = end > len;
     note(recovered, walked);
     if let Some((from, error)) = found.bytes.unreadable()

@@ -1,14 +1,15 @@
-//! Reading a segment of which any byte may be wrong.
+//! Reads a segment in which any byte may be damaged.
 //!
-//! [`walk`] delivers the frames of one segment in order. Where the bytes are no frame, three things may have happened:
+//! [`walk`] delivers the records of one segment in order. At an offset without a valid frame, there are three cases:
 //!
-//! * all that follows is zero: the log ends here;
-//! * a later frame testifies that these bytes had been durable (see [`Frame::back`]): they are **corrupt**, reported,
-//!   and the walk goes on at the next intact frame;
-//! * nothing testifies that: a crash tore the last commit, which therefore was never acknowledged. The walk ends, and
-//!   what follows, intact frames of the same commit included, is **torn**: recovered records are a prefix of the appended ones.
+//! * All remaining bytes are zero: this is the end of the log.
+//! * A later frame proves that the bytes were durable (see [`Frame::back`]): they are reported as **corrupt**, and the
+//!   scan continues at the next intact frame.
+//! * There is no such proof: a crash interrupted the last commit, which was therefore never acknowledged. The rest of
+//!   the segment is **torn**, including intact frames of that commit, so the recovered records are a prefix of the
+//!   appended records.
 //!
-//! Memory is one window of the file plus the longest record. Time is linear in the segment, however many places are corrupt.
+//! Memory use is one read buffer plus the longest record. Time is linear in the segment size, regardless of the damage.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -17,17 +18,17 @@ use super::{CorruptRange, Record};
 use crate::vfs::File;
 use crate::{Error, vfs};
 
-/// How much of a file is read at once.
+/// Size of the read buffer.
 const WINDOW_BYTES: usize = 256 << 10;
-/// What is given up around a place that cannot be read.
+/// Granularity at which unreadable parts of a file are skipped.
 const PAGE_BYTES: u64 = 4096;
 
-/// Bytes that can be read anywhere.
+/// Random read access to the bytes of a segment.
 pub(super) trait Bytes {
     fn len(&self) -> u64;
-    /// Up to `len` bytes at `offset`; fewer only at the end.
+    /// Returns `len` bytes at `offset`, or fewer at the end of the segment.
     fn at(&mut self, offset: u64, len: usize) -> Result<&[u8], Error>;
-    /// As many bytes at `offset` as are at hand, at least one; none only at the end.
+    /// Returns the buffered bytes at `offset`, reading more if there are none. Empty only at the end of the segment.
     fn some(&mut self, offset: u64) -> Result<&[u8], Error>;
 }
 
@@ -44,8 +45,8 @@ impl Bytes for &[u8] {
     }
 }
 
-/// A file behind a window. A page that the disk refuses to read counts as zeros, which no checksum accepts, so that one
-/// bad sector costs the records on it and not the log.
+/// A buffered segment file. An unreadable page reads as zeros, which fail every checksum, so a bad sector loses only
+/// the records on that page and not the whole log.
 pub(super) struct FileBytes {
     file: Box<dyn File>,
     len: u64,
@@ -60,7 +61,7 @@ impl FileBytes {
         Ok(FileBytes { file, len, window: Vec::new(), start: 0, unreadable: None })
     }
 
-    /// The last place that could not be read, and why.
+    /// Returns the offset and error of the last page that could not be read.
     pub fn unreadable(self) -> Option<(u64, Error)> {
         self.unreadable
     }
@@ -78,7 +79,7 @@ impl FileBytes {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(error) => {
-                    // First smaller, then past the page.
+                    // Retry with a single page, and skip that page if the retry fails too.
                     let page = usize::try_from(PAGE_BYTES - at % PAGE_BYTES).unwrap_or(1).min(rest.len());
                     let first = rest.get_mut(..page).unwrap_or_default();
                     match self.file.read_at(first, at) {
@@ -120,30 +121,30 @@ impl Bytes for FileBytes {
     }
 }
 
-/// What [`walk`] found.
+/// The result of [`walk`].
 #[derive(Debug, Default)]
 pub(super) struct Walked {
     pub records: u64,
     pub payload_bytes: u64,
-    /// Where the log goes on: after the last frame that is, or was, on disk.
+    /// Offset at which appending continues: the end of the last frame, including frames known to be lost.
     pub end: u64,
-    /// Where the last commit begins: all bytes below had certainly been durable.
+    /// Start offset of the last commit. All earlier bytes are known to have been durable.
     pub durable: u64,
     pub corrupt: Vec<CorruptRange>,
-    /// Where the torn tail begins, and where its last byte that is not zero ends.
+    /// Start and end offsets of the torn tail, excluding trailing zeros.
     pub torn: Option<(u64, u64)>,
 }
 
-/// What is known of a segment from elsewhere.
+/// How much of a segment was durable, according to the next segment or the end marker.
 #[derive(Clone, Copy)]
 pub(super) enum Durable {
-    /// A later segment exists, hence all of this one had been durable; and where it ended, as far as that is known.
+    /// The whole segment, because a later segment exists. Contains the segment's length, if known.
     All(Option<u64>),
-    /// All bytes below had been durable, and maybe more.
+    /// At least the bytes below this offset.
     UpTo(u64),
 }
 
-/// Delivers the records of a segment.
+/// Passes the intact records of a segment to `visit`, in order.
 pub(super) fn walk(
     bytes: &mut impl Bytes,
     place: Place,
@@ -157,7 +158,7 @@ pub(super) fn walk(
     };
     let mut frames = Frames { bytes, seed: place.seed(), limit: len };
     let mut walked = Walked { durable: HEADER_BYTES, ..Walked::default() };
-    // Below this offset everything had been durable. Known from the start for a sealed segment; otherwise only damage is worth the search.
+    // All bytes below this offset were durable. For the last segment this takes a search, done only on damage.
     let mut durable = (had_been == u64::MAX).then_some(had_been);
     let mut offset = HEADER_BYTES;
     while offset < frames.limit {
@@ -168,7 +169,7 @@ pub(super) fn walk(
                     Read::Payload(frame) => Some(offset + frame.bytes()),
                     _ => None,
                 };
-                // Behind the end that is known there are intact frames only if the file was missing for a while and was put back.
+                // Past the expected end, only intact frames count. They exist if the file was lost and later restored.
                 let is_behind = expected.is_some_and(|expected| offset >= expected);
                 if is_behind || is_zero(frames.bytes, offset, frames.limit)? {
                     break;
@@ -200,7 +201,7 @@ pub(super) fn walk(
     }
     walked.end = offset;
     if let Some(expected) = expected {
-        // The next segment's header knows where this one ended, so that missing bytes cannot pass for the end.
+        // The next segment's header gives this segment's length, so missing bytes are not mistaken for its end.
         if offset < expected {
             report(&mut walked.corrupt, CorruptRange { segment: place.segment, from: offset, to: expected });
         }
@@ -214,7 +215,7 @@ pub(super) fn walk(
     Ok(walked)
 }
 
-/// Adds a range, or lengthens the last one.
+/// Appends `range`, merging it with the last range if they are adjacent.
 pub(super) fn report(corrupt: &mut Vec<CorruptRange>, range: CorruptRange) {
     match corrupt.last_mut() {
         Some(last) if (last.segment, last.to) == (range.segment, range.from) => last.to = range.to,
@@ -222,14 +223,14 @@ pub(super) fn report(corrupt: &mut Vec<CorruptRange>, range: CorruptRange) {
     }
 }
 
-/// Whether a segment holds any intact frame.
+/// Returns whether the segment contains any intact frame.
 pub(super) fn any_frame(bytes: &mut impl Bytes, place: Place) -> Result<bool, Error> {
     let limit = bytes.len();
     let mut frames = Frames { bytes, seed: place.seed(), limit };
     Ok(frames.find(HEADER_BYTES)?.is_some())
 }
 
-/// Whether nothing was written between `from` and `limit`. Looks no further than to the first byte that says otherwise.
+/// Returns whether all bytes in `from..limit` are zero. Stops at the first nonzero byte.
 fn is_zero(bytes: &mut impl Bytes, mut from: u64, limit: u64) -> Result<bool, Error> {
     while from < limit {
         let held = bytes.some(from)?;
@@ -245,7 +246,7 @@ fn is_zero(bytes: &mut impl Bytes, mut from: u64, limit: u64) -> Result<bool, Er
     Ok(true)
 }
 
-/// Where the last byte that is not zero ends, between `from` and `limit`; `from` if there is none.
+/// Returns the offset just after the last nonzero byte in `from..limit`, or `from` if there is none.
 pub(super) fn used(bytes: &mut impl Bytes, from: u64, limit: u64) -> Result<u64, Error> {
     let (mut offset, mut used) = (from, from);
     while offset < limit {
@@ -262,17 +263,17 @@ pub(super) fn used(bytes: &mut impl Bytes, from: u64, limit: u64) -> Result<u64,
     Ok(used)
 }
 
-/// One segment's bytes below `limit`, read as frames.
+/// Reads frames from the first `limit` bytes of a segment.
 struct Frames<'a, B> {
     bytes: &'a mut B,
     seed: u32,
     limit: u64,
 }
 
-/// What stands at an offset.
+/// The result of reading a frame at an offset.
 enum Read<'a> {
     Whole(Frame, &'a [u8]),
-    /// The frame is intact and its payload is not.
+    /// The frame is intact, but its payload is damaged.
     Payload(Frame),
     Nothing,
 }
@@ -290,7 +291,7 @@ impl<B: Bytes> Frames<'_, B> {
         Ok(if intact { Read::Whole(frame, payload) } else { Read::Payload(frame) })
     }
 
-    /// The next intact frame at or after `offset`.
+    /// Returns the offset of the first intact frame at or after `offset`.
     fn find(&mut self, mut offset: u64) -> Result<Option<u64>, Error> {
         while offset < self.limit {
             let held = self.bytes.some(offset)?;
@@ -310,7 +311,7 @@ impl<B: Bytes> Frames<'_, B> {
         Ok(None)
     }
 
-    /// The highest offset below which the frames after `offset` testify that all had been durable.
+    /// Returns the highest offset up to which the frames after `offset` prove that the segment was durable.
     fn durable(&mut self, mut offset: u64) -> Result<u64, Error> {
         let mut durable = 0;
         while let Some(found) = self.find(offset)? {

@@ -1,4 +1,4 @@
-//! Waiting for durability without a thread.
+//! A future that waits for durability without blocking a thread.
 
 use super::{Position, Shared};
 use crate::Error;
@@ -7,24 +7,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Resolves when everything up to a position is durable, or when the log has failed.
+/// Resolves when the log is durable up to a position, or when the log fails.
 ///
-/// As a future it only listens: some thread must commit. [`Ticket::wait`] commits by itself.
+/// Polling does not start a commit, so another thread must commit. [`Ticket::wait`] commits if necessary.
 #[must_use = "nothing is known to be durable before the ticket resolves"]
 pub struct Ticket {
     pub(super) shared: Arc<Shared>,
     pub(super) upto: Position,
-    /// Key of the waker that is waiting, once polled.
+    /// Key of the registered waker, assigned on the first pending poll.
     pub(super) id: Option<u64>,
 }
 
 impl Ticket {
-    /// What it waits for.
+    /// Returns the position that the ticket waits for.
     pub fn upto(&self) -> Position {
         self.upto
     }
 
-    /// Blocks, committing if no other thread does.
+    /// Blocks until the position is durable, committing if no other thread is doing so.
     pub fn wait(self) -> Result<(), Error> {
         self.shared.commit(self.upto)
     }

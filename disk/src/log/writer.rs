@@ -1,4 +1,4 @@
-//! The end of the log, where bytes go to disk. Only the committing thread holds it.
+//! Writes batches to the last segment. Only the thread that is committing uses the writer.
 
 use super::frame::{HEADER_BYTES, Header, Place, VERSION};
 use super::reach::{Reach, ReachFile};
@@ -9,34 +9,34 @@ use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is copied at once when the last commit is written again.
+/// Buffer size for rewriting the last commit during recovery.
 const COPY_BYTES: usize = 256 << 10;
 
-/// What one commit writes: frames, cut into runs that each lie in one segment.
+/// The frames of one commit, divided into one run per segment.
 #[derive(Default)]
 pub(super) struct Batch {
     pub bytes: Vec<u8>,
     pub runs: Vec<Run>,
 }
 
-/// Frames that follow each other in one segment, up to the next run's beginning.
+/// Consecutive frames in one segment. A run ends where the next run in the batch starts.
 #[derive(Clone, Copy)]
 pub(super) struct Run {
     pub segment: SegmentNumber,
-    /// Where in the segment.
+    /// Start offset in the segment.
     pub offset: u64,
-    /// Where in [`Batch::bytes`].
+    /// Start index in [`Batch::bytes`].
     pub at: usize,
-    /// The log's position there.
+    /// Log position at the start of the run.
     pub base: u64,
 }
 
-/// Where a log lives and how it is kept.
+/// The location and options of a log.
 pub(super) struct Home {
     pub vfs: Arc<dyn Vfs>,
     pub dir: PathBuf,
     pub options: Options,
-    /// Only with [`Options::reach`], from the end of recovery on.
+    /// The end marker file. Set at the end of recovery if [`Options::reach`] is enabled.
     pub reach: Mutex<Option<ReachFile>>,
 }
 
@@ -45,7 +45,7 @@ impl Home {
         Arc::new(Home { vfs, dir: dir.to_owned(), options, reach: Mutex::new(None) })
     }
 
-    /// Writes down, where that is wanted, that all up to here is durable.
+    /// Records `reach` in the end marker file, if there is one.
     pub fn reached(&self, reach: Reach) -> Result<(), Error> {
         self.reach.lock().as_mut().map_or(Ok(()), |file| file.write(reach))
     }
@@ -55,7 +55,7 @@ impl Home {
     }
 }
 
-/// The last segment, open.
+/// The last segment, open for writing.
 pub(super) struct Writer {
     home: Arc<Home>,
     place: Place,
@@ -64,13 +64,13 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Makes a segment. When this returns, header and name are durable; frames are written only after that.
+    /// Creates a segment. Its header and directory entry are durable on return, before any frame is written.
     pub fn create(home: &Arc<Home>, place: Place, base: u64) -> Result<Writer, Error> {
         let file = home.vfs.open(&home.path(place), OpenMode::Create)?;
         Writer::begin(home, place, base, file)
     }
 
-    /// Makes a segment where a crash left one without header.
+    /// Reinitializes a segment that a crash left without a header.
     pub fn recreate(home: &Arc<Home>, place: Place, base: u64) -> Result<Writer, Error> {
         let file = home.vfs.open(&home.path(place), OpenMode::Write)?;
         file.set_len(0)?;
@@ -87,7 +87,7 @@ impl Writer {
         Ok(Writer { home: home.clone(), place, file, end: HEADER_BYTES })
     }
 
-    /// Opens the last segment to go on at `end`, below which all from `durable` on was written by the last commit.
+    /// Opens the last segment to append at `end`. The last commit wrote the bytes in `durable..end`.
     pub fn reopen(
         home: &Arc<Home>,
         place: Place,
@@ -98,12 +98,12 @@ impl Writer {
         let path = home.path(place);
         let file = home.vfs.open(&path, OpenMode::Write)?;
         if torn {
-            // Synced below, before the first new frame: no byte of the torn commit may ever come back behind one.
+            // Fsynced below, before any new frame is written, so that the torn commit cannot reappear after one.
             file.set_len(end)?;
         }
-        // After a failed fsync Linux keeps the pages but calls them clean, and a later fsync reports success for bytes that
-        // never reached the disk. What the callers are about to build on is therefore written once more. Everything before
-        // the last commit was synced, or that commit would not have been written. (The header is synced with what comes first.)
+        // After a failed fsync, Linux keeps the pages but marks them clean, so a later fsync succeeds without writing
+        // them. Rewrite the last commit to make sure that it is durable. Earlier bytes were already synced, or that
+        // commit would not have been written. If it is the segment's first commit, rewrite the header too.
         let mut at = if durable <= HEADER_BYTES { 0 } else { durable };
         let mut buffer = vec![0; COPY_BYTES.min((end - at) as usize)];
         while at < end {
@@ -117,7 +117,7 @@ impl Writer {
         }
         if home.options.preallocate && file.len()? < home.options.segment_bytes {
             match file.allocate(home.options.segment_bytes) {
-                // What is there can be read all the same, and the next record tells whether it finds room.
+                // A full disk must not prevent reading the log. The next commit fails if it finds no space.
                 Err(error) if !error.is_full() => return Err(error),
                 _ => {}
             }
@@ -131,23 +131,23 @@ impl Writer {
         self.place
     }
 
-    /// Length of the segment in use.
+    /// Returns the number of bytes in use in the segment.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Makes a batch durable, in new segments as it asks for. `sealed` hears of every segment that is done with.
-    /// After an error nothing more may be written: what the disk holds is unknown.
+    /// Writes and fsyncs a batch, creating segments as needed. Calls `sealed` for every finished segment.
+    /// After an error the state on disk is unknown, and nothing more may be written.
     pub fn write(&mut self, batch: &Batch, sealed: &mut dyn FnMut(SegmentInfo)) -> Result<(), Error> {
         for (index, run) in batch.runs.iter().enumerate() {
             if run.segment != self.place.segment {
-                // All of a segment is durable before the next one exists: only the last can ever be torn.
+                // Make this segment fully durable before creating the next, so that only the last can be torn.
                 self.file.set_len(self.end)?;
                 self.file.sync_data()?;
                 sealed(SegmentInfo { segment: self.place.segment, bytes: self.end });
                 let place = Place { segment: run.segment, ..self.place };
                 *self = Writer::create(&self.home, place, run.base)?;
-                // Before the first record: a segment that has one is known beside the folder.
+                // Update the end marker first, so that it covers every segment that contains a record.
                 self.home.reached(Reach { place, position: run.base })?;
             }
             let to = batch.runs.get(index + 1).map_or(batch.bytes.len(), |next| next.at);

@@ -1,4 +1,4 @@
-//! The crash simulation itself: it must show every disk that a real crash can leave, and none that it cannot.
+//! Tests that the crash simulation generates every state that a real crash can leave, and no impossible state.
 
 use disk::crash::{Dropped, Exploration, Survivors};
 use disk::{CrashVfs, OpenMode, Vfs};
@@ -9,13 +9,13 @@ const ROOT: &str = "/";
 const A: &str = "/a";
 const B: &str = "/b";
 
-/// What there is of a file: `None` when it has no name.
+/// Returns the contents of a file, or `None` if it does not exist.
 fn read(vfs: &dyn Vfs, path: &str) -> Option<Vec<u8>> {
     let path = Path::new(path);
     vfs.exists(path).unwrap().then(|| vfs.read(path).unwrap())
 }
 
-/// Every content that a file can have after a crash at the journal's end.
+/// Returns the possible contents of a file after a crash at the end of the journal.
 fn outcomes(vfs: &CrashVfs, path: &str) -> BTreeSet<Option<Vec<u8>>> {
     let journal = vfs.journal();
     let end = journal.len();

@@ -1,4 +1,4 @@
-//! The log on a real disk, with threads.
+//! Tests of group commit with multiple threads on a real disk.
 
 use disk::fault::Operation;
 use disk::log::{Log, Options, Position};

@@ -1,4 +1,4 @@
-//! Every crash of workloads on the log: nothing committed is lost, and what comes back is a prefix of what was appended.
+//! Crashes log workloads at every point. Recovery must deliver a prefix of the appended records, including all commits.
 
 use disk::crash::{Crash, Exploration};
 use disk::log::{Log, Options, Recovered, SegmentNumber};
@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 
 const DIR: &str = "/log";
 
-/// Something to do to a log.
+/// One step of a workload.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Appends so many records of about this length.
+    /// Appends a number of records, with lengths that vary up to about the given size.
     Append(u32, usize),
     Commit,
     Rotate,
     /// Removes all segments but the last.
     Remove,
     Close,
-    /// Opens it again, without a crash.
+    /// Drops and reopens the log, without a crash.
     Reopen,
 }
 use Step::{Append, Close, Commit, Remove, Reopen, Rotate};
 
-/// What was promised when.
+/// The guarantees that the log has given at one point of a workload.
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// Valid for crashes after this many operations or more.
+    /// The guarantees apply to crashes after at least this many operations.
     operations: usize,
-    /// So many records are durable.
+    /// Number of durable records.
     durable: u64,
-    /// Removal of so many records was begun.
+    /// Number of leading records that may have been removed.
     removable: u64,
 }
 
@@ -41,7 +41,7 @@ struct Workload {
     promises: Vec<Promise>,
 }
 
-/// Record `n`: its content follows from its number.
+/// Returns record `n`, whose contents are derived from `n`.
 fn record(n: u64, len: usize) -> Vec<u8> {
     let len = 12 + (n as usize * 7919) % (len + 1);
     let mut bytes = n.to_le_bytes().to_vec();
@@ -86,7 +86,7 @@ impl Workload {
                     promise.durable = done.appended;
                 }
                 Remove => {
-                    // From now on all that lies in earlier segments may be gone.
+                    // From here on, records in earlier segments may be missing after a crash.
                     let last = log.segments().last().unwrap().segment;
                     promise.removable = promise.durable;
                     promise.operations = done.vfs.operations();
@@ -102,7 +102,7 @@ impl Workload {
                     let (again, recovered, _) = open(&done.vfs, options).unwrap();
                     assert_eq!((recovered.torn, &recovered.corrupt[..]), (None, &[][..]));
                     log = again;
-                    // What was only pending is gone; the numbers go on where the log does.
+                    // Uncommitted records are lost, so numbering continues after the last durable record.
                     done.appended = promise.durable;
                 }
             }
@@ -120,7 +120,7 @@ impl Workload {
         promise
     }
 
-    /// Checks one disk, and returns how many records the log on it has.
+    /// Checks recovery from one crash state, and returns the number of the next record to append.
     fn check(&self, crash: &Crash, options: &Options) -> u64 {
         let (log, recovered, numbers) =
             open(&crash.vfs, options).unwrap_or_else(|error| panic!("{crash}: {error}"));
@@ -138,7 +138,7 @@ impl Workload {
     }
 }
 
-/// Looks at every crash of the workload, and at crashes of what comes after some of those.
+/// Checks every crash state of a workload. For a sample of them, also checks a second crash during and after recovery.
 fn explore(name: &str, options: &Options, steps: &[Step], exploration: &Exploration) -> u64 {
     let began = Instant::now();
     let done = Workload::run(CrashVfs::new(), options, 0, steps);
@@ -146,12 +146,12 @@ fn explore(name: &str, options: &Options, steps: &[Step], exploration: &Explorat
     for crash in done.vfs.journal().states(exploration) {
         let end = done.check(&crash, options);
         states += 1;
-        // What recovery itself did can be cut short too, and the log must work again afterwards.
+        // Recovery can be interrupted by a crash too, and the log must still work afterwards.
         if states % 16 == 0 {
             let again = Exploration { subsets_max: 8, samples: 4, seed: states };
             for second in crash.vfs.journal().states(&again) {
                 let seen = done.check(&Crash { after: crash.after, ..second }, options);
-                // Recovery had delivered these; but only when it has returned were they durable.
+                // Records delivered by the first recovery may be lost: they are durable only once it returns.
                 assert!(seen <= end, "{crash}, then during recovery: {seen} records, and {end} before");
                 states += 1;
             }
@@ -298,12 +298,12 @@ fn random_workloads_survive_every_crash() {
     assert!(states > 5_000, "{states}");
 }
 
-/// The promises above would be worth nothing if the exploration could not see a broken one.
+/// Verifies that the crash tests above can detect a lost commit.
 #[test]
 fn the_exploration_notices_a_commit_that_does_not_sync() {
     let done = Workload::run(CrashVfs::new(), &options(4 << 10, false), 0, &[Append(3, 100), Commit]);
     let mut early = done;
-    // As if the commit had been acknowledged before the fsync, which is the last operation.
+    // Pretend that the commit was acknowledged before its fsync, which is the last operation.
     early.promises.last_mut().unwrap().operations -= 1;
     let lost = early.vfs.journal().states(&EXPLORATION).any(|crash| {
         let numbers = open(&crash.vfs, &options(4 << 10, false)).unwrap().2;

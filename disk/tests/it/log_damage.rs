@@ -1,4 +1,4 @@
-//! Bytes of the log that go bad: nothing wrong is ever delivered, and nothing durable disappears without a report.
+//! Tests of damaged logs. Recovery must never deliver a wrong record, and must report every durable record it loses.
 
 use disk::log::{CorruptRange, Log, Options, Recovered, SegmentNumber, Torn, decode_segment};
 use disk::{CrashVfs, Error, OpenMode, Vfs};
@@ -10,7 +10,7 @@ const DIR: &str = "/log";
 const HEADER: u64 = 40;
 const FRAME: u64 = 17;
 
-/// A record that was appended, where it lies, and in which commit it was written.
+/// An appended record with its location and the index of its commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Placed {
     segment: SegmentNumber,
@@ -41,7 +41,7 @@ fn open(vfs: &CrashVfs, options: &Options) -> Result<(Log, Recovered, Vec<Placed
     Ok((log, recovered, records))
 }
 
-/// A log of so many records in each commit, of these lengths.
+/// Writes a log. `commits` lists the record lengths of each commit.
 fn write(commits: &[Vec<usize>], segment_bytes: u64, close: bool) -> Written {
     write_on(CrashVfs::new(), commits, segment_bytes, close)
 }
@@ -94,7 +94,7 @@ impl Written {
         self.records.last().unwrap().segment
     }
 
-    /// Opens the damaged log and checks what must hold whatever was damaged.
+    /// Recovers the damaged log and checks the invariants that hold for any damage.
     fn recover(&self) -> (Recovered, Vec<Placed>) {
         let (log, recovered, mut found) = open(&self.vfs, &self.options).unwrap();
         let mut appended = self.records.iter();
@@ -114,7 +114,7 @@ impl Written {
         for lost in &lost {
             assert!(is_reported(lost), "{lost:?} disappeared in silence: {recovered:?}");
         }
-        // The log goes on, and what it reports the next time is the same damage and no tail.
+        // The log stays writable, and the next recovery reports the same corruption but no torn tail.
         let position = log.append(b"more").unwrap();
         log.commit(position).unwrap();
         drop(log);
@@ -241,7 +241,7 @@ proptest! {
             let segment = segments[segment.index(segments.len())];
             let len = written.bytes(segment).len();
             let offset = offset.index(len);
-            // Inside of the file, which damage does not lengthen.
+            // Stay within the file, because damage does not extend it.
             let bytes = &bytes[..bytes.len().min(len - offset)];
             written.overwrite(segment, offset as u64, bytes);
         }
@@ -279,7 +279,7 @@ proptest! {
     }
 }
 
-/// Ten commits of two records of 100 bytes each, in segments of four.
+/// Writes ten commits of two 100-byte records each, with four records per segment.
 fn ten_commits() -> Written {
     ten_commits_on(CrashVfs::new())
 }
@@ -328,7 +328,7 @@ fn a_damaged_header_costs_no_record() {
 #[test]
 fn records_in_the_wrong_place_are_not_records() {
     let written = ten_commits();
-    // A misdirected write: an intact record of segment 1 over one of segment 2, and over another one of its own segment.
+    // Simulate misdirected writes: copy a record of segment 1 over records in segments 2 and 1.
     let bytes = written.bytes(SegmentNumber(1));
     let record = &bytes[HEADER as usize..][..(FRAME + 100) as usize];
     written.overwrite(SegmentNumber(2), HEADER, record);
@@ -346,7 +346,7 @@ fn a_segment_under_another_name_is_not_read_as_that_segment() {
     let (recovered, found) = written.recover();
     assert!(recovered.corrupt.iter().all(|c| c.segment == SegmentNumber(4)), "{recovered:?}");
     assert_eq!(found.len(), 16);
-    // As the last segment it is not even written to.
+    // If the misnamed segment is the last one, it must not be written to either.
     let written = ten_commits();
     written.overwrite(SegmentNumber(5), 0, &bytes);
     let (recovered, found) = written.recover();
@@ -357,7 +357,7 @@ fn a_segment_under_another_name_is_not_read_as_that_segment() {
 #[test]
 fn files_of_another_log_are_named_and_left_alone() {
     let written = ten_commits();
-    // Simulated disks give the same numbers in the same order; this one is one further.
+    // Simulated disks generate the same id sequence, so skip one id to get a different log id.
     let vfs = CrashVfs::new();
     vfs.unique();
     let other = ten_commits_on(vfs);
@@ -386,13 +386,13 @@ fn a_later_format_is_refused_by_its_version() {
 
 #[test]
 fn old_records_behind_a_torn_tail_never_come_back() {
-    // Three records in one commit, of which the first is torn: the other two are intact, right where they were.
+    // Tear the first of three records in one commit. The other two stay intact on disk.
     let written = write(&[vec![50], vec![100, 100, 100]], 1 << 20, false);
     written.flip(SegmentNumber(1), written.records[1].from + 3);
     let (log, recovered, found) = open(&written.vfs, &written.options).unwrap();
     assert!(recovered.torn.is_some());
     assert_eq!(found.len(), 1);
-    // A new record of the same length ends exactly where the old second one would begin.
+    // A new record of the same length ends exactly where the old second record started.
     log.append(&[7; 100]).unwrap();
     log.commit(log.appended()).unwrap();
     drop(log);
@@ -402,7 +402,7 @@ fn old_records_behind_a_torn_tail_never_come_back() {
 
 #[test]
 fn a_long_segment_full_of_damage_is_read_in_linear_time() {
-    // Every second record is damaged; a search to the end for each would take minutes.
+    // Damage every second record. Scanning to the end of the segment for each would take minutes.
     let written = write(&vec![vec![40]; 20_000], 4 << 20, false);
     for record in written.records.iter().step_by(2) {
         written.overwrite(record.segment, record.from + 1, &[0xff]);

@@ -1,4 +1,4 @@
-//! The log on disks that fail.
+//! Tests of the log under injected I/O errors.
 
 use disk::crash::{Dropped, Exploration, Survivors};
 use disk::fault::{Fault, Operation, Rule};
@@ -37,7 +37,7 @@ fn a_segment_whose_first_sync_failed_gets_its_header_once_more() {
     assert!(log.rotate().is_err());
     drop(log);
     vfs.clear();
-    // The pages are shown and called clean: a sync alone would not bring them to the disk.
+    // The dropped pages are still readable but marked clean, so an fsync alone would not write them.
     let (log, records) = open(&vfs).unwrap();
     assert_eq!(records, [b"first"]);
     log.commit(log.append(b"second").unwrap()).unwrap();
@@ -60,7 +60,7 @@ fn a_failed_fsync_is_never_acknowledged_and_never_tried_again() {
         let second = log.append(b"second").unwrap();
         assert!(matches!(log.commit(second), Err(Error::Io { .. })));
         let (syncs, writes) = (vfs.calls(Operation::Sync, DIR), vfs.calls(Operation::Write, DIR));
-        // The disk is well again, but the log cannot know what it holds.
+        // The disk works again, but the log stays failed because the contents of the disk are unknown.
         assert!(is_failed(log.commit(second)));
         assert!(is_failed(log.ticket(second).wait()));
         assert!(is_failed(log.append(b"third")));
@@ -73,7 +73,7 @@ fn a_failed_fsync_is_never_acknowledged_and_never_tried_again() {
         assert_eq!(syncs, vfs.calls(Operation::Sync, DIR), "fsync was tried again");
         assert_eq!(writes, vfs.calls(Operation::Write, DIR), "it wrote on");
 
-        // A new run sees what the page cache shows. Whatever it delivers must be durable when it has returned.
+        // After a restart, recovery reads from the page cache. Every record it delivers must be durable on return.
         let (log, records) = open(&vfs).unwrap();
         let shown: &[&[u8]] = if dropped == Dropped::Readable { &[b"first", b"second"] } else { &[b"first"] };
         assert_eq!(records, shown, "{dropped:?}");
@@ -237,7 +237,7 @@ fn what_a_killed_run_left_in_the_page_cache_is_durable_once_recovery_has_deliver
     let mut interrupted = 0;
     for operation in [Operation::Sync, Operation::SyncFolder, Operation::Write] {
         for nth in 1..12 {
-            // The run ends in the middle of this operation; the page cache keeps what had been written.
+            // Simulate a process killed during this operation. Its earlier writes stay in the page cache.
             let crash = CrashVfs::new();
             let vfs = FaultVfs::new(crash.clone());
             vfs.add(Rule::new(operation, Fault::Eio).nth(nth));

@@ -1,4 +1,4 @@
-//! The crate from the outside.
+//! Integration tests of the crate's public API.
 
 mod crash;
 mod group_commit;

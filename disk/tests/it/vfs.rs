@@ -1,4 +1,4 @@
-//! What all file systems have in common: programs cannot tell the simulation from the real one.
+//! Tests that the simulated file systems behave like the real one.
 
 use disk::{CrashVfs, Entry, Error, FaultVfs, OpenMode, RealVfs, Vfs};
 use proptest::prelude::*;
