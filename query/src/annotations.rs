@@ -1,4 +1,4 @@
-//! Annotations: what a query's answer warns of or informs about, in Prometheus's words.
+//! Annotations: the warnings and infos attached to a query result, worded as in Prometheus.
 
 use crate::ast::Span;
 use crate::number;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-/// The annotations of one query. Equal ones are kept once.
+/// The deduplicated annotations of one query.
 #[derive(Debug, Default)]
 pub struct Annotations {
     warnings: BTreeSet<(String, Span)>,
@@ -15,73 +15,70 @@ pub struct Annotations {
     from_source: BTreeSet<String>,
 }
 
-/// Something that was noticed about samples.
+/// A condition found in samples during evaluation. [`Annotations::note`] turns it into a warning or an info.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// Floats and histograms where they cannot be together; there is no value.
+    /// Floats and histograms were mixed where that is not allowed, so there is no result.
     Mixed,
-    /// The same among the series of one group.
+    /// An aggregation group mixed floats and histograms, so there is no result.
     MixedGroup,
-    /// Histograms beside floats were ignored.
+    /// The histograms in a range that also contains floats were ignored.
     HistogramsIgnored,
-    /// A start timestamp lies before the sample before.
+    /// A start timestamp is earlier than the timestamp of the previous sample.
     StartsOverlap,
-    /// Histograms with exponential and with custom buckets where they cannot be together; there is no value.
+    /// Histograms with exponential and custom buckets were mixed, so there is no result.
     MixedLayouts,
-    /// A function of counters was given gauges.
+    /// A counter function was applied to gauge histograms.
     NotCounter,
-    /// A function of gauges was given counters.
+    /// A gauge function was applied to counter histograms.
     NotGauge,
-    /// Custom buckets had different bounds; the result has what they share.
+    /// Custom buckets had different bounds, and the result keeps only the common bounds.
     BoundsReconciled(Merging),
-    /// Some histograms say that their counter was reset and some that it was not.
+    /// The counter reset hints of the combined histograms contradict each other.
     ResetsConflict(Merging),
 }
 
-/// How histograms were put together.
+/// The operation that combined histograms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merging {
     /// `+`
     Addition,
     /// `-`
     Subtraction,
-    /// `sum` and the like.
+    /// An aggregation such as `sum`.
     Aggregation,
 }
 
-/// What was noticed about one series, each thing once.
+/// The deduplicated notes for one series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notes(Vec<Note>);
 
 impl Notes {
-    /// Remembers one.
     pub fn add(&mut self, note: Note) {
         if !self.0.contains(&note) {
             self.0.push(note);
         }
     }
 
-    /// Whether nothing was noticed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// What `histogram_quantile` had to straighten in the buckets of one histogram, over all steps.
+/// The monotonicity corrections that `histogram_quantile` made to one histogram's buckets, over all steps.
 #[derive(Clone, Copy, Debug)]
 pub struct Forced {
-    /// First and last step, in milliseconds.
+    /// Timestamps of the first and last corrected step, in milliseconds.
     pub times: (i64, i64),
-    /// Lowest and highest bucket that was raised.
+    /// Upper bounds of the lowest and highest corrected bucket.
     pub buckets: (f64, f64),
     /// The largest correction.
     pub diff_max: f64,
-    /// Number of steps.
+    /// Number of corrected steps.
     pub count: u64,
 }
 
 impl Forced {
-    /// Both of two.
     pub fn merge(self, other: Forced) -> Forced {
         Forced {
             times: (self.times.0.min(other.times.0), self.times.1.max(other.times.1)),
@@ -98,12 +95,12 @@ impl Annotations {
         self.warnings.insert((text.into(), span));
     }
 
-    /// Adds an information about the expression at `span`.
+    /// Adds an info about the expression at `span`.
     pub fn info(&mut self, span: Span, text: impl Into<String>) {
         self.infos.insert((text.into(), span));
     }
 
-    /// Adds what was noticed about the samples of `metric` in the expression at `span`.
+    /// Adds an annotation for each note about the samples of `metric` in the expression at `span`.
     pub fn note(&mut self, span: Span, metric: &str, notes: &Notes) {
         for note in &notes.0 {
             let during = |merging: &Merging| match merging {
@@ -150,12 +147,12 @@ impl Annotations {
         }
     }
 
-    /// Adds what the source said about its data.
+    /// Adds a warning reported by the data source.
     pub fn source_warned(&mut self, warning: &str) {
         self.from_source.insert(warning.to_string());
     }
 
-    /// Adds that buckets of `metric` were not monotonic.
+    /// Records that the buckets of `metric` had to be made monotonic.
     pub fn forced_monotonicity(&mut self, span: Span, metric: &str, forced: Forced) {
         let text = for_metric(
             "input to histogram_quantile needed to be fixed for monotonicity (see \
@@ -167,7 +164,7 @@ impl Annotations {
         self.forced.insert(key, merged);
     }
 
-    /// The complete texts: warnings, then infos, each sorted.
+    /// Returns the formatted warnings and infos, each sorted.
     pub fn into_texts(self, query: &str) -> (Vec<String>, Vec<String>) {
         let finish = |kind: &str, texts: BTreeSet<(String, Span)>| -> BTreeSet<String> {
             texts
@@ -194,12 +191,12 @@ impl Annotations {
     }
 }
 
-/// `text for metric name "x"`, or only the text when there is no name.
+/// Returns `text for metric name "x"`, or just `text` if `metric` is empty.
 pub fn for_metric(text: impl Display, metric: &str) -> String {
     if metric.is_empty() { text.to_string() } else { format!("{text} for metric name {metric:?}") }
 }
 
-/// `line:column` of the first byte of `span`, both from 1.
+/// Returns the 1-based `line:column` of the first byte of `span`.
 fn position(query: &str, span: Span) -> String {
     let before = &query.as_bytes()[..(span.start as usize).min(query.len())];
     let line = before.iter().filter(|b| **b == b'\n').count() + 1;

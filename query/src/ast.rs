@@ -3,26 +3,21 @@
 use crate::functions::Function;
 use model::Matcher;
 
-/// A range of bytes of the query's text, end excluded.
+/// A half-open byte range in the query text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
-    /// First byte.
     pub start: u32,
-    /// One past the last byte.
     pub end: u32,
 }
 
-/// A node and where it stands in the text.
+/// An expression node and its position in the query text.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    /// What it is.
     pub kind: Kind,
-    /// Where it stands.
     pub span: Span,
 }
 
 impl Expr {
-    /// Type of the value.
     pub fn value_type(&self) -> ValueType {
         match &self.kind {
             Kind::Number(..) => ValueType::Scalar,
@@ -38,7 +33,7 @@ impl Expr {
         }
     }
 
-    /// The expressions directly below, in the order of the text.
+    /// Returns the direct subexpressions in source order.
     pub fn children(&self) -> Vec<&Expr> {
         match &self.kind {
             Kind::Number(..) | Kind::String(_) | Kind::Vector(_) | Kind::Matrix(_) => Vec::new(),
@@ -50,7 +45,7 @@ impl Expr {
         }
     }
 
-    /// The matchers of every selector, in the order of the text.
+    /// Returns the matchers of every selector in source order.
     pub fn selectors(&self) -> Vec<Vec<Matcher>> {
         match &self.kind {
             Kind::Vector(selector) => vec![selector.matchers.clone()],
@@ -59,7 +54,7 @@ impl Expr {
         }
     }
 
-    /// The same, to be changed.
+    /// Mutable version of [`Expr::children`].
     pub fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             Kind::Number(..) | Kind::String(_) | Kind::Vector(_) | Kind::Matrix(_) => Vec::new(),
@@ -72,12 +67,11 @@ impl Expr {
     }
 }
 
-/// The kinds of nodes.
 #[derive(Clone, Debug)]
 pub enum Kind {
-    /// A number; durations are numbers too (`5m` is 300).
+    /// A number literal. Durations are numbers too (`5m` is 300).
     Number(f64, Notation),
-    /// A string: its bytes, which escapes can make other than UTF-8.
+    /// A string literal. Escape sequences can make it invalid UTF-8.
     String(Vec<u8>),
     /// `( … )`
     Paren(Box<Expr>),
@@ -97,7 +91,7 @@ pub enum Kind {
     Subquery(Box<Subquery>),
 }
 
-/// How a number was written, so that it is printed that way again.
+/// The notation of a number literal, kept so that it can be printed the same way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Notation {
     /// `300`, `0x12c`, `3e2`
@@ -110,18 +104,17 @@ pub enum Notation {
 /// Type of an expression's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ValueType {
-    /// One number a step.
+    /// One number per step.
     Scalar,
-    /// A set of series with one sample a step.
+    /// An instant vector: a set of series with one sample per step.
     Vector,
-    /// A set of series with a window of samples a step.
+    /// A range vector: a set of series with a window of samples per step.
     Matrix,
-    /// A string.
     String,
 }
 
 impl ValueType {
-    /// As in Prometheus's messages: `instant vector`, `range vector`.
+    /// Returns the name used in most Prometheus error messages, such as `instant vector` or `range vector`.
     pub fn documented(self) -> &'static str {
         match self {
             ValueType::Scalar => "scalar",
@@ -131,7 +124,7 @@ impl ValueType {
         }
     }
 
-    /// As in the HTTP API and some of Prometheus's messages: `vector`, `matrix`.
+    /// Returns the name used in the HTTP API and some Prometheus error messages, such as `vector` or `matrix`.
     pub fn internal(self) -> &'static str {
         match self {
             ValueType::Scalar => "scalar",
@@ -142,7 +135,6 @@ impl ValueType {
     }
 }
 
-/// Sign of a unary expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnaryOp {
     /// `+`
@@ -151,7 +143,6 @@ pub enum UnaryOp {
     Minus,
 }
 
-/// Binary operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are the operators")]
 pub enum BinaryOp {
@@ -178,24 +169,24 @@ pub enum BinaryOp {
 }
 
 impl BinaryOp {
-    /// `==`, `!=`, `>`, `<`, `>=`, `<=`
+    /// Returns true for `==`, `!=`, `>`, `<`, `>=` and `<=`.
     pub fn is_comparison(self) -> bool {
         use BinaryOp::*;
         matches!(self, Equal | NotEqual | Greater | Less | GreaterEqual | LessEqual)
     }
 
-    /// Whether the result is something else than what it was computed from, so that a metric's name no longer fits.
+    /// Returns true for the arithmetic operators, which drop the metric name.
     pub fn is_arithmetic(self) -> bool {
         use BinaryOp::*;
         matches!(self, Add | Sub | Mul | Div | Mod | Pow | Atan2)
     }
 
-    /// `</`, `>/`
+    /// Returns true for the histogram trim operators `</` and `>/`.
     pub fn is_trim(self) -> bool {
         matches!(self, BinaryOp::TrimUpper | BinaryOp::TrimLower)
     }
 
-    /// `and`, `or`, `unless`
+    /// Returns true for `and`, `or` and `unless`.
     pub fn is_set(self) -> bool {
         matches!(self, BinaryOp::And | BinaryOp::Or | BinaryOp::Unless)
     }
@@ -204,19 +195,16 @@ impl BinaryOp {
 /// `lhs op rhs`
 #[derive(Clone, Debug)]
 pub struct Binary {
-    /// The operator.
     pub op: BinaryOp,
-    /// Left side.
     pub lhs: Expr,
-    /// Right side.
     pub rhs: Expr,
-    /// Whether `bool` was given.
+    /// Whether the `bool` modifier was given.
     pub return_bool: bool,
-    /// How the series of both sides are paired; `Some` exactly when both sides are vectors.
+    /// The vector matching rules. `Some` if and only if both operands are vectors.
     pub matching: Option<Matching>,
 }
 
-/// How many series of one side meet how many of the other.
+/// The cardinality of vector matching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Cardinality {
@@ -229,14 +217,13 @@ pub enum Cardinality {
     ManyToMany,
 }
 
-/// Pairing of series in a binary operation.
+/// The vector matching modifiers of a binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Matching {
-    /// The cardinality.
     pub cardinality: Cardinality,
     /// The labels of `on(…)` or `ignoring(…)`.
     pub labels: Vec<String>,
-    /// Whether it was `on`.
+    /// True for `on`, false for `ignoring`.
     pub on: bool,
     /// The labels in `group_left(…)` or `group_right(…)`.
     pub include: Vec<String>,
@@ -246,7 +233,6 @@ pub struct Matching {
     pub fill_right: Option<f64>,
 }
 
-/// Aggregation operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are the operators")]
 pub enum AggregateOp {
@@ -269,28 +255,24 @@ pub enum AggregateOp {
 /// `op by (…) (param, expr)`
 #[derive(Clone, Debug)]
 pub struct Aggregate {
-    /// The operator.
     pub op: AggregateOp,
-    /// What is aggregated.
     pub expr: Expr,
-    /// First argument of `topk`, `quantile`, `count_values` and the like.
+    /// The first argument of `topk`, `quantile`, `count_values` and similar operators.
     pub param: Option<Expr>,
     /// Labels of `by` or `without`.
     pub grouping: Vec<String>,
-    /// Whether it was `without`.
+    /// True for `without`, false for `by`.
     pub without: bool,
 }
 
-/// A function call.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The function.
     pub function: &'static Function,
     /// The arguments as written; defaults are not filled in.
     pub args: Vec<Expr>,
 }
 
-/// `@ …`
+/// The `@` modifier.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum At {
     /// `@ 1234.5`, in milliseconds.
@@ -301,28 +283,24 @@ pub enum At {
     End,
 }
 
-/// A duration: known, or computed from the query's step and range when it is run.
+/// A duration, either constant or computed at run time from the query's step and range.
 #[derive(Clone, Debug)]
 pub enum Duration {
-    /// Milliseconds.
     Millis(i64),
-    /// `[5m + step()]`: evaluates to seconds.
+    /// An expression that evaluates to seconds, as in `[5m + step()]`.
     Expr(Box<DurationExpr>),
 }
 
-/// Arithmetic on durations.
+/// A duration expression.
 #[derive(Clone, Debug)]
 pub struct DurationExpr {
-    /// What it is.
     pub kind: DurationKind,
-    /// Where it stands.
     pub span: Span,
 }
 
-/// Kinds of [`DurationExpr`].
 #[derive(Clone, Debug)]
 pub enum DurationKind {
-    /// Seconds; a literal `5m` or `300`.
+    /// A literal such as `5m` or `300`, in seconds.
     Number(f64, Notation),
     /// `step()`: the query's step.
     Step,
@@ -346,7 +324,7 @@ pub enum Extension {
     /// Only samples inside the window.
     #[default]
     None,
-    /// The last sample before the window stands at its start.
+    /// The last sample before the window is used as the value at its start.
     Anchored,
     /// Values at both edges are interpolated.
     Smoothed,
@@ -355,9 +333,9 @@ pub enum Extension {
 /// `name{matchers} offset … @ …`
 #[derive(Clone, Debug)]
 pub struct VectorSelector {
-    /// The metric's name if it was written before the braces. It is among the matchers too.
+    /// The metric name, if it was written before the braces. It is also included in `matchers`.
     pub name: Option<String>,
-    /// All matchers, the one for the name included.
+    /// All matchers, including the matcher for the metric name.
     pub matchers: Vec<Matcher>,
     /// `offset …`; `None` when not given.
     pub offset: Option<Duration>,
@@ -372,7 +350,7 @@ pub struct VectorSelector {
 pub struct MatrixSelector {
     /// The selector; its offset and `@` apply to the window.
     pub selector: VectorSelector,
-    /// Where the selector without its brackets stands.
+    /// The span of the selector without the `[range]` part.
     pub selector_span: Span,
     /// Width of the window.
     pub range: Duration,
@@ -381,7 +359,7 @@ pub struct MatrixSelector {
 /// `expr[range:step]`
 #[derive(Clone, Debug)]
 pub struct Subquery {
-    /// What is evaluated at every inner step.
+    /// The expression evaluated at every inner step.
     pub expr: Expr,
     /// Width of the window.
     pub range: Duration,

@@ -1,4 +1,4 @@
-//! Evaluates expressions.
+//! The query engine: the entry points for instant and range queries, and their result types.
 
 use crate::annotations::Annotations;
 use crate::ast::{Expr, Kind};
@@ -13,22 +13,22 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// What holds for all queries of an engine.
+/// Settings shared by all queries of an engine.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How far back an instant selector looks for a sample. 5 minutes.
+    /// Lookback delta of instant selectors. Default: 5 minutes.
     pub lookback_ms: i64,
-    /// Step of subqueries that name none. 1 minute.
+    /// Step of subqueries that do not specify a step. Default: 1 minute.
     pub subquery_step_ms: i64,
-    /// Samples that a query may hold in memory at once. 50 million.
+    /// Maximum number of samples that a query may hold in memory at once. Default: 50 million.
     pub samples_max: u64,
-    /// Series that one selector may fetch. 500,000.
+    /// Maximum number of series that one selector may fetch. Default: 500,000.
     pub series_max: usize,
-    /// Steps a range query or subquery may have. 11,000 and 100,000.
+    /// Maximum number of steps in a range query. Default: 11,000.
     pub steps_max: u64,
-    /// Inner steps of a subquery.
+    /// Maximum number of inner steps in a subquery. Default: 100,000.
     pub subquery_steps_max: u64,
-    /// Threads that one query may use.
+    /// Maximum number of threads per query.
     pub threads: usize,
     /// Use start timestamps in `rate`, `increase`, `irate`, `resets` (Prometheus's flag `use-start-timestamps`).
     pub start_timestamps: bool,
@@ -52,93 +52,88 @@ impl Default for Options {
     }
 }
 
-/// What holds for one query.
+/// Per-query parameters.
 #[derive(Clone, Debug, Default)]
 pub struct Params {
     /// Overrides [`Options::lookback_ms`].
     pub lookback_ms: Option<i64>,
-    /// Set from outside to stop: client gone, deadline passed.
+    /// Cancellation flag, set by the caller when the client disconnects or the deadline passes.
     pub cancel: Option<Arc<AtomicBool>>,
-    /// Whether the answer says what each part of the query cost.
+    /// Whether to report the cost of each subexpression in [`Answer::explained`].
     pub explain: bool,
-    /// Whether the answer says how many samples each step needed.
+    /// Whether to report per-step sample counts in [`Answer::by_step`].
     pub by_step: bool,
 }
 
-/// The evaluator.
+/// The PromQL query engine.
 pub struct Engine {
-    /// Its settings.
     pub options: Options,
 }
 
 /// A query's result.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// The value.
     pub value: Value,
-    /// What may make the answer wrong, complete texts with `(line:col)`, sorted.
+    /// Sorted warnings that the result may be wrong, fully formatted with `(line:col)`.
     pub warnings: Vec<String>,
-    /// What may be a mistake in the query.
+    /// Hints about possible mistakes in the query.
     pub infos: Vec<String>,
-    /// Samples that were read.
     pub samples_read: u64,
-    /// The most samples held at one time.
+    /// Peak number of samples held in memory.
     pub samples_peak: u64,
-    /// What each part cost, if [`Params::explain`] asked for it.
+    /// The cost of each subexpression, if [`Params::explain`] was set.
     pub explained: Option<PlanNode>,
-    /// How many samples each step needed that no step before it did, if [`Params::by_step`] asked for it.
+    /// Each step's timestamp and the number of samples first needed at that step, if [`Params::by_step`] was set.
     pub by_step: Vec<(i64, u64)>,
 }
 
-/// One value of a series.
+/// A sample value.
 #[derive(Clone, Debug)]
 pub enum Point {
-    /// A float.
     Float(f64),
     /// A native histogram.
     Histogram(Arc<FloatHistogram>),
 }
 
-/// What an expression evaluates to.
+/// The result value of a query.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// At one time (milliseconds).
+    /// A timestamp in milliseconds and a number.
     Scalar(i64, f64),
-    /// At one time.
+    /// A timestamp in milliseconds and a string.
     String(i64, String),
-    /// Labels and one point each, all at the query's time. In the order that `sort` or `topk` gave.
+    /// One sample per series, at the evaluation time. Preserves the order produced by `sort` or `topk`.
     Vector(Vec<(Labels, i64, Point)>),
-    /// Labels and points, sorted by labels, each sorted by time.
+    /// Series sorted by labels, each with its points sorted by time.
     Matrix(Vec<(Labels, Vec<(i64, Point)>)>),
 }
 
-/// Why a query has no answer. `server` has the HTTP statuses.
+/// A query error. The `server` crate maps the variants to HTTP statuses.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The text does not parse: 400 `bad_data`.
+    /// The query does not parse: 400 `bad_data`.
     #[error(transparent)]
     Parse(#[from] parser::Error),
-    /// The parameters make no sense: 400 `bad_data`.
+    /// The parameters are invalid: 400 `bad_data`.
     #[error("{0}")]
     BadData(String),
     /// The evaluation failed, for example many-to-many matching: 422 `execution`.
     #[error("{0}")]
     Execution(String),
-    /// Stopped through [`Params::cancel`].
+    /// The query was canceled through [`Params::cancel`].
     #[error("query was canceled")]
     Canceled,
-    /// The source failed.
+    /// The data source failed or a limit was exceeded.
     #[error(transparent)]
     Source(#[from] model::Error),
 }
 
 impl Engine {
-    /// An engine with these settings.
     pub fn new(options: Options) -> Engine {
         Engine { options }
     }
 
-    /// Evaluates at one moment.
+    /// Evaluates an instant query at time `at`.
     pub fn instant(
         &self,
         source: &dyn Source,
@@ -152,7 +147,7 @@ impl Engine {
         Ok(finish(evaluator, value))
     }
 
-    /// Evaluates at `start`, `start + step_ms`, … up to `end`, both included.
+    /// Evaluates a range query at `start`, `start + step_ms`, … up to and including `end`.
     pub fn range(
         &self,
         source: &dyn Source,
@@ -270,7 +265,7 @@ fn range_value(evaluator: &Evaluator, expr: &Expr, steps: Steps) -> Result<Value
     }
 }
 
-/// Takes off the names that were only marked so far.
+/// Applies delayed name removal: drops the marked names and merges the series whose labels become equal.
 fn final_names(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
     if !vector.iter().any(|s| s.drop_name) {
         return Ok(vector);
@@ -302,7 +297,7 @@ fn points_of_column(steps: Steps, series: Series) -> (Labels, Vec<(i64, Point)>)
     (series.labels, points)
 }
 
-/// `11,000`
+/// Formats a number with thousands separators, as in `11,000`.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

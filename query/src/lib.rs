@@ -1,8 +1,8 @@
 //! PromQL: parser and columnar evaluator over a [`model::Source`].
 //!
-//! * [`parser`] turns text into the tree of [`ast`]; `ast::Expr` prints itself.
-//! * [`FUNCTIONS`] is all that is known of functions: how they are called, and how they run.
-//! * [`Engine`] evaluates: [`Engine::instant`] and [`Engine::range`].
+//! * [`parser`] turns text into an [`ast`] tree, which can be printed as PromQL again.
+//! * [`FUNCTIONS`] lists the signature and implementation of every function.
+//! * [`Engine`] evaluates queries: see [`Engine::instant`] and [`Engine::range`].
 
 mod annotations;
 pub mod ast;

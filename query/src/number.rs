@@ -1,8 +1,8 @@
-//! Numbers as Go's `strconv` and `fmt` write them, and so Prometheus.
+//! Number formatting that matches Go's `strconv` and `fmt`, and therefore Prometheus.
 
 use model::histogram::{Ends, FloatHistogram};
 
-/// The shortest digits that read back to the same number, never with an exponent (`%f` with precision -1).
+/// Formats with the fewest digits that round-trip and no exponent (`%f` with precision -1).
 pub fn plain(value: f64) -> String {
     if let Some(name) = special(value) {
         return name.into();
@@ -12,7 +12,7 @@ pub fn plain(value: f64) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Appends [`plain`] of a finite number.
+/// Appends a finite number in the format of [`plain`].
 pub fn put_plain(out: &mut Vec<u8>, value: f64) {
     let mut buffer = ryu::Buffer::new();
     let text = buffer.format_finite(value);
@@ -30,11 +30,11 @@ pub fn put_plain(out: &mut Vec<u8>, value: f64) {
         out.extend(zeros(-exponent - 1));
     }
     out.extend_from_slice(digits.as_bytes());
-    // From where there is an exponent, no number has a fraction.
+    // Large numbers that `ryu` writes with an exponent are always integers, so no decimal point is needed.
     out.extend(zeros(exponent + 1 - digits.len() as i32));
 }
 
-/// The digits of a number that is written somehow, without zeros around them, and the power of ten of the first one.
+/// Returns the significant digits of a formatted number, and the decimal exponent of the first digit.
 fn digits(text: &str) -> (String, i32) {
     let text = text.trim_start_matches('-');
     let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
@@ -46,7 +46,7 @@ fn digits(text: &str) -> (String, i32) {
     (digits.trim_end_matches('0').to_owned(), exponent)
 }
 
-/// The same with an exponent for what is very large or very small (`%g`).
+/// Like [`plain`], but uses an exponent for very large and very small numbers (`%g`).
 pub fn general(value: f64) -> String {
     let magnitude = value.abs();
     if !magnitude.is_finite() || magnitude == 0.0 || (1e-4..1e6).contains(&magnitude) {
@@ -55,7 +55,7 @@ pub fn general(value: f64) -> String {
     scientific(value)
 }
 
-/// The shortest digits of a finite number that is not zero, with an exponent (`%e` with precision -1).
+/// Formats a finite, non-zero number with an exponent and the fewest digits that round-trip (`%e`, precision -1).
 pub fn scientific(value: f64) -> String {
     let (digits, exponent) = digits(ryu::Buffer::new().format_finite(value));
     let (first, rest) = digits.split_at(1);
@@ -64,7 +64,7 @@ pub fn scientific(value: f64) -> String {
     format!("{minus}{first}{dot}{rest}e{sign}{:02}", exponent.abs())
 }
 
-/// `{count:4, sum:5, [-0.001,0.001]:1, (1,2]:3}`
+/// Formats a histogram, as in `{count:4, sum:5, [-0.001,0.001]:1, (1,2]:3}`.
 pub fn histogram(histogram: &FloatHistogram) -> String {
     let mut text = format!("{{count:{}, sum:{}", general(histogram.count), general(histogram.sum));
     for bucket in histogram.buckets() {
@@ -79,7 +79,7 @@ pub fn histogram(histogram: &FloatHistogram) -> String {
     text + "}"
 }
 
-/// With two digits (`%.2g`).
+/// Formats with two significant digits (`%.2g`).
 pub fn two_digits(value: f64) -> String {
     let rounded: f64 = format!("{value:.1e}").parse().unwrap_or(value);
     if rounded != 0.0 && rounded.is_finite() && !(1e-4..1e2).contains(&rounded.abs()) {

@@ -1,13 +1,13 @@
-//! Trees as text with lines and indentation, as Prometheus formats them.
+//! Pretty-prints expressions with line breaks and indentation, as Prometheus does.
 
 use crate::ast::{Expr, Kind};
 use crate::print::{Head, Operator, Window};
 use std::fmt::{self, Write};
 
-/// What is longer is broken.
+/// Maximum length of an expression before it is split across lines.
 const LINE_BYTES_MAX: usize = 100;
 
-/// A line that takes no more than fits.
+/// A writer that fails once its contents exceed [`LINE_BYTES_MAX`].
 struct Line(String);
 
 impl Write for Line {
@@ -18,7 +18,7 @@ impl Write for Line {
 }
 
 impl Expr {
-    /// As PromQL for people. Parsing the text gives the same tree again, positions aside.
+    /// Formats the expression as indented PromQL. Parsing the result yields the same tree, apart from spans.
     pub fn pretty(&self) -> String {
         let mut text = String::new();
         self.write_pretty(0, &mut text);
@@ -78,7 +78,7 @@ impl Expr {
 
 #[cfg(test)]
 mod tests {
-    /// Answers of Prometheus's `/api/v1/format_query`.
+    /// The expected texts come from Prometheus's `/api/v1/format_query`.
     #[test]
     fn long_expressions_are_broken_as_prometheus_does_it() {
         let long = r#"very_long_metric_name_total{instance=~"another-long-value.*",job="something-long",zone!="eu"}"#;

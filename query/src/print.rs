@@ -1,11 +1,11 @@
-//! Trees as text that parses to the same tree.
+//! Prints expressions as single-line PromQL that parses back to the same tree.
 
 use crate::ast::*;
 use model::labels::{METRIC_NAME, Quoted, is_legacy_name};
 use std::fmt::{self, Display, Formatter};
 
 impl BinaryOp {
-    /// As it is written.
+    /// Returns the operator's PromQL spelling.
     pub fn symbol(self) -> &'static str {
         use BinaryOp::*;
         match self {
@@ -32,7 +32,7 @@ impl BinaryOp {
 }
 
 impl AggregateOp {
-    /// As it is written.
+    /// Returns the aggregation's PromQL name.
     pub fn name(self) -> &'static str {
         use AggregateOp::*;
         match self {
@@ -63,7 +63,7 @@ impl Display for UnaryOp {
     }
 }
 
-/// In quotes, with an escape for each byte that is not UTF-8.
+/// Writes a quoted string, escaping bytes that are not valid UTF-8.
 fn write_string(f: &mut Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     f.write_str("\"")?;
     for chunk in bytes.utf8_chunks() {
@@ -74,7 +74,7 @@ fn write_string(f: &mut Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     f.write_str("\"")
 }
 
-/// A number as the parser reads it back, bit for bit.
+/// Displays a number so that it parses back to exactly the same value.
 struct Number(f64, Notation);
 
 impl Display for Number {
@@ -95,7 +95,7 @@ impl Display for Number {
     }
 }
 
-/// `(a, b, "c.d")`
+/// Displays a label list: `(a, b, "c.d")`.
 struct Names<'a>(&'a [String]);
 
 impl Display for Names<'_> {
@@ -113,8 +113,8 @@ impl Display for Names<'_> {
     }
 }
 
-/// A duration as Prometheus prints it: `1h30m`. Years and weeks stand for whole ones only, since `90d` says more than
-/// `12w6d`.
+/// Displays a duration as Prometheus does, such as `1h30m`. Years and weeks are used only if they leave no remainder,
+/// since `90d` is clearer than `12w6d`.
 struct Millis(i64);
 
 impl Display for Millis {
@@ -190,7 +190,7 @@ impl VectorSelector {
         let mut matchers = self.matchers.as_slice();
         if let Some(name) = &self.name {
             f.write_str(name)?;
-            // The last matcher is the name that stands before the braces.
+            // Skip the last matcher, which is the name already written before the braces.
             matchers = &matchers[..matchers.len() - 1];
             debug_assert!(self.matchers.last().is_some_and(|m| m.name == METRIC_NAME && m.value == *name));
             if matchers.is_empty() {
@@ -212,7 +212,7 @@ impl VectorSelector {
     }
 }
 
-/// What stands between the sides: `> bool on (a)`
+/// Displays a binary operator with its modifiers: `> bool on (a)`.
 pub(crate) struct Operator<'a>(pub &'a Binary);
 
 impl Display for Operator<'_> {
@@ -244,7 +244,7 @@ impl Display for Operator<'_> {
     }
 }
 
-/// What stands before the parenthesis: `sum by (a) `
+/// Displays an aggregation up to its argument list: `sum by (a) `.
 pub(crate) struct Head<'a>(pub &'a Aggregate);
 
 impl Display for Head<'_> {
@@ -258,7 +258,7 @@ impl Display for Head<'_> {
     }
 }
 
-/// What stands behind the expression: `[1h:5m] offset 1m`
+/// Displays the suffix of a subquery: `[1h:5m] offset 1m`.
 pub(crate) struct Window<'a>(pub &'a Subquery);
 
 impl Display for Window<'_> {
@@ -272,7 +272,7 @@ impl Display for Window<'_> {
     }
 }
 
-/// As PromQL. Parsing the text gives the same tree again, positions aside.
+/// Formats the expression as PromQL. Parsing the result yields the same tree, apart from spans.
 impl Display for Expr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.kind {

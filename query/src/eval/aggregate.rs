@@ -1,8 +1,8 @@
 //! Aggregations.
 //!
-//! `sum`, `avg`, `count`, `min`, `max` and `group` need only a running state for each group and step. They take the
-//! series of a selector or of a rollup as these are computed, on several threads with states of their own that are
-//! merged at the end; no series' column outlives its turn. The others look at all values of a group at one step.
+//! `sum`, `avg`, `count`, `min`, `max`, `group`, `stddev` and `stdvar` need only a running state per group and step.
+//! They consume the series of a selector or rollup as a stream, without keeping each series' column. Each thread has
+//! its own states, which are merged at the end. The other aggregations need all values of a group at each step.
 
 use super::groups::{Groups, Histograms, State, state};
 use super::matching::LabelChoice;
@@ -19,13 +19,13 @@ use crate::number;
 use std::collections::HashMap;
 
 impl Evaluator<'_> {
-    /// An aggregation at all steps.
+    /// Evaluates an aggregation at all steps.
     pub fn aggregate(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<Series>, Error> {
         use AggregateOp::*;
         let choice = LabelChoice::new(&aggregate.grouping, !aggregate.without);
         let mut vector = self.aggregate_by(aggregate, &choice, steps)?;
         if choice.keeps_name() && !matches!(aggregate.op, Topk | Bottomk | Limitk | LimitRatio) {
-            // A name that was asked for stays, though it was to be dropped.
+            // Grouping by `__name__` keeps the name, even if it was marked for removal.
             vector.iter_mut().for_each(|series| series.drop_name = false);
         }
         Ok(vector)
@@ -59,7 +59,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Runs an aggregation that folds one series after the other.
+    /// Runs a streaming aggregation, folding one series at a time into the state `A`.
     fn run<A: State>(
         &self,
         aggregate: &Aggregate,
@@ -78,7 +78,7 @@ impl Evaluator<'_> {
             }
             Kind::Call(call) => {
                 let rollup = self.rollup(call, steps)?;
-                // Series that look the same without their names are an error; only all of them together show it.
+                // Series that collide once their names are dropped are an error, which streaming cannot detect.
                 let rollup =
                     rollup.filter(|r| self.options.delayed_name_removal || !self.names_may_collide(r));
                 let parts = match &rollup {
@@ -116,7 +116,7 @@ impl Evaluator<'_> {
         self.annotations.lock().info(aggregate.expr.span, text);
     }
 
-    /// The parameter at all steps.
+    /// Evaluates the aggregation's parameter at all steps.
     fn parameter(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<f64>, Error> {
         match &aggregate.param {
             Some(param) => self.eval_scalar(param, steps),
@@ -124,7 +124,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The series of each group, by index, in order of appearance.
+    /// Returns the series indexes of each group, in order of first appearance.
     fn members(&self, vector: &[Series], choice: &LabelChoice) -> Vec<Vec<usize>> {
         let mut index: HashMap<Vec<u8>, usize> = HashMap::new();
         let mut members: Vec<Vec<usize>> = Vec::new();
@@ -180,7 +180,7 @@ impl Evaluator<'_> {
         Ok(output)
     }
 
-    /// `topk`, `bottomk`, `limitk`: some series of each group, with all their labels.
+    /// Evaluates `topk`, `bottomk` or `limitk`. The selected series keep all their labels.
     fn select_k(
         &self,
         aggregate: &Aggregate,
@@ -206,7 +206,7 @@ impl Evaluator<'_> {
             self.ignored_histograms(aggregate);
             vector.iter_mut().for_each(|s| s.column.histograms.clear());
         }
-        // Of equal values the first ones are taken, so that the answer does not depend on the order of the source.
+        // Ties go to the earlier series, so sort by labels to make the result independent of the source's order.
         if steps.count > 1 || !is_ordered(&aggregate.expr) {
             vector.sort_by(|a, b| a.labels.cmp(&b.labels));
         }
@@ -229,7 +229,7 @@ impl Evaluator<'_> {
                         let value = |i: usize| vector[i].column.floats[step];
                         compare(value(*a), value(*b), descending).then(a.cmp(b))
                     };
-                    // Only the chosen ones need an order.
+                    // Only the selected `k` series need sorting.
                     if (1..order.len()).contains(&k) {
                         order.select_nth_unstable_by(k - 1, rank);
                     }
@@ -253,7 +253,7 @@ impl Evaluator<'_> {
         Ok(vector)
     }
 
-    /// Keeps a share of the series, always the same ones.
+    /// Evaluates `limit_ratio`: keeps a fraction of the series, chosen deterministically by a hash of their labels.
     fn limit_ratio(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<Series>, Error> {
         let ratios = self.parameter(aggregate, steps)?;
         if ratios.iter().any(|r| r.is_nan()) {

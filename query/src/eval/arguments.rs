@@ -5,49 +5,46 @@ use crate::ast::{Call, Expr, Extension, Kind};
 use crate::engine::Error;
 use model::Labels;
 
-/// The arguments of one call at all steps. Each is evaluated when the function asks for it.
+/// The arguments of a function call. Each is evaluated on demand, at all steps.
 #[derive(Clone, Copy)]
 pub struct Arguments<'a> {
-    /// Evaluates them.
     pub evaluator: &'a Evaluator<'a>,
-    /// The call.
     pub call: &'a Call,
-    /// The steps.
     pub steps: Steps,
 }
 
 impl<'a> Arguments<'a> {
-    /// How many were given.
+    /// Returns the number of arguments given.
     pub fn count(&self) -> usize {
         self.call.args.len()
     }
 
-    /// The argument as it was written.
+    /// Returns the unevaluated argument at `index`.
     pub fn expr(&self, index: usize) -> &'a Expr {
         &self.call.args[index]
     }
 
-    /// The value of an instant vector.
+    /// Evaluates the argument at `index` as an instant vector.
     pub fn vector(&self, index: usize) -> Result<Vec<Series>, Error> {
         self.evaluator.eval_vector(self.expr(index), self.steps)
     }
 
-    /// The value of a scalar.
+    /// Evaluates the argument at `index` as a scalar.
     pub fn scalar(&self, index: usize) -> Result<Vec<f64>, Error> {
         self.evaluator.eval_scalar(self.expr(index), self.steps)
     }
 
-    /// A string.
+    /// Evaluates the argument at `index` as a string.
     pub fn string(&self, index: usize) -> Result<String, Error> {
         self.evaluator.eval_string(self.expr(index))
     }
 
-    /// All strings from one argument on.
+    /// Evaluates all arguments from index `from` onward as strings.
     pub fn strings(&self, from: usize) -> Result<Vec<String>, Error> {
         (from..self.count()).map(|index| self.string(index)).collect()
     }
 
-    /// The modifier of the range selector among the arguments.
+    /// Returns the `anchored` or `smoothed` modifier of the range selector argument, if any.
     pub fn extension(&self) -> Extension {
         let of_range = |arg| match &bare(arg).kind {
             Kind::Matrix(matrix) => Some(matrix.selector.extension),
@@ -56,7 +53,7 @@ impl<'a> Arguments<'a> {
         self.call.args.iter().find_map(of_range).unwrap_or_default()
     }
 
-    /// One series without labels.
+    /// Builds a series without labels from `floats`, and charges it to the budget.
     pub fn alone(&self, floats: Vec<f64>) -> Result<Series, Error> {
         let held = self.evaluator.budget.hold(floats.len())?;
         let column = Column { floats, histograms: Vec::new(), held };

@@ -1,8 +1,8 @@
 //! Binary operations.
 //!
-//! Series of both sides are put together by the labels that count, once for the whole range. Within such a group the
-//! steps decide: series with a value at the same step are matched. Nearly always a group has one series on either side, and then it is two columns
-//! against each other.
+//! The series of both operands are grouped by their matching labels, once for the whole range. Within a group, series
+//! match at each step where both have a value. Almost every group has exactly one series per side, which reduces to
+//! an element-wise operation on two columns.
 
 use super::histograms::{self, Unfit};
 use super::matching::LabelChoice;
@@ -13,7 +13,7 @@ use crate::engine::{Error, Point};
 use model::Labels;
 use std::collections::HashMap;
 
-/// The result of an operator on two floats: a value, or nothing when a comparison does not hold.
+/// Applies an operator to two floats. Returns `None` if a comparison is false.
 #[inline]
 fn apply(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
     use BinaryOp::*;
@@ -36,7 +36,7 @@ fn apply(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
     }
 }
 
-/// One operator with its `bool`.
+/// A binary operator and its `bool` modifier.
 #[derive(Clone, Copy)]
 struct Operator {
     op: BinaryOp,
@@ -50,14 +50,14 @@ impl Operator {
         if self.returns_bool { Some(f64::from(u8::from(value.is_some()))) } else { value }
     }
 
-    /// Whether the value means something else than the operand's, so that its name no longer fits.
+    /// Returns whether the operation drops the metric name.
     fn drops_name(self) -> bool {
         self.returns_bool || self.op.is_arithmetic()
     }
 }
 
 impl Evaluator<'_> {
-    /// A binary operation at all steps.
+    /// Evaluates a binary operation at all steps.
     pub fn binary(&self, binary: &Binary, span: Span, steps: Steps) -> Result<Value, Error> {
         let operator = Operator { op: binary.op, returns_bool: binary.return_bool };
         let lhs = self.eval(&binary.lhs, steps)?;
@@ -100,7 +100,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The result for two samples of which at least one is a histogram.
+    /// Applies the operator to two samples that may be histograms. Incompatible operands yield an annotation.
     fn apply_to_histograms(&self, operator: Operator, span: Span, a: &Point, b: &Point) -> Option<Point> {
         let op = operator.op;
         let mut notes = Notes::default();
@@ -156,7 +156,7 @@ impl Evaluator<'_> {
                     operator.apply(*value, *scalar)
                 };
                 *value = match result {
-                    // A filter keeps the vector's value, whichever side it stands on.
+                    // A filtering comparison keeps the vector's value, even if the vector is the right operand.
                     Some(_) if op.is_comparison() && !operator.returns_bool => *value,
                     Some(result) => result,
                     None => ABSENT,
@@ -189,7 +189,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<Series>, Error> {
         let choice = LabelChoice::of(matching);
         let mut key = Vec::new();
-        // Which steps of each key are there on the side that decides.
+        // For each match key, the steps with a value on the filtering side (left for `or`, otherwise right).
         let mut present: HashMap<Vec<u8>, Vec<bool>> = HashMap::new();
         let (deciding, filtered) = if op == BinaryOp::Or { (&lhs, &mut rhs) } else { (&rhs, &mut lhs) };
         for series in deciding {
@@ -215,7 +215,7 @@ impl Evaluator<'_> {
         super::output::merge_same(lhs)
     }
 
-    /// Arithmetic and comparisons between two vectors.
+    /// Evaluates an arithmetic or comparison operator between two vectors.
     fn match_vectors(
         &self,
         operator: Operator,
@@ -227,7 +227,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<Series>, Error> {
         let swapped = matching.cardinality == Cardinality::OneToMany;
         let (many, one) = if swapped { (&rhs, &lhs) } else { (&lhs, &rhs) };
-        // Prometheus swaps the sides of `group_right`, but not their fill values: `fill_left` always fills the many.
+        // For `group_right`, Prometheus swaps the sides but not the fill values: `fill_left` fills the "many" side.
         let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
         let choice = LabelChoice::of(matching);
         let mut index: HashMap<Vec<u8>, usize> = HashMap::new();
@@ -240,7 +240,7 @@ impl Evaluator<'_> {
             choice.key(&series.1.labels, |_| false, &mut key);
             let group = match index.get(&key) {
                 Some(group) => *group,
-                // A lonely series of the many can only meet a filled one.
+                // A "many" series without a partner can match only a fill value.
                 None if !side && fill_one.is_none() => continue,
                 None => {
                     index.insert(key.clone(), groups.len());
@@ -272,7 +272,7 @@ impl Evaluator<'_> {
         }
         let mut output = run.output.finish();
         if steps.count == 1 {
-            // The result has the order of the many.
+            // The result keeps the order of the "many" side.
             let mut rows: Vec<(usize, Series)> = run.sources.into_iter().zip(output).collect();
             rows.sort_by_key(|(source, _)| *source);
             output = rows.into_iter().map(|(_, series)| series).collect();
@@ -281,7 +281,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Steps at which anything is matched at all: both sides have something, or one is filled.
+/// Returns for each step whether a match is possible: both sides have a value, or a fill value is set.
 fn active_steps(many: &[Series], one: &[Series], fills: bool, count: usize) -> Vec<bool> {
     if fills {
         return vec![true; count];
@@ -305,14 +305,14 @@ fn active_steps(many: &[Series], one: &[Series], fills: bool, count: usize) -> V
     any(many).into_iter().zip(any(one)).map(|(a, b)| a && b).collect()
 }
 
-/// Series that share the labels that count.
+/// Indexes of the series on each side that have the same matching labels.
 #[derive(Default)]
 struct MatchGroup {
     one: Vec<usize>,
     many: Vec<usize>,
 }
 
-/// A matching under way. "Many" is the left side unless `group_right` swaps them.
+/// The state of a vector matching operation. The "many" side is the left operand, except with `group_right`.
 struct Matcher<'a> {
     evaluator: &'a Evaluator<'a>,
     operator: Operator,
@@ -325,12 +325,12 @@ struct Matcher<'a> {
     fill_one: Option<f64>,
     active: Vec<bool>,
     output: Output,
-    /// Which of the many each series of the output was made for first; filled gaps come last.
+    /// For each output series, the index of the first "many" series that produced it. `usize::MAX` for a fill value.
     sources: Vec<usize>,
     choice: &'a LabelChoice<'a>,
 }
 
-/// A side of one match: a series, or a filled gap.
+/// One operand of a match: the index of a series, or the fill value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Side {
     Series(usize),
@@ -360,7 +360,7 @@ impl Matcher<'_> {
                     (None, None) => continue,
                 };
                 if one_to_one && is_second {
-                    // Also where a comparison holds for one of them only, so that no answer depends on the values.
+                    // Fail even if a comparison would filter out one match, so that the error is independent of values.
                     return fail(
                         "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)",
                     );
@@ -374,7 +374,7 @@ impl Matcher<'_> {
         Ok(())
     }
 
-    /// Applies the operator to one sample of either side.
+    /// Applies the operator to one sample from each side and stores the result.
     fn pair(
         &mut self,
         number: usize,
@@ -424,7 +424,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// The labels of a result, and whether its name is still to be dropped.
+    /// Returns the labels of a result series, and whether its name must be dropped later.
     fn labels(&self, many: Side, one: Side) -> (Labels, bool) {
         let choice = self.choice;
         let (base, drop_name) = match (many, one) {
@@ -448,7 +448,7 @@ impl Matcher<'_> {
         (labels, self.operator.returns_bool || drop_name && !renamed)
     }
 
-    /// Two series where only one may be.
+    /// Returns the error for two series of the "one" side in the same match group.
     fn duplicate(&self, first: usize, second: usize) -> Result<(), Error> {
         let side = if self.swapped { "left" } else { "right" };
         let group = self.choice.labels(&self.one[first].labels);
@@ -462,7 +462,7 @@ impl Matcher<'_> {
     }
 }
 
-/// Labels as Prometheus's Go type prints them: all in braces, the name as `__name__`.
+/// Formats labels like Prometheus's Go `Labels` type: all inside the braces, including `__name__`.
 struct Braced<'a>(&'a Labels);
 
 impl std::fmt::Display for Braced<'_> {

@@ -1,10 +1,10 @@
-//! The query's budget: how many samples it has read and how many it holds.
+//! Per-query accounting of the samples read and the samples held in memory.
 
 use model::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Counts samples against a limit, for all threads of one query.
+/// Enforces the limit on samples held in memory. Shared by all threads of one query.
 #[derive(Debug, Default)]
 pub struct Budget {
     held: AtomicU64,
@@ -14,22 +14,21 @@ pub struct Budget {
     max: u64,
 }
 
-/// What a query has decoded.
+/// The amount of data that a query has decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// How many samples.
     pub samples: u64,
-    /// What they take in memory.
+    /// In-memory size of the decoded samples.
     pub bytes: u64,
 }
 
 impl Budget {
-    /// A budget of `max` samples held at one time.
+    /// Creates a budget that allows `max` samples in memory at once.
     pub fn new(max: u64) -> Arc<Budget> {
         Arc::new(Budget { max, ..Budget::default() })
     }
 
-    /// Takes room for `samples` until the returned value is dropped.
+    /// Reserves `samples` until the returned guard is dropped. Fails if that exceeds the limit.
     pub fn hold(self: &Arc<Budget>, samples: usize) -> Result<Held, Error> {
         let samples = samples as u64;
         let now = self.held.fetch_add(samples, Relaxed) + samples;
@@ -46,29 +45,29 @@ impl Budget {
         Ok(held)
     }
 
-    /// Counts samples that were decoded, and what they take in memory.
+    /// Records decoded samples and their in-memory size.
     pub fn count_read(&self, samples: usize, bytes: usize) {
         self.samples.fetch_add(samples as u64, Relaxed);
         self.bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// What was decoded so far.
+    /// Returns the totals decoded so far.
     pub fn read(&self) -> Read {
         Read { samples: self.samples.load(Relaxed), bytes: self.bytes.load(Relaxed) }
     }
 
-    /// The most samples held at one time so far.
+    /// Returns the peak number of samples held so far.
     pub fn peak(&self) -> u64 {
         self.peak.load(Relaxed)
     }
 }
 
-/// A share of a budget; dropping it gives it back.
+/// A reservation in a [`Budget`], released on drop.
 #[derive(Debug, Default)]
 pub struct Held(Option<(Arc<Budget>, u64)>);
 
 impl Held {
-    /// Takes over another share of the same budget.
+    /// Absorbs another reservation from the same budget.
     pub fn join(&mut self, mut other: Held) {
         match (&mut self.0, other.0.take()) {
             (Some((_, mine)), Some((_, theirs))) => *mine += theirs,

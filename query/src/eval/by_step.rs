@@ -1,9 +1,9 @@
-//! How many samples each step of a query added to those before it.
+//! Per-step statistics: the number of samples that a query first needs at each step.
 
 use super::Steps;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Samples by step, counted by all threads of one query.
+/// Sample counts per step, shared by all threads of one query.
 #[derive(Debug)]
 pub struct ByStep {
     steps: Steps,
@@ -11,12 +11,12 @@ pub struct ByStep {
 }
 
 impl ByStep {
-    /// Nothing yet.
     pub fn new(steps: Steps) -> ByStep {
         ByStep { steps, counts: (0..steps.count).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    /// Counts samples with these timestamps, each at the first step that needs it. The last step needs them up to `end`, which an offset moves.
+    /// Counts each timestamp at the first step that needs it. `end` is the latest time that the last step reads, which
+    /// an offset can shift away from the query's end.
     pub fn count(&self, timestamps: impl Iterator<Item = i64>, end: i64) {
         let first = end.saturating_sub(self.steps.end()).saturating_add(self.steps.start);
         let step = self.steps.step.unsigned_abs().max(1);
@@ -29,7 +29,7 @@ impl ByStep {
         }
     }
 
-    /// The time of each step, and what was counted there.
+    /// Returns the timestamp and sample count of each step.
     pub fn finish(self) -> Vec<(i64, u64)> {
         self.steps.iter().zip(self.counts.into_iter().map(AtomicU64::into_inner)).collect()
     }

@@ -6,7 +6,7 @@ use crate::engine::Error;
 use crate::functions::{Order, Run};
 
 impl Evaluator<'_> {
-    /// A function call at all steps.
+    /// Evaluates a function call at all steps.
     pub fn call(&self, call: &Call, span: Span, steps: Steps) -> Result<Value, Error> {
         let args = Arguments { evaluator: self, call, steps };
         if call.function.order == Order::Given && steps.count > 1 {

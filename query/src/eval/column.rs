@@ -1,8 +1,8 @@
-//! What expressions evaluate to while a query runs: columns with one slot a step.
+//! Intermediate values of a query: columns with one slot per step.
 //!
-//! A slot without a float holds the stale marker. No operation on numbers can produce that (it is a signalling NaN) and
-//! no selector lets it through, so a column is one plain `Vec<f64>` and needs no mask beside it. Native histograms are
-//! rare; they lie beside the floats, sparse, in the order of steps. A step never has both.
+//! A slot without a float holds the stale marker. Arithmetic cannot produce that value (it is a signalling NaN) and
+//! selectors never return it as a sample, so a column is a plain `Vec<f64>` with no validity mask. Native histograms
+//! are rare, so they are stored in a separate sparse list sorted by step. A step never has both kinds of value.
 
 use super::budget::Held;
 use crate::engine::Point;
@@ -10,47 +10,46 @@ use model::Labels;
 use model::histogram::FloatHistogram;
 use std::sync::Arc;
 
-/// A slot without a float.
+/// The marker for a slot without a float.
 pub const ABSENT: f64 = f64::from_bits(model::value::STALE_NAN_BITS);
 
-/// Whether a slot has no float.
+/// Returns whether `value` is [`ABSENT`], comparing bits.
 #[inline]
 pub fn is_absent(value: f64) -> bool {
     value.to_bits() == model::value::STALE_NAN_BITS
 }
 
-/// The times at which something is evaluated: `start`, `start + step`, …
+/// Evenly spaced evaluation timestamps: `start`, `start + step`, …
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steps {
-    /// The first, in milliseconds.
+    /// Timestamp of the first step, in milliseconds.
     pub start: i64,
-    /// Distance in milliseconds.
+    /// Interval between steps, in milliseconds.
     pub step: i64,
-    /// How many.
     pub count: usize,
 }
 
 impl Steps {
-    /// One moment.
+    /// Returns a single step at time `at`.
     pub fn once(at: i64) -> Steps {
         Steps { start: at, step: 1, count: 1 }
     }
 
-    /// The time of step `index`.
+    /// Returns the timestamp of step `index`.
     #[inline]
     pub fn at(&self, index: usize) -> i64 {
         self.start.saturating_add(self.step * index as i64)
     }
 
-    /// The last time.
+    /// Returns the timestamp of the last step.
     pub fn end(&self) -> i64 {
         self.at(self.count.saturating_sub(1))
     }
 
-    /// How many steps lie before `t`.
+    /// Returns the number of steps earlier than `t`.
     pub fn before(&self, t: i64) -> usize {
         let distance = t.saturating_sub(self.start).max(0) as u64;
-        // With `@` all steps are at one time.
+        // With `@`, the interval is 0 and all steps have the same timestamp.
         let steps = match self.step as u64 {
             0 if distance == 0 => 0,
             0 => u64::MAX,
@@ -59,7 +58,7 @@ impl Steps {
         usize::try_from(steps).map_or(self.count, |steps| steps.min(self.count))
     }
 
-    /// All times.
+    /// Iterates over the timestamps of all steps.
     pub fn iter(&self) -> impl Iterator<Item = i64> + use<> {
         let steps = *self;
         (0..steps.count).map(move |i| steps.at(i))
@@ -69,38 +68,37 @@ impl Steps {
 /// The values of one series at all steps.
 #[derive(Debug, Default)]
 pub struct Column {
-    /// One slot a step, [`ABSENT`] where there is no float.
+    /// One slot per step, [`ABSENT`] where there is no float.
     pub floats: Vec<f64>,
-    /// Steps that have a native histogram, ascending.
+    /// Native histograms with their step indexes, in ascending step order.
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
-    /// Its share of the query's budget.
+    /// The column's reservation in the query's budget.
     pub held: Held,
 }
 
 impl Column {
-    /// An empty column that costs nothing of the budget yet.
+    /// Creates an empty column that is not yet charged to the budget.
     pub fn absent(steps: usize) -> Column {
         Column { floats: vec![ABSENT; steps], ..Column::default() }
     }
 
-    /// Makes every slot empty.
+    /// Resets the column to `steps` empty slots.
     pub fn reset(&mut self, steps: usize) {
         self.floats.clear();
         self.floats.resize(steps, ABSENT);
         self.histograms.clear();
     }
 
-    /// Whether no step has a value.
+    /// Returns whether no step has a value.
     pub fn is_empty(&self) -> bool {
         self.histograms.is_empty() && self.floats.iter().all(|v| is_absent(*v))
     }
 
-    /// What it takes in memory, in float samples.
+    /// Returns the memory usage, measured in float samples.
     pub fn size(&self) -> usize {
         self.floats.len() + self.histograms.iter().map(|(_, histogram)| histogram.size()).sum::<usize>()
     }
 
-    /// The histogram at `step`.
     pub fn histogram(&self, step: usize) -> Option<&Arc<FloatHistogram>> {
         if self.histograms.is_empty() {
             return None;
@@ -109,13 +107,13 @@ impl Column {
         Some(&self.histograms[at].1)
     }
 
-    /// Whether there is a value at `step`.
+    /// Returns whether there is a float or a histogram at `step`.
     #[inline]
     pub fn has(&self, step: usize) -> bool {
         !is_absent(self.floats[step]) || self.histogram(step).is_some()
     }
 
-    /// The value at `step`.
+    /// Returns the float or histogram at `step`.
     pub fn point(&self, step: usize) -> Option<Point> {
         let float = self.floats[step];
         if !is_absent(float) {
@@ -133,7 +131,7 @@ impl Column {
         }
     }
 
-    /// Keeps only the steps for which `keep` holds.
+    /// Keeps only the steps for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(usize) -> bool) {
         self.histograms.retain(|(step, _)| keep(*step as usize));
         for (step, value) in self.floats.iter_mut().enumerate() {
@@ -143,7 +141,7 @@ impl Column {
         }
     }
 
-    /// Fills the empty slots with the values of `other`; `false` when both have a value at one step.
+    /// Fills the empty slots with the values of `other`. Returns false if both have a value at the same step.
     #[must_use]
     pub fn merge(&mut self, other: &Column) -> bool {
         for step in 0..self.floats.len() {
@@ -159,7 +157,7 @@ impl Column {
         true
     }
 
-    /// The one value of a column of one step, at each of `steps` steps.
+    /// Repeats the value of a single-step column across `steps` steps.
     pub fn spread(&self, steps: usize) -> Column {
         Column {
             floats: vec![self.floats[0]; steps],
@@ -175,31 +173,29 @@ impl Column {
 /// A series of an instant vector, at all steps.
 #[derive(Debug)]
 pub struct Series {
-    /// Its labels; with delayed name removal the name may still be there although it is to be dropped.
+    /// With delayed name removal, the labels may still contain a name that is marked for removal.
     pub labels: Labels,
-    /// Whether the name is to be dropped from the final answer.
+    /// Whether the metric name must be dropped from the final result.
     pub drop_name: bool,
-    /// Its values.
     pub column: Column,
 }
 
-/// What an expression evaluates to at all steps.
+/// The value of an expression at all steps.
 #[derive(Debug)]
 pub enum Value {
-    /// A number a step.
+    /// One number per step.
     Scalar(Vec<f64>),
-    /// Series; those without any value are left out.
+    /// An instant vector. Series without any value are omitted.
     Vector(Vec<Series>),
-    /// A string.
     String(String),
 }
 
-/// The name of a series for a message.
+/// Returns the metric name for use in messages, or an empty string if there is none.
 pub fn metric_name(labels: &Labels) -> &str {
     labels.metric_name().unwrap_or("")
 }
 
-/// Whether a label says what the metric is; these are dropped by operations that change the meaning of the value.
+/// Returns whether `name` is a metadata label. Operations that drop the metric name drop all metadata labels.
 pub fn is_metadata(name: &str) -> bool {
     matches!(name, "__name__" | "__type__" | "__unit__")
 }

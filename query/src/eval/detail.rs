@@ -1,42 +1,42 @@
-//! Which selectors need whole histograms, and which only their totals.
+//! Determines which selectors need full histograms and which need only the count and sum.
 //!
-//! `histogram_count(sum(rate(x[5m])))` asks for no buckets, so none are added up.
+//! For example, `histogram_count(sum(rate(x[5m])))` uses no buckets, so the evaluator skips the bucket arithmetic.
 
 use crate::ast::{BinaryOp, Expr, Kind, Span};
 use std::collections::HashSet;
 
-/// How much of a histogram is asked for.
+/// The parts of a histogram that an expression needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// All of it.
+    /// The full histogram, including buckets.
     #[default]
     Whole,
-    /// Only its count and sum, and whether a counter was reset.
+    /// Only the count, the sum and the counter reset information.
     Totals,
 }
 
-/// What a function asks of the histograms in its arguments.
+/// The [`Detail`] that a function needs from the histograms in its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asks {
-    /// This.
+    /// A fixed level of detail.
     For(Detail),
-    /// What is asked of its result.
+    /// The level of detail needed from the function's result.
     ForTheSame,
 }
 
-/// The selectors of which only totals are asked for.
+/// The spans of the selectors that need only [`Detail::Totals`].
 #[derive(Debug, Default)]
 pub struct TotalsOnly(HashSet<Span>);
 
 impl TotalsOnly {
-    /// Those of a whole query.
+    /// Finds all such selectors in a query.
     pub fn of(expr: &Expr) -> TotalsOnly {
         let mut found = TotalsOnly::default();
         found.visit(expr, Detail::Whole);
         found
     }
 
-    /// What is asked of the selector at `span`.
+    /// Returns the detail needed from the selector at `span`.
     pub fn detail(&self, span: Span) -> Detail {
         if self.0.contains(&span) { Detail::Totals } else { Detail::Whole }
     }
@@ -56,7 +56,7 @@ impl TotalsOnly {
                 Asks::For(detail) => detail,
                 Asks::ForTheSame => asked,
             },
-            // A subquery compares histograms that are not neighbours, which takes their buckets.
+            // Reset detection in a subquery compares non-adjacent histograms, which requires their buckets.
             Kind::Binary(_) | Kind::Subquery(_) | Kind::Number(..) | Kind::String(_) => Detail::Whole,
         };
         expr.children().into_iter().for_each(|child| self.visit(child, below));

@@ -1,4 +1,4 @@
-//! What each part of a query cost.
+//! Query explanation: measures the cost of each subexpression.
 
 use super::Evaluator;
 use super::budget::Read;
@@ -7,47 +7,48 @@ use crate::engine::Error;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// A part of a query that was evaluated, with the parts inside it.
+/// The cost of an evaluated subexpression, with a child node for each of its own subexpressions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlanNode {
-    /// The expression as it was written.
+    /// The source text of the expression.
     pub text: String,
-    /// How long it took, with the parts inside.
+    /// Evaluation time, including children.
     pub time: Duration,
-    /// Series that it gave; for a selector whose series are used up as they are read, those that it found.
+    /// Number of series returned, or consumed if they were streamed into an aggregation.
     pub series: usize,
-    /// Samples that it read, with the parts inside.
+    /// Number of samples read, including children.
     pub samples: u64,
-    /// What these took in memory.
+    /// In-memory size of the samples read.
     pub bytes: u64,
-    /// The parts inside, in the order in which they were evaluated.
+    /// The children, in evaluation order.
     pub parts: Vec<PlanNode>,
 }
 
-/// The parts under way, the outermost first. Parts are evaluated one after the other; only the series of one are spread over threads.
+/// The stack of subexpressions being evaluated, outermost first. One stack suffices because subexpressions run
+/// sequentially; only the series within a subexpression are processed in parallel.
 #[derive(Debug)]
 pub struct Trace(Mutex<Vec<PlanNode>>);
 
 impl Default for Trace {
     fn default() -> Trace {
-        // What the whole query is put into.
+        // A placeholder parent for the query's root node.
         Trace(Mutex::new(vec![PlanNode::default()]))
     }
 }
 
 impl Trace {
-    /// The whole query, once it has ended.
+    /// Returns the root node. Call this after the query has finished.
     pub fn finish(self) -> Option<PlanNode> {
         self.0.into_inner().pop()?.parts.pop()
     }
 }
 
-/// When a part began, and what was read before it.
+/// The start time of a subexpression and the read totals at that time.
 pub struct Began(Instant, Read);
 
-/// Apart from `explained`, nothing here may take the stack while the parts inside are evaluated: queries are nested deeply.
+/// Queries nest deeply, so only `explained` may keep a stack frame while subexpressions are evaluated.
 impl Evaluator<'_> {
-    /// Evaluates the part at `span`, and remembers what it cost if that is wanted. `series` says how many it gave.
+    /// Runs `evaluate` and, if tracing is enabled, records its cost for `span`. `series` counts the result's series.
     pub fn explained<T>(
         &self,
         span: Span,
@@ -60,14 +61,14 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// Begins a part, if it is wanted what parts cost.
+    /// Starts measuring a subexpression. Returns `None` if tracing is disabled.
     pub fn begin_part(&self) -> Option<Began> {
         let Trace(parts) = self.trace.as_ref()?;
         parts.lock().push(PlanNode::default());
         Some(Began(Instant::now(), self.budget.read()))
     }
 
-    /// Ends the part that began last and gave so many series. After an error there is no answer to show parts in.
+    /// Finishes measuring the innermost subexpression. Not needed after an error, because the trace is then discarded.
     pub fn end_part(&self, began: Option<Began>, span: Span, series: usize) {
         let (Some(Trace(parts)), Some(Began(began, before))) = (&self.trace, began) else { return };
         let read = self.budget.read();

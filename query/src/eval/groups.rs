@@ -1,4 +1,4 @@
-//! Running states of aggregations: a group for each set of retained labels, a slot for each step.
+//! Running state of aggregations: one group per set of grouping labels, with one slot per step.
 
 use super::budget::{Budget, Held};
 use super::matching::LabelChoice;
@@ -12,31 +12,27 @@ use model::histogram::FloatHistogram;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What an aggregation does with native histograms.
+/// The way an aggregation handles native histograms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Histograms {
-    /// Leaves them out and says so.
+    /// Skips them and adds an info annotation.
     Ignored,
-    /// Takes them like any value.
+    /// Counts them like any other value.
     Counted,
-    /// Adds them up, for a sum or a mean. There is none of floats and histograms together.
+    /// Adds them up for a sum or a mean. A group that mixes floats and histograms has no result.
     Summed {
-        /// Which of the two.
         is_mean: bool,
     },
 }
 
-/// What one group holds at one step.
+/// The accumulator of one group at one step.
 pub trait State: Copy + Send {
-    /// What becomes of histograms.
     const HISTOGRAMS: Histograms;
-    /// After the first value.
+    /// Creates the state from the first value.
     fn first(value: f64) -> Self;
-    /// After one more.
     fn add(&mut self, value: f64);
-    /// After those that another thread gathered.
+    /// Merges in the state accumulated by another thread.
     fn merge(&mut self, other: Self);
-    /// The result.
     fn finish(self) -> f64;
 }
 
@@ -44,23 +40,22 @@ struct Group<A> {
     labels: Labels,
     drop_name: bool,
     slots: Vec<Option<A>>,
-    /// What histograms add up to at each step; empty as long as there is none.
+    /// The histogram sum at each step. Empty until the first histogram is added.
     histograms: Vec<Option<Box<HistogramSum>>>,
     held: Held,
 }
 
-/// All groups that one thread has met.
+/// The groups accumulated by one thread.
 pub struct Groups<'a, A> {
     choice: &'a LabelChoice<'a>,
-    /// Whether names that are to be dropped count as dropped already.
+    /// Whether names marked for removal are dropped immediately, that is, delayed name removal is off.
     eager: bool,
     budget: &'a Arc<Budget>,
     steps: usize,
     /// Whether `__type__` or `__unit__` was dropped from a series.
     pub metadata_dropped: bool,
-    /// Whether there was a histogram.
     pub histograms_seen: bool,
-    /// How many series were taken.
+    /// Number of series consumed.
     pub series: usize,
     key: Vec<u8>,
     index: HashMap<Box<[u8]>, usize>,
@@ -68,7 +63,6 @@ pub struct Groups<'a, A> {
 }
 
 impl<'a, A: State> Groups<'a, A> {
-    /// None yet.
     pub fn new(choice: &'a LabelChoice<'a>, eager: bool, budget: &'a Arc<Budget>, steps: usize) -> Self {
         Groups {
             choice,
@@ -84,7 +78,7 @@ impl<'a, A: State> Groups<'a, A> {
         }
     }
 
-    /// Takes what another thread gathered.
+    /// Merges in the groups accumulated by another thread.
     pub fn merge(&mut self, other: Self) {
         self.histograms_seen |= other.histograms_seen;
         for group in other.groups {
@@ -119,7 +113,7 @@ impl<'a, A: State> Groups<'a, A> {
         }
     }
 
-    /// The series, and what was noticed while histograms were added up.
+    /// Returns the result series and the notes from summing histograms.
     pub fn finish(self) -> (Vec<Series>, Notes) {
         let mut notes = Notes::default();
         let finish = |group: Group<A>| {
@@ -217,7 +211,7 @@ impl<A: State> Collector for Groups<'_, A> {
     }
 }
 
-/// The states, by aggregation.
+/// The accumulator of each aggregation operator.
 pub mod state {
     use super::{Histograms, State};
     use crate::functions::math;
@@ -382,7 +376,7 @@ pub mod state {
         const HISTOGRAMS: Histograms = Histograms::Ignored;
 
         fn first(value: f64) -> Self {
-            // The distance of an infinity from itself is not a number.
+            // For an infinite value, the distance from the mean is Inf - Inf, which is NaN.
             let squares = if value.is_finite() { 0.0 } else { f64::NAN };
             Variance { count: 1.0, mean: value, squares }
         }

@@ -6,16 +6,16 @@ use crate::engine::Point;
 use model::histogram::{Combined, FloatHistogram, Incompatible, KeptSide, ResetHint};
 use std::sync::Arc;
 
-/// Why two samples have no result.
+/// The reason why an operator cannot be applied to two samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// The operator makes no sense of such a pair.
+    /// The operator is not defined for the operand types.
     Types,
-    /// One histogram has exponential buckets and the other custom ones.
+    /// One histogram has exponential buckets and the other has custom buckets.
     Layouts,
 }
 
-/// The result; none where a comparison does not hold.
+/// Applies `op` to two samples. Returns `Ok(None)` if a comparison is false.
 pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Option<Point>, Unfit> {
     let changed = |histogram: &Arc<FloatHistogram>, change: &dyn Fn(&mut FloatHistogram)| {
         let mut histogram = FloatHistogram::clone(histogram);

@@ -1,7 +1,7 @@
-//! `info()`: adds the labels of info series (`target_info` and the like) to other series.
+//! `info()`: adds the labels of info series, such as `target_info`, to other series.
 //!
-//! Info series are found by the labels that identify a target. They are looked up at the very time at which the
-//! samples of the first argument were taken, its `@` and `offset` included.
+//! Info series are matched by the labels that identify a target. They are looked up at the same time as the samples of
+//! the first argument, taking its `@` and `offset` modifiers into account.
 
 use super::select::Pick;
 use super::{Arguments, Evaluator, Output, Series, Steps, fail, is_absent};
@@ -11,7 +11,7 @@ use model::labels::METRIC_NAME;
 use model::{Labels, MatchOp, Matcher};
 use std::collections::HashMap;
 
-/// The labels that say which target a series belongs to.
+/// The labels that identify the target of a series.
 const IDENTIFYING: [&str; 2] = ["instance", "job"];
 
 /// The values of the identifying labels.
@@ -21,13 +21,13 @@ fn target(labels: &Labels) -> Target {
     IDENTIFYING.map(|name| labels.get(name).unwrap_or("").to_string())
 }
 
-/// Info series of one metric and target, with the time of the sample at every step.
+/// An info series, with the timestamp in seconds of its latest sample at each step.
 struct InfoSeries {
     labels: Labels,
     times: Vec<f64>,
 }
 
-/// `info(vector, {selector})` at all steps.
+/// Evaluates `info(vector, {selector})` at all steps.
 pub fn info(args: &Arguments) -> Result<Vec<Series>, Error> {
     args.evaluator.info(&args.call.args, args.steps)
 }
@@ -85,7 +85,7 @@ impl Evaluator<'_> {
         Ok(output.finish())
     }
 
-    /// The info series of all targets in `base`.
+    /// Fetches the info series of all targets in `base`.
     fn info_series(
         &self,
         arg: &Expr,
@@ -128,7 +128,7 @@ impl Evaluator<'_> {
         Ok(infos)
     }
 
-    /// The `@` and the offset of the first selector in an expression, subqueries around it included.
+    /// Returns the effective `@` and offset of the first selector in `expr`, including those of enclosing subqueries.
     fn sampled_at(&self, expr: &Expr) -> Result<Option<(Option<At>, i64)>, Error> {
         let first = |children: &mut dyn Iterator<Item = &Expr>| {
             children.map(|child| self.sampled_at(child)).find(|r| !matches!(r, Ok(None))).unwrap_or(Ok(None))
@@ -152,7 +152,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Of the info series of one target, by index: for each metric the one with the newest sample at `step`.
+/// Returns, for each info metric of one target, the index of the series with the newest sample at `step`.
 fn newest_of_each(infos: &[&InfoSeries], step: usize) -> Result<Vec<usize>, Error> {
     let mut newest: Vec<usize> = Vec::new();
     for (i, info) in infos.iter().enumerate().filter(|(_, info)| !is_absent(info.times[step])) {
@@ -176,7 +176,7 @@ fn newest_of_each(infos: &[&InfoSeries], step: usize) -> Result<Vec<usize>, Erro
     Ok(newest)
 }
 
-/// The labels of `base` and those of the info series that it does not have itself.
+/// Returns the labels of `base` plus the info labels that it lacks.
 fn enrich<'a>(
     base: &Labels,
     infos: impl Iterator<Item = &'a Labels>,

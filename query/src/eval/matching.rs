@@ -1,31 +1,31 @@
-//! Which labels decide what belongs together, in binary operations and aggregations.
+//! Label selection for vector matching and aggregation grouping.
 
 use crate::ast::Matching;
 use model::Labels;
 use model::labels::{METRIC_NAME, push};
 
-/// A choice of labels. Its key for a series is a label set in canonical bytes.
+/// The labels selected by `by`, `without`, `on` or `ignoring`. A series' key is their canonical encoding.
 pub struct LabelChoice<'a> {
-    /// Sorted.
+    /// The listed label names, sorted.
     names: Vec<&'a str>,
-    /// Whether these are kept (`by`, `on`) or dropped (`without`, `ignoring`); the metric's name is dropped with them.
+    /// True if `names` are kept (`by`, `on`). False if they and the metric name are dropped (`without`, `ignoring`).
     keep: bool,
 }
 
 impl<'a> LabelChoice<'a> {
-    /// `keep` for `by` and `on`.
+    /// Creates a selection. Set `keep` for `by` and `on`.
     pub fn new(names: &'a [String], keep: bool) -> LabelChoice<'a> {
         let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
         names.sort_unstable();
         LabelChoice { names, keep }
     }
 
-    /// `on` or `ignoring` of a binary operation.
+    /// Creates the selection for the `on` or `ignoring` clause of a binary operation.
     pub fn of(matching: &'a Matching) -> LabelChoice<'a> {
         LabelChoice::new(&matching.labels, matching.on)
     }
 
-    /// Whether the metric's name was asked for.
+    /// Returns whether `by` or `on` lists `__name__`.
     pub fn keeps_name(&self) -> bool {
         self.keep && self.names.contains(&METRIC_NAME)
     }
@@ -35,7 +35,7 @@ impl<'a> LabelChoice<'a> {
         if self.keep { listed } else { !listed && name != METRIC_NAME }
     }
 
-    /// Writes the key of a series. `skip` names labels that count as dropped already.
+    /// Writes the key of a series to `into`, omitting the labels for which `skip` returns true.
     pub fn key(&self, labels: &Labels, skip: impl Fn(&str) -> bool, into: &mut Vec<u8>) {
         into.clear();
         if self.keep && self.names.is_empty() {
@@ -48,7 +48,7 @@ impl<'a> LabelChoice<'a> {
         }
     }
 
-    /// The chosen labels of a series.
+    /// Returns the selected labels of a series.
     pub fn labels(&self, labels: &Labels) -> Labels {
         labels.retain(|name, _| self.takes(name))
     }

@@ -1,12 +1,12 @@
 //! The columnar evaluator.
 //!
-//! An expression is evaluated for all steps of a range at once: every node of the tree is visited one time and yields
-//! [`Value`]s, columns with one slot a step. Range vectors are never built: a rollup function slides a window over the
-//! decoded samples of one series after the other ([`rollup`]), and an aggregation that only needs running sums takes
-//! each series as soon as it is computed ([`aggregate`]). Series are independent, so they are spread over threads
-//! ([`Evaluator::for_each`]); which thread gets which is fixed, so that answers do not depend on timing.
+//! An expression is evaluated for all steps at once: each node is visited once and yields a [`Value`] made of columns
+//! with one slot per step. Range vectors are not materialized. Instead, a range function slides a window over the
+//! decoded samples of one series at a time ([`rollup`]). Aggregations that need only a running state consume each
+//! series as soon as it is computed ([`aggregate`]). Series are processed in parallel ([`Evaluator::for_each`]), with
+//! a fixed assignment to threads so that results do not depend on scheduling.
 //!
-//! Subtrees that are the same at all steps (`@`, literals) are evaluated at one step and spread.
+//! Step-invariant subtrees (`@`, literals) are evaluated once, and the value is copied to all steps.
 
 pub mod aggregate;
 mod arguments;
@@ -52,41 +52,41 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// One query under way.
+/// The state of one running query.
 pub struct Evaluator<'a> {
     pub(crate) source: &'a dyn Source,
-    /// As it was written.
+    /// The query text.
     pub(crate) text: &'a str,
     pub(crate) options: &'a Options,
     pub(crate) params: &'a Params,
-    /// How far back an instant selector looks.
+    /// Lookback delta of instant selectors, in milliseconds.
     pub(crate) lookback: i64,
-    /// The steps of the whole query; `start()`, `end()`, `step()` and `range()` speak of these.
+    /// The steps of the top-level query, which `start()`, `end()`, `step()` and `range()` refer to.
     pub(crate) query: Steps,
-    /// As the caller gave it; 0 for an instant query.
+    /// The requested step in milliseconds, or 0 for an instant query.
     pub(crate) query_step: i64,
     pub(crate) query_end: i64,
     pub(crate) budget: Arc<Budget>,
     pub(crate) annotations: Mutex<Annotations>,
     pub(crate) selected: Mutex<Vec<select::Selected>>,
-    /// Where the cost of each part is remembered, if it is wanted.
+    /// Records the cost of each subexpression, if requested.
     pub(crate) trace: Option<Trace>,
     pub(crate) by_step: Option<ByStep>,
-    /// Selectors of whose histograms no buckets are needed.
+    /// The selectors that do not need histogram buckets.
     pub(crate) totals_only: TotalsOnly,
 }
 
-/// An execution error.
+/// Returns an execution error.
 pub fn fail<T>(text: impl Into<String>) -> Result<T, Error> {
     Err(Error::Execution(text.into()))
 }
 
-/// Two series that would look the same.
+/// Returns the error for two result series with the same label set.
 pub fn same_labelset<T>() -> Result<T, Error> {
     fail("vector cannot contain metrics with the same labelset")
 }
 
-/// The expression inside any parentheses.
+/// Strips enclosing parentheses from an expression.
 pub fn bare(expr: &Expr) -> &Expr {
     let mut expr = expr;
     while let Kind::Paren(inner) = &expr.kind {
@@ -95,7 +95,7 @@ pub fn bare(expr: &Expr) -> &Expr {
     expr
 }
 
-/// Whether the expression has the same value at every step.
+/// Returns whether the expression has the same value at every step.
 fn is_invariant(expr: &Expr) -> bool {
     match &expr.kind {
         Kind::Number(..) | Kind::String(_) => true,
@@ -110,7 +110,7 @@ fn is_invariant(expr: &Expr) -> bool {
 }
 
 impl<'a> Evaluator<'a> {
-    /// The value of `expr` at all `steps`.
+    /// Evaluates `expr` at all `steps`.
     pub fn eval(&self, expr: &Expr, steps: Steps) -> Result<Value, Error> {
         self.check_canceled()?;
         let began = self.begin_part();
@@ -142,7 +142,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The value of an expression that the parser knows to be a vector.
+    /// Evaluates an expression that was type-checked as an instant vector.
     pub fn eval_vector(&self, expr: &Expr, steps: Steps) -> Result<Vec<Series>, Error> {
         match self.eval(expr, steps)? {
             Value::Vector(series) => Ok(series),
@@ -150,7 +150,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The value of an expression that the parser knows to be a scalar.
+    /// Evaluates an expression that was type-checked as a scalar.
     pub fn eval_scalar(&self, expr: &Expr, steps: Steps) -> Result<Vec<f64>, Error> {
         match self.eval(expr, steps)? {
             Value::Scalar(column) => Ok(column),
@@ -158,7 +158,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The text of an expression that the parser knows to be a string; U+FFFD stands for what is not UTF-8.
+    /// Evaluates an expression that was type-checked as a string. Invalid UTF-8 is replaced with U+FFFD.
     pub fn eval_string(&self, expr: &Expr) -> Result<String, Error> {
         match &bare(expr).kind {
             Kind::String(bytes) => Ok(String::from_utf8_lossy(bytes).into_owned()),
@@ -166,7 +166,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// An expression as it was written; a string in it need not be UTF-8.
+    /// Returns the source text of an expression, in which non-UTF-8 string contents are still escaped.
     pub fn written(&self, expr: &Expr) -> &str {
         let span = bare(expr).span;
         self.text.get(span.start as usize..span.end as usize).unwrap_or("")
@@ -205,14 +205,14 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Marks the names of all series as no longer fitting, and settles them.
+    /// Marks the names of all series for removal, then calls [`Self::settle_names`].
     pub fn drop_names(&self, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
         vector.iter_mut().for_each(|series| series.drop_name = true);
         self.settle_names(vector)
     }
 
-    /// Without delayed name removal: takes the names off series that are marked so, and puts together what then looks
-    /// the same.
+    /// Drops the names marked for removal and merges series whose labels become equal. Does nothing with delayed name
+    /// removal.
     pub fn settle_names(&self, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
         if self.options.delayed_name_removal {
             return Ok(vector);
@@ -222,24 +222,24 @@ impl<'a> Evaluator<'a> {
         if unique { Ok(vector) } else { output::merge_same(vector) }
     }
 
-    /// A duration in milliseconds.
+    /// Resolves a duration to milliseconds.
     pub fn millis(&self, duration: &Duration) -> Result<i64, Error> {
         duration.resolve(self.query_step, self.query_end - self.query.start).map_err(Error::Execution)
     }
 
-    /// A duration in milliseconds that must be above zero.
+    /// Resolves a duration to milliseconds, and fails unless it is positive.
     pub fn positive_millis(&self, duration: &Duration) -> Result<i64, Error> {
         duration
             .resolve_positive(self.query_step, self.query_end - self.query.start)
             .map_err(Error::Execution)
     }
 
-    /// An offset in milliseconds.
+    /// Resolves an offset to milliseconds, or 0 if there is none.
     pub fn offset(&self, offset: &Option<Duration>) -> Result<i64, Error> {
         offset.as_ref().map_or(Ok(0), |duration| self.millis(duration))
     }
 
-    /// The moments that a selector looks at: `steps` moved by `@` and `offset`. With `@` they are all the same.
+    /// Returns a selector's evaluation times: `steps` adjusted by `@` and `offset`. With `@`, all times are equal.
     pub fn moments(&self, at: Option<At>, offset: i64, steps: Steps) -> Steps {
         let pinned = at.map(|at| match at {
             At::Timestamp(t) => t,
@@ -252,7 +252,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Fails once the caller gave up.
+    /// Returns an error if the query has been canceled.
     pub fn check_canceled(&self) -> Result<(), Error> {
         match &self.params.cancel {
             Some(cancel) if cancel.load(Relaxed) => Err(Error::Canceled),
@@ -260,8 +260,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Calls `each(state, index)` for all of `0..count`, on several threads when `work` (an estimate, in samples) is
-    /// worth it. Each thread has a contiguous part and a state of its own; the states come back in order.
+    /// Calls `each(state, index)` for every index in `0..count`, in parallel if `work` (an estimate in samples) is
+    /// large enough. Each thread gets a contiguous index range and its own state. Returns the states in index order.
     pub fn for_each<S: Send>(
         &self,
         count: usize,
@@ -269,7 +269,7 @@ impl<'a> Evaluator<'a> {
         state: impl Fn() -> S + Sync,
         each: impl Fn(&mut S, usize) -> Result<(), Error> + Sync,
     ) -> Result<Vec<S>, Error> {
-        /// Below this many samples for each thread, starting it costs more than it saves.
+        /// Minimum number of samples per thread. Below this, spawning a thread costs more than it saves.
         const WORK_PER_THREAD: u64 = 20_000;
         let threads = (work / WORK_PER_THREAD).clamp(1, self.options.threads.max(1) as u64) as usize;
         let threads = threads.min(count.max(1));
@@ -287,7 +287,7 @@ impl<'a> Evaluator<'a> {
         let part = |i: usize| count * i / threads..count * (i + 1) / threads;
         std::thread::scope(|scope| {
             let run = &run;
-            // Where the operating system has no thread left, this one does that part, too.
+            // If a thread cannot be spawned, the current thread processes its range.
             let start = |i| {
                 std::thread::Builder::new().spawn_scoped(scope, move || run(part(i))).map_err(|_| part(i))
             };
@@ -302,7 +302,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// Applies `f(step, value)` to every float; histograms are left out.
+/// Applies `f(step, value)` to every float and drops histograms.
 pub fn map_floats(mut vector: Vec<Series>, f: impl Fn(usize, f64) -> f64) -> Vec<Series> {
     for series in &mut vector {
         series.column.histograms.clear();
@@ -316,7 +316,7 @@ pub fn map_floats(mut vector: Vec<Series>, f: impl Fn(usize, f64) -> f64) -> Vec
     vector
 }
 
-/// Applies `f` to every histogram; floats are left out.
+/// Applies `f` to every histogram and drops floats.
 pub fn map_histograms(mut vector: Vec<Series>, f: impl Fn(&FloatHistogram) -> f64) -> Vec<Series> {
     vector.retain(|series| !series.column.histograms.is_empty());
     for Series { column, .. } in &mut vector {
@@ -328,7 +328,7 @@ pub fn map_histograms(mut vector: Vec<Series>, f: impl Fn(&FloatHistogram) -> f6
     vector
 }
 
-/// Takes the name off a series that is marked so.
+/// Removes the metadata labels of a series if its name is marked for removal.
 pub fn without_metadata(mut series: Series) -> Series {
     if series.drop_name {
         series.labels = series.labels.retain(|name, _| !column::is_metadata(name));
@@ -337,7 +337,7 @@ pub fn without_metadata(mut series: Series) -> Series {
     series
 }
 
-/// Whether dropping names cannot make two series look the same: all have the same metadata labels.
+/// Returns true if dropping names cannot create duplicates: no series is marked, or all are and share their metadata.
 fn can_drop_names(vector: &[Series]) -> bool {
     fn metadata(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
         labels.iter().filter(|(name, _)| column::is_metadata(name))

@@ -1,20 +1,20 @@
-//! The order of the series in the answer of an instant query.
+//! The order of the series in an instant query result.
 //!
-//! `sort` and `topk` give one, and what stands around them keeps it, as in Prometheus. Everything else is sorted by
-//! labels, so that no answer depends on the order of the source. At many steps there is no order.
+//! `sort` and `topk` define an order, and enclosing expressions preserve it, as in Prometheus. All other results,
+//! including all range query results, are sorted by labels so that they do not depend on the order of the source.
 
 use super::Series;
 use crate::ast::{AggregateOp, Binary, BinaryOp, Cardinality, Expr, Kind};
 use crate::functions::Order;
 
-/// Whether the order of the series of `expr` means something.
+/// Returns whether `expr` defines the order of its series.
 pub fn is_ordered(expr: &Expr) -> bool {
     match &expr.kind {
         Kind::Number(..) | Kind::String(_) | Kind::Vector(_) | Kind::Matrix(_) | Kind::Subquery(_) => false,
         Kind::Paren(inner) | Kind::Unary(_, inner) => is_ordered(inner),
         Kind::Binary(binary) => is_binary_ordered(binary),
         Kind::Aggregate(aggregate) => {
-            // Groups come in the order of their first members.
+            // Groups are ordered by their first members.
             matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk) || is_ordered(&aggregate.expr)
         }
         Kind::Call(call) => match call.function.order {
@@ -25,18 +25,18 @@ pub fn is_ordered(expr: &Expr) -> bool {
     }
 }
 
-/// The same for a binary operation.
+/// Returns whether a binary operation defines the order of its series.
 pub fn is_binary_ordered(binary: &Binary) -> bool {
     let cardinality = binary.matching.as_ref().map(|matching| matching.cardinality);
     match (binary.op, cardinality) {
-        // One side is a scalar, which has no order.
+        // `or` keeps the order of both sides. Without matching, one side is a scalar, which is never ordered.
         (BinaryOp::Or, _) | (_, None) => is_ordered(&binary.lhs) || is_ordered(&binary.rhs),
         (_, Some(Cardinality::OneToMany)) => is_ordered(&binary.rhs),
         _ => is_ordered(&binary.lhs),
     }
 }
 
-/// Sorts the value of `expr` by labels if it has no order of its own.
+/// Sorts the result of `expr` by labels unless `expr` defines an order.
 pub fn settle(expr: &Expr, vector: &mut [Series]) {
     if !is_ordered(expr) {
         vector.sort_by(|a, b| a.labels.cmp(&b.labels));

@@ -6,18 +6,17 @@ use model::Labels;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The series of a result under construction, one for each label set.
+/// A builder for a result vector, with one series per label set.
 pub struct Output {
     steps: usize,
     budget: Arc<Budget>,
     index: HashMap<Labels, usize>,
     series: Vec<Series>,
-    /// For each series, its last writer.
+    /// For each series, the `writer` id passed to the last successful [`Output::set`].
     writer: Vec<usize>,
 }
 
 impl Output {
-    /// Nothing yet, for columns of `steps` steps.
     pub fn new(steps: usize, budget: &Arc<Budget>) -> Output {
         Output {
             steps,
@@ -28,7 +27,7 @@ impl Output {
         }
     }
 
-    /// The series with these labels, created when it is not there.
+    /// Returns the index of the series with `labels`, creating the series if necessary.
     pub fn slot(&mut self, labels: Labels, drop_name: bool) -> Result<usize, Error> {
         if let Some(slot) = self.index.get(&labels) {
             return Ok(*slot);
@@ -42,7 +41,8 @@ impl Output {
         Ok(slot)
     }
 
-    /// Sets a value on behalf of `writer`. If there is one already, returns the last writer of this series.
+    /// Sets a value and records the caller-chosen id `writer`. If `step` already has a value, fails with the id of the
+    /// series' last writer.
     pub fn set(&mut self, slot: usize, step: usize, point: Point, writer: usize) -> Result<(), usize> {
         let column = &mut self.series[slot].column;
         if column.has(step) {
@@ -59,7 +59,7 @@ impl Output {
         Ok(())
     }
 
-    /// The series that have a value, in the order in which they were created.
+    /// Returns the non-empty series in creation order.
     pub fn finish(self) -> Vec<Series> {
         let mut series = self.series;
         series.retain(|s| !s.column.is_empty());
@@ -67,7 +67,7 @@ impl Output {
     }
 }
 
-/// Puts together series with the same labels; an error when two have a value at the same step.
+/// Merges series with equal labels. Fails if two of them have a value at the same step.
 pub fn merge_same(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
     let mut index: HashMap<Labels, usize> = HashMap::with_capacity(vector.len());
     let mut merged: Vec<Series> = Vec::with_capacity(vector.len());

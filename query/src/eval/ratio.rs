@@ -1,7 +1,7 @@
-//! Where a series stands between 0 and 1 for `limit_ratio`.
+//! Maps a series to a position between 0 and 1 for `limit_ratio`.
 //!
-//! This is Prometheus's own choice, so that a query keeps the same series there and here: XXH64 over each name and value
-//! behind its length, in one byte or, from 255 on, in `0xff` and three bytes, low first.
+//! The hash is the same as in Prometheus, so both select the same series: XXH64 over the length-prefixed label names
+//! and values. A length below 255 is one byte. Any other length is `0xff` followed by three little-endian bytes.
 
 use model::Labels;
 
@@ -11,12 +11,13 @@ const P3: u64 = 0x1656_67b1_9e37_79f9;
 const P4: u64 = 0x85eb_ca77_c2b2_ae63;
 const P5: u64 = 0x27d4_eb2f_1656_67c5;
 
-/// Whether a series at `place` is among the share `ratio`. A negative ratio takes what `1 + ratio` leaves.
+/// Returns whether `ratio` selects the series at position `place`. A negative ratio selects the complement of
+/// `1 + ratio`.
 pub fn keeps(ratio: f64, place: f64) -> bool {
     if ratio >= 0.0 { place < ratio || ratio >= 1.0 } else { place >= 1.0 + ratio }
 }
 
-/// From 0 to 1. `buffer` is for reuse.
+/// Returns the position of a series, from 0 to 1. `buffer` is scratch space.
 pub fn place(labels: &Labels, buffer: &mut Vec<u8>) -> f64 {
     buffer.clear();
     for text in labels.iter().flat_map(|(name, value)| [name, value]) {

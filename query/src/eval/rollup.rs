@@ -1,7 +1,7 @@
-//! Functions over range vectors: a window slides over the samples of each series.
+//! Rollups: functions over range vectors, evaluated by sliding a window over the samples of each series.
 //!
-//! Both ends of the window only move forward, so a series costs O(samples + steps) besides what the function itself
-//! does; see [`crate::functions::range`].
+//! Both ends of the window only move forward, so a series costs O(samples + steps) plus the cost of the function
+//! itself. See [`crate::functions::range`].
 
 use super::select::{Collect, Collector, estimated_samples};
 use super::{
@@ -15,10 +15,10 @@ use crate::functions::{Argument, FUNCTIONS, Function, Run};
 use model::{Labels, TimeRange};
 use std::ops::Range;
 
-/// A call of a function over a range vector, ready to run.
+/// A prepared call of a function over a range vector.
 pub struct Rollup<'e> {
     source: RangeVector<'e>,
-    /// Where the range vector stands.
+    /// The span of the range vector argument.
     span: Span,
     function: &'static Function,
     factory: Factory,
@@ -29,7 +29,7 @@ enum RangeVector<'e> {
     Subquery(&'e Subquery),
 }
 
-/// Memory that is used for one series after the other.
+/// Scratch buffers reused across series.
 #[derive(Default)]
 struct Buffers {
     read: model::Samples,
@@ -40,17 +40,17 @@ struct Buffers {
 /// The windows of a range vector.
 #[derive(Clone, Copy)]
 struct Windows {
-    /// Where they end.
+    /// The end time of each window.
     ends: Steps,
     width: i64,
     lookback: i64,
     extension: Extension,
-    /// The steps of the query that they belong to.
+    /// The evaluation steps, before `@` and `offset` are applied.
     steps: Steps,
 }
 
 impl<'a> Evaluator<'a> {
-    /// The call as a rollup, if it is one; its other arguments are evaluated.
+    /// Prepares `call` as a rollup, evaluating its other arguments. Returns `None` if it is not a range function.
     pub fn rollup<'e>(&self, call: &'e Call, steps: Steps) -> Result<Option<Rollup<'e>>, Error> {
         match call.function.run {
             Run::Range(function) => self.rollup_with(call, function, steps).map(Some),
@@ -58,7 +58,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// `function` over the range vector among the arguments of `call`.
+    /// Prepares a rollup of `function` over the range vector argument of `call`.
     pub fn rollup_with<'e>(
         &self,
         call: &'e Call,
@@ -75,12 +75,12 @@ impl<'a> Evaluator<'a> {
         Ok(Rollup { source, span: expr.span, function: call.function, factory })
     }
 
-    /// All series of a rollup, with their full labels.
+    /// Evaluates a rollup without dropping metric names.
     pub fn collect_rollup(&self, rollup: &Rollup, steps: Steps) -> Result<Vec<Series>, Error> {
         Ok(Collect::join(self.scan_rollup(rollup, steps, || Collect::new(self))?))
     }
 
-    /// All series of a rollup.
+    /// Evaluates a rollup and drops the marked metric names, unless name removal is delayed.
     pub fn eval_rollup(&self, rollup: &Rollup, steps: Steps) -> Result<Vec<Series>, Error> {
         let series = self.collect_rollup(rollup, steps)?;
         let drops = !self.options.delayed_name_removal && series.iter().any(|s| s.drop_name);
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
         Ok(series)
     }
 
-    /// Whether two series of this rollup may look the same once their names are dropped.
+    /// Returns whether two series of this rollup may have equal labels once their names are dropped.
     pub fn names_may_collide(&self, rollup: &Rollup) -> bool {
         match rollup.source {
             RangeVector::Matrix(matrix) => !matrix
@@ -107,7 +107,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Streams the series of a rollup, with their full labels.
+    /// Streams the series of a rollup into one collector per thread, without dropping metric names.
     pub fn scan_rollup<S: Collector>(
         &self,
         rollup: &Rollup,
@@ -201,12 +201,12 @@ impl<'a> Evaluator<'a> {
         function: &mut dyn Slide,
         column: &mut Column,
     ) -> Result<Notes, Error> {
-        /// Samples that windows may have between two looks at whether the query was cancelled.
+        /// Maximum total number of window samples processed between cancellation checks.
         const UNCHECKED: usize = 1 << 18;
         let mut notes = Notes::default();
         let mut unchecked = 0;
         let (mut floats, mut histograms) = (0..0, 0..0);
-        // The first window may hold hours of samples, and the following ones move by a few.
+        // Use binary search for the first window, which may hold hours of samples. Later windows advance by a few.
         floats.end = samples.floats.times.partition_point(|&t| t <= windows.ends.start);
         function.begin(samples);
         for step in 0..windows.ends.count {
@@ -240,7 +240,7 @@ impl<'a> Evaluator<'a> {
         Ok(notes)
     }
 
-    /// Annotates what was noticed about one series.
+    /// Adds the annotations for one series.
     fn note(&self, rollup: &Rollup, labels: &Labels, notes: &Notes, column: &Column) {
         let name = column::metric_name(labels);
         if !notes.is_empty() {
@@ -256,7 +256,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// A range vector as the answer of an instant query: the samples themselves.
+    /// Evaluates a top-level range vector in an instant query, returning its raw samples.
     pub fn range_vector(&self, expr: &Expr, at: i64) -> Result<Vec<(Labels, Samples)>, Error> {
         let steps = Steps::once(at);
         match range_vector(expr)? {
@@ -305,14 +305,14 @@ impl Rollup<'_> {
 }
 
 impl Windows {
-    /// The time range of all samples that any window may look at.
+    /// Returns the time range that covers the samples of all windows.
     fn samples(&self) -> TimeRange {
         let (before, after) = match self.extension {
             Extension::None => (0, 0),
             Extension::Anchored => (self.lookback, 0),
             Extension::Smoothed => (self.lookback, self.lookback),
         };
-        // The sample just outside tells whether the counter of the next one was reset.
+        // The lower bound is inclusive: a sample just outside the window helps detect a reset in the next sample.
         TimeRange::new(
             self.ends.start.saturating_sub(self.width).saturating_sub(before),
             self.ends.end().saturating_add(after),
@@ -320,7 +320,7 @@ impl Windows {
     }
 }
 
-/// Moves a window over sorted times to what lies in `(start, end]`.
+/// Advances `window` to the indexes of the sorted `times` that lie in `(start, end]`.
 #[inline]
 fn slide(window: &mut Range<usize>, times: &[i64], start: i64, end: i64) {
     while window.end < times.len() && times[window.end] <= end {
@@ -339,7 +339,7 @@ fn range_vector(expr: &Expr) -> Result<RangeVector<'_>, Error> {
     }
 }
 
-/// A column of an inner evaluation as samples.
+/// Converts a subquery's result column to samples.
 fn to_samples(steps: Steps, column: &Column, samples: &mut Samples) {
     samples.clear();
     for (step, value) in column.floats.iter().enumerate() {
@@ -357,7 +357,7 @@ fn looks_like_counter(name: &str) -> bool {
     ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// `anchored` and `smoothed` make sense for few functions.
+/// Fails if `function` does not support the `anchored` or `smoothed` modifier in `extension`.
 fn check_extension(function: &Function, extension: Extension) -> Result<(), Error> {
     let modifier = match extension {
         Extension::None => return Ok(()),

@@ -1,17 +1,16 @@
-//! The samples of one series as functions see them: without stale markers, and histograms ready to compute with.
+//! The samples of one series, prepared for functions: stale markers are removed and histograms are in float form.
 
 use super::Detail;
 use model::histogram::{FloatHistogram, ResetHint};
 use std::sync::Arc;
 
-/// Samples of one kind, in columns sorted by time.
+/// Samples of one value type, in parallel columns sorted by time.
 #[derive(Clone, Debug)]
 pub struct Track<V> {
-    /// Milliseconds.
+    /// Timestamps in milliseconds.
     pub times: Vec<i64>,
     /// Start timestamps in milliseconds, 0 for unset; empty when no sample has one.
     pub starts: Vec<i64>,
-    /// As many as times.
     pub values: Vec<V>,
 }
 
@@ -21,19 +20,17 @@ impl<V> Default for Track<V> {
     }
 }
 
-/// The samples of one series. No two have the same time.
+/// The samples of one series. Timestamps are unique.
 #[derive(Clone, Debug, Default)]
 pub struct Samples {
-    /// The floats.
     pub floats: Track<f64>,
-    /// The native histograms.
     pub histograms: Track<Arc<FloatHistogram>>,
-    /// For each histogram, whether a counter was reset since the one before.
+    /// For each histogram, whether there was a counter reset since the previous histogram.
     pub resets: Vec<bool>,
 }
 
 impl Samples {
-    /// Takes what was read. The memory of what was here before goes back.
+    /// Replaces the contents with the samples in `read`, and hands the old float buffers to `read` for reuse.
     pub fn take(&mut self, read: &mut model::Samples, detail: Detail) {
         std::mem::swap(&mut self.floats.times, &mut read.timestamps);
         std::mem::swap(&mut self.floats.values, &mut read.values);
@@ -52,7 +49,7 @@ impl Samples {
         }
     }
 
-    /// Forgets everything and keeps the memory.
+    /// Removes all samples but keeps the allocations.
     pub fn clear(&mut self) {
         self.floats.times.clear();
         self.floats.starts.clear();
@@ -67,7 +64,7 @@ impl Samples {
         self.resets.clear();
     }
 
-    /// Adds a histogram that a subquery gave. What is known of resets refers to others than the one before.
+    /// Appends a histogram from a subquery. Resets are detected again, since its hint refers to another predecessor.
     pub fn push_computed(&mut self, time: i64, histogram: &Arc<FloatHistogram>) {
         let before = self.histograms.values.last();
         let was_reset = before.is_some_and(|before| histogram.was_reset_since(before));
@@ -81,13 +78,12 @@ impl Samples {
         self.resets.push(was_reset);
     }
 
-    /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
         self.floats.times.is_empty() && self.histograms.times.is_empty()
     }
 }
 
-/// One histogram of those that were read, as far as it is asked for.
+/// Converts the histogram at `index` to float form, with the given level of detail.
 pub fn histogram_at(read: &model::Samples, index: usize, detail: Detail) -> FloatHistogram {
     let mut histogram = FloatHistogram::from(&*read.histograms[index].2);
     let before = index.checked_sub(1).map(|before| &read.histograms[before].2).filter(|h| !h.is_stale());
@@ -97,8 +93,8 @@ pub fn histogram_at(read: &model::Samples, index: usize, detail: Detail) -> Floa
     if detail == Detail::Whole { histogram } else { histogram.totals() }
 }
 
-/// What is known of resets between a histogram and the one before. A reset is told only where buckets are left out, since it
-/// cannot be seen any more.
+/// Returns a histogram's reset hint relative to its predecessor. `Reset` is reported only when the buckets are
+/// omitted, because the reset can then no longer be detected from them.
 fn known(hint: ResetHint, was_reset: Option<bool>, detail: Detail) -> ResetHint {
     match (hint, was_reset) {
         (ResetHint::Gauge, _) => ResetHint::Gauge,
@@ -109,7 +105,7 @@ fn known(hint: ResetHint, was_reset: Option<bool>, detail: Detail) -> ResetHint 
 }
 
 fn drop_stale(floats: &mut Track<f64>) {
-    // Without an early end this compares several values at once.
+    // Unlike `any`, a fold has no early exit and can be vectorized.
     if !floats.values.iter().fold(false, |found, value| found | super::is_absent(*value)) {
         return;
     }

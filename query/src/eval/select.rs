@@ -1,4 +1,4 @@
-//! Instant selectors, and how series are fetched and streamed.
+//! Instant selectors, and the fetching and streaming of series.
 
 use super::samples::histogram_at;
 use super::{ABSENT, Column, Detail, Evaluator, Samples, Series, Steps, Track, is_absent, metric_name};
@@ -11,17 +11,16 @@ use model::{Labels, Matcher, Selection, SeriesSet, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What was fetched, for selectors that occur more than once in a query.
+/// A cached selection, reused when a query repeats the same matchers and time range.
 pub struct Selected {
     matchers: Vec<Matcher>,
     range: TimeRange,
     set: Arc<dyn SeriesSet>,
 }
 
-/// Which side of the sample an instant selector yields.
+/// The field of a sample that an instant selector returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
-    /// The value.
     Value,
     /// The timestamp in seconds.
     Time,
@@ -29,25 +28,24 @@ pub enum Pick {
     Start,
 }
 
-/// Takes series one after the other as they are computed.
+/// Receives series one at a time as they are computed.
 pub trait Collector: Send {
-    /// One series. The column is the caller's scratch; a sink that wants to keep it takes its content.
+    /// Consumes one series. `column` is the caller's scratch buffer; take its contents to keep them.
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error>;
 }
 
-/// Keeps all series.
+/// A collector that keeps all series.
 pub struct Collect<'a> {
     evaluator: &'a Evaluator<'a>,
     series: Vec<Series>,
 }
 
 impl<'a> Collect<'a> {
-    /// Nothing yet.
     pub fn new(evaluator: &'a Evaluator<'a>) -> Collect<'a> {
         Collect { evaluator, series: Vec::new() }
     }
 
-    /// All series of several sinks, in order.
+    /// Concatenates the series of several collectors in order.
     pub fn join(sinks: Vec<Collect<'_>>) -> Vec<Series> {
         let mut sinks = sinks.into_iter().map(|s| s.series);
         let mut all = sinks.next().unwrap_or_default();
@@ -65,11 +63,11 @@ impl Collector for Collect<'_> {
     }
 }
 
-/// A float sample in memory: its time and its value.
+/// In-memory size of a float sample: a timestamp and a value.
 const SAMPLE_BYTES: usize = 16;
 
 impl Evaluator<'_> {
-    /// The series that match and their samples in `range`.
+    /// Returns the series that match `matchers` in `range`. The result is cached for the rest of the query.
     pub fn select(&self, matchers: &[Matcher], range: TimeRange) -> Result<Arc<dyn SeriesSet>, Error> {
         let mut selected = self.selected.lock();
         if let Some(known) = selected.iter().find(|s| s.range == range && s.matchers == matchers) {
@@ -92,7 +90,7 @@ impl Evaluator<'_> {
         Ok(set)
     }
 
-    /// Reads one series into a buffer and counts it.
+    /// Reads the samples of one series into `into`, updates the statistics, and charges them to the budget.
     pub fn read(
         &self,
         set: &dyn SeriesSet,
@@ -111,7 +109,7 @@ impl Evaluator<'_> {
         Ok(self.budget.hold(bytes / SAMPLE_BYTES)?)
     }
 
-    /// An instant selector at all steps.
+    /// Evaluates an instant selector at all steps.
     pub fn instant_selector(
         &self,
         selector: &VectorSelector,
@@ -123,7 +121,7 @@ impl Evaluator<'_> {
         Ok(Collect::join(sinks))
     }
 
-    /// Streams the series of an instant selector.
+    /// Streams the series of an instant selector into one collector per thread.
     pub fn scan_instant<S: Collector>(
         &self,
         selector: &VectorSelector,
@@ -141,7 +139,7 @@ impl Evaluator<'_> {
             }
         };
         let after = if smoothed { self.lookback } else { 0 };
-        // The sample just outside tells whether the counter of the next one was reset.
+        // The lower bound is inclusive: a sample just outside the lookback helps detect a reset in the next sample.
         let range =
             TimeRange::new(moments.start.saturating_sub(self.lookback), moments.end().saturating_add(after));
         let detail = self.totals_only.detail(span);
@@ -174,15 +172,15 @@ impl Evaluator<'_> {
     }
 }
 
-/// How many samples a series may have in the range, only to decide on the number of threads.
+/// Estimates the number of samples per series in `range`. Used only to choose the number of threads.
 pub fn estimated_samples(range: TimeRange) -> u64 {
     const INTERVAL_MS: u64 = 15_000;
     let width = range.max.0.saturating_sub(range.min.0).max(0);
     (width as u64 / INTERVAL_MS).min(1 << 20)
 }
 
-/// Fills `column` with the latest sample in `(t - lookback, t]` of each moment `t`. A stale marker is an empty slot by
-/// its very bits.
+/// Fills `column` with the latest sample in `(t - lookback, t]` for each evaluation time `t`. A stale marker leaves
+/// the slot empty, since it has the same bits as [`ABSENT`].
 fn latest(
     samples: &model::Samples,
     moments: Steps,
@@ -195,7 +193,7 @@ fn latest(
     let mut next = 0;
     let mut histograms = Histograms { samples, detail, next: 0, known: None };
     let Some(TimeRange { min, max }) = span(samples) else { return };
-    // Many series of a long query have samples in a small part of it.
+    // Visit only the steps that can see a sample. In a long query, many series cover a small part of the range.
     for step in moments.before(min.0)..moments.before(max.0.saturating_add(lookback)) {
         let t = moments.at(step);
         while next < times.len() && times[next] <= t {
@@ -233,7 +231,7 @@ fn latest(
     }
 }
 
-/// From the first sample to the last.
+/// Returns the time range from the first sample to the last.
 fn span(samples: &model::Samples) -> Option<TimeRange> {
     let (times, histograms) = (&samples.timestamps, &samples.histograms);
     let first = times.first().into_iter().chain(histograms.first().map(|row| &row.0)).min()?;
@@ -241,17 +239,17 @@ fn span(samples: &model::Samples) -> Option<TimeRange> {
     Some(TimeRange::new(*first, *last))
 }
 
-/// The native histograms of a series, of which only those that are picked are made ready to compute with.
+/// A cursor over the native histograms of a series that converts them to float form on demand.
 struct Histograms<'a> {
     samples: &'a model::Samples,
     detail: Detail,
     next: usize,
-    /// The last one that was picked.
+    /// The most recently converted histogram and its index.
     known: Option<(usize, Arc<FloatHistogram>)>,
 }
 
 impl Histograms<'_> {
-    /// The last one at or before `t`, which only grows.
+    /// Returns the index of the last histogram at or before `t`. `t` must not decrease between calls.
     fn last_at(&mut self, t: i64) -> Option<usize> {
         while self.samples.histograms.get(self.next).is_some_and(|(time, ..)| *time <= t) {
             self.next += 1;
@@ -271,8 +269,8 @@ impl Histograms<'_> {
     }
 }
 
-/// Fills `column` with values interpolated between the samples around each moment; after the last sample its value holds.
-/// Steps are left out where floats and histograms, or histograms of two kinds, are mixed around them.
+/// Fills `column` by interpolating between the samples around each evaluation time, or with the previous value if no
+/// sample follows. Skips a step if the nearby samples mix floats and histograms, or incompatible histograms.
 fn smooth(samples: &Samples, moments: Steps, lookback: i64, column: &mut Column) -> Notes {
     let mut notes = Notes::default();
     let around = |times: &[i64], t: i64| {
@@ -303,7 +301,7 @@ fn smooth(samples: &Samples, moments: Steps, lookback: i64, column: &mut Column)
     notes
 }
 
-/// The level at `t` among the samples `around` it.
+/// Returns the value at `t`, interpolated from the samples in the index range `around`.
 fn level_at<L: Level>(
     track: &Track<L>,
     around: Range<usize>,

@@ -1,12 +1,12 @@
-//! Subqueries: an inner evaluation at steps of its own.
+//! Subqueries, which evaluate an inner expression at their own steps.
 
 use super::{Evaluator, Series, Steps};
 use crate::ast::Subquery;
 use crate::engine::Error;
 
 impl Evaluator<'_> {
-    /// Evaluates the inner expression at all absolute multiples of the subquery's step that any of the left-open
-    /// windows of `width` ending at `ends` covers.
+    /// Evaluates the inner expression at every multiple of the subquery's step in `(ends.start - width, ends.end()]`.
+    /// Returns the inner steps and the resulting series.
     pub fn subquery(
         &self,
         subquery: &Subquery,

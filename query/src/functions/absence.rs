@@ -1,4 +1,4 @@
-//! `absent`, `absent_over_time`: whether there is nothing.
+//! The `absent` and `absent_over_time` functions.
 
 use super::range;
 use crate::ast::Kind;
@@ -7,18 +7,16 @@ use crate::eval::{Arguments, Series, bare};
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
 
-/// `absent`
 pub fn absent(args: &Arguments) -> Result<Vec<Series>, Error> {
     where_nothing_is(args, &args.vector(0)?)
 }
 
-/// `absent_over_time`
 pub fn absent_over_time(args: &Arguments) -> Result<Vec<Series>, Error> {
     let present = args.evaluator.rollup_with(args.call, |_| range::present(), args.steps)?;
     where_nothing_is(args, &args.evaluator.collect_rollup(&present, args.steps)?)
 }
 
-/// 1 where no series has a value, with the labels that the selector demands.
+/// Returns a series with value 1 at each step where `vector` is empty, labeled by the selector's equality matchers.
 fn where_nothing_is(args: &Arguments, vector: &[Series]) -> Result<Vec<Series>, Error> {
     let mut series = args.alone(vec![1.0; args.steps.count])?;
     series.column.retain(|step| !vector.iter().any(|s| s.column.has(step)));
@@ -32,7 +30,7 @@ fn where_nothing_is(args: &Arguments, vector: &[Series]) -> Result<Vec<Series>, 
     };
     let mut given: Vec<&str> = Vec::new();
     for matcher in matchers.iter().filter(|m| m.name != METRIC_NAME) {
-        // As in Prometheus, whatever is said of a label after its first equality takes it away again.
+        // As in Prometheus, any further matcher on a label after its first equality matcher removes the label.
         let first = matcher.op == MatchOp::Equal && !given.contains(&matcher.name.as_str());
         series.labels = series.labels.with(&matcher.name, if first { &matcher.value } else { "" });
         if first {

@@ -1,31 +1,31 @@
-//! Quantiles and fractions of classic histograms: series that differ in their `le`.
+//! Quantiles and fractions of classic histograms, whose buckets are series that differ only in the `le` label.
 
 use super::math::{max, min};
 
-/// Counts closer together than this are taken as equal.
+/// Relative tolerance within which two bucket counts are considered equal.
 const SMALL_DELTA: f64 = 1e-12;
 
-/// One bucket: how many observations were at most `bound`.
+/// A bucket of a classic histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
-    /// Upper bound.
+    /// Inclusive upper bound.
     pub bound: f64,
-    /// Cumulative.
+    /// Cumulative number of observations up to `bound`.
     pub count: f64,
 }
 
-/// What had to be straightened: the bounds between which counts fell, and by how much at most.
+/// A summary of the corrections that made the bucket counts monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Fixed {
-    /// Lowest bucket.
+    /// Upper bound of the lowest corrected bucket.
     pub lowest: f64,
-    /// Highest bucket.
+    /// Upper bound of the highest corrected bucket.
     pub highest: f64,
     /// Largest correction.
     pub diff_max: f64,
 }
 
-/// Sorts, and adds up buckets with the same bound; `false` when the one to `+Inf` is missing.
+/// Sorts the buckets and merges those with equal bounds. Returns false if the `+Inf` bucket is missing.
 fn prepare(buckets: &mut Vec<Bucket>) -> bool {
     buckets.sort_by(|a, b| a.bound.total_cmp(&b.bound));
     if buckets.last().is_none_or(|b| b.bound != f64::INFINITY) {
@@ -53,7 +53,7 @@ fn almost_equal(a: f64, b: f64) -> bool {
     diff / sum.min(f64::MAX) < SMALL_DELTA
 }
 
-/// Makes counts ascend.
+/// Makes the counts non-decreasing. Returns the corrections that exceeded the tolerance, if any.
 fn straighten(buckets: &mut [Bucket]) -> Option<Fixed> {
     let mut fixed: Option<Fixed> = None;
     let mut before = buckets[0].count;
@@ -76,7 +76,7 @@ fn straighten(buckets: &mut [Bucket]) -> Option<Fixed> {
     fixed
 }
 
-/// The `q`-quantile, interpolated linearly inside its bucket.
+/// Returns the `q`-quantile, interpolated linearly within its bucket, and any monotonicity corrections.
 pub fn quantile(q: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<Fixed>) {
     if q.is_nan() {
         return (f64::NAN, None);
@@ -115,7 +115,7 @@ pub fn quantile(q: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<Fixed>) {
     (start + (buckets[at].bound - start) * (rank / count), fixed)
 }
 
-/// The share of observations between two values.
+/// Returns the fraction of observations between `lower` and `upper`.
 pub fn fraction(lower: f64, upper: f64, buckets: &mut Vec<Bucket>) -> f64 {
     if !prepare(buckets) {
         return f64::NAN;
@@ -136,7 +136,7 @@ pub fn fraction(lower: f64, upper: f64, buckets: &mut Vec<Bucket>) -> f64 {
             }
             if bucket.bound > value {
                 if low == f64::NEG_INFINITY {
-                    // Nothing is known of where in such a bucket its observations are; it counts as a whole.
+                    // A bucket without a finite lower bound cannot be interpolated, so it counts in full.
                     return bucket.count;
                 }
                 return rank + (bucket.count - rank) * (value - low) / (bucket.bound - low);

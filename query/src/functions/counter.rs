@@ -1,4 +1,4 @@
-//! `rate` and its relatives.
+//! `rate`, `increase`, `delta`, `irate`, `idelta`, `changes` and `resets`.
 
 use super::extended::ExtendedRate;
 use super::level::{Level, noted};
@@ -9,7 +9,7 @@ use crate::engine::Point;
 use crate::eval::{Arguments, Samples, Track};
 use std::ops::Range;
 
-/// `rate`, `increase`, `delta`
+/// Prepares `rate`, `increase` or `delta`.
 pub fn rate(args: &Arguments, counter: bool, per_second: bool) -> Prepared {
     let use_starts = args.evaluator.options.start_timestamps && counter;
     match args.extension() {
@@ -21,13 +21,12 @@ pub fn rate(args: &Arguments, counter: bool, per_second: bool) -> Prepared {
     }
 }
 
-/// `irate`, `idelta`
+/// Prepares `irate` or `idelta`.
 pub fn instant(args: &Arguments, counter: bool) -> Prepared {
     let use_starts = args.evaluator.options.start_timestamps && counter;
     sliding(move || Instant { counter, use_starts })
 }
 
-/// `changes`
 pub fn changes(args: &Arguments) -> Prepared {
     let is_anchored = args.extension() != Extension::None;
     sliding(move || Steepness {
@@ -42,7 +41,6 @@ pub fn changes(args: &Arguments) -> Prepared {
     })
 }
 
-/// `resets`
 pub fn resets(args: &Arguments) -> Prepared {
     let is_anchored = args.extension() != Extension::None;
     let use_starts = args.evaluator.options.start_timestamps && !is_anchored;
@@ -55,17 +53,17 @@ pub fn resets(args: &Arguments) -> Prepared {
     })
 }
 
-/// Where the samples of a series begin anew. It is found once a series, so a window costs only the resets inside it.
+/// The counter resets of a series. They are found once per series, so a window only visits the resets inside it.
 #[derive(Default)]
 pub struct Restarts {
-    /// Samples before which the counter was reset.
+    /// Indexes of the samples that follow a counter reset.
     resets: Vec<usize>,
-    /// Samples whose start lies before the sample before them.
+    /// Indexes of the samples with a new start timestamp that is earlier than the previous sample.
     overlaps: Vec<usize>,
 }
 
 impl Restarts {
-    /// Looks at all samples of one kind; `fell` says whether one is less than the one before it.
+    /// Scans `track` for resets. `fell(i)` returns whether sample `i` is lower than its predecessor.
     fn find<V>(&mut self, track: &Track<V>, use_starts: bool, fell: impl Fn(usize) -> bool) {
         self.resets.clear();
         self.overlaps.clear();
@@ -83,13 +81,13 @@ impl Restarts {
         }
     }
 
-    /// The resets at samples `range`.
+    /// Returns the resets whose sample index is in `range`.
     pub fn within(&self, range: Range<usize>) -> &[usize] {
         within(&self.resets, range)
     }
 }
 
-/// The restarts among the floats and among the histograms of a series.
+/// The counter resets of a series, separately for floats and histograms.
 #[derive(Default)]
 pub struct SeriesRestarts {
     pub floats: Restarts,
@@ -97,7 +95,7 @@ pub struct SeriesRestarts {
 }
 
 impl SeriesRestarts {
-    /// Looks at all samples. A fall restarts a counter only.
+    /// Scans all samples. A decrease counts as a reset only if `is_counter` is set.
     pub fn find(&mut self, samples: &Samples, is_counter: bool, use_starts: bool) {
         let values = &samples.floats.values;
         self.floats.find(&samples.floats, use_starts, |i| is_counter && values[i] < values[i - 1]);
@@ -105,7 +103,7 @@ impl SeriesRestarts {
     }
 }
 
-/// The sorted indices inside of a range.
+/// Returns the part of the sorted `indices` that lies in `range`.
 #[inline]
 fn within(indices: &[usize], range: Range<usize>) -> &[usize] {
     if indices.is_empty() {
@@ -115,22 +113,22 @@ fn within(indices: &[usize], range: Range<usize>) -> &[usize] {
     &from[..from.partition_point(|i| *i < range.end)]
 }
 
-/// Whether sample `i` was started anew after sample `i - 1`.
+/// Returns whether the start timestamp of sample `i` indicates a restart after sample `i - 1`.
 fn restarted<V>(track: &Track<V>, i: usize) -> bool {
     let (times, starts) = (&track.times, &track.starts);
     let (start, before) = (starts[i], times[i - 1]);
     if start == 0 || start >= times[i] || start < before {
         return false;
     }
-    // A start at the very time of the sample before is how deltas arrive, but also how a counter arrives whose true
-    // start is unknown. Then the sample before has no start of its own, or one that is its own time.
+    // A start equal to the previous sample's timestamp means either a delta sample (a restart) or a counter whose true
+    // start is unknown. In the second case, the previous sample's start is unset or equals its own timestamp.
     start > before || (starts[i - 1] != 0 && starts[i - 1] < before)
 }
 
-/// `rate`, `increase`, `delta`: the difference between the ends of the window, extrapolated to its edges.
+/// `rate`, `increase` and `delta`: the difference between the first and last sample, extrapolated to the window edges.
 ///
-/// With start timestamps a sample that was started after the one before is a reset too, and a window whose first sample was started
-/// inside it begins there, at zero.
+/// With start timestamps, a start after the previous sample also counts as a reset. If the first sample's start lies
+/// inside the window, the counter is taken to be zero at that time.
 pub struct Rate {
     counter: bool,
     use_starts: bool,
@@ -139,13 +137,12 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// For one of the three functions.
     pub fn new(counter: bool, per_second: bool, use_starts: bool) -> Rate {
         let extrapolation = Extrapolation { counter, per_second, last: Reach::default() };
         Rate { counter, use_starts, restarts: SeriesRestarts::default(), extrapolation }
     }
 
-    /// The value of a window over samples of one kind.
+    /// Computes the result for a window that contains only floats or only histograms.
     #[inline]
     fn of<L: Level>(
         &mut self,
@@ -164,7 +161,7 @@ impl Rate {
         let levels = &track.values;
         let restarts = restarts(&self.restarts);
         let mut resets = restarts.within(first + 1..inside.end);
-        // What is lost at once need not have the buckets of the others.
+        // A reset right after the first sample makes its value irrelevant, so its bucket layout may differ.
         let is_first_lost =
             resets.first() == Some(&(first + 1)) && !levels[first].has_layout_of(&levels[first + 1]);
         if !L::are_comparable(&levels[inside.clone()], self.counter, is_first_lost, notes) {
@@ -192,27 +189,27 @@ impl Rate {
     }
 }
 
-/// By what the difference between the first and the last sample of a window is multiplied, so that it is one of the whole window.
+/// Computes the factor that scales the difference between the first and last sample to the whole window.
 struct Extrapolation {
     counter: bool,
     per_second: bool,
-    /// That of the last window. Samples mostly come at regular times, so the next window is like it; working it out is mostly dividing,
-    /// which would be half of the cost of `rate`.
+    /// Cached result for the previous window. Samples are usually evenly spaced, so it often applies again. Without the
+    /// cache, the divisions would account for half the cost of `rate`.
     last: Reach,
 }
 
-/// How far the samples of a window reach, and what follows from it.
+/// The position of the samples within a window, and the extrapolation derived from it.
 #[derive(Default)]
 struct Reach {
-    /// How many samples there are; then milliseconds: before the first one, from there to the last one, after it.
+    /// The cache key: the sample count, then the milliseconds before the first sample, from first to last, and after.
     times: (usize, i64, i64, i64),
-    /// From the first to the last sample, in seconds.
+    /// Time from the first to the last sample, in seconds.
     sampled: f64,
-    /// How far the difference is extended to the left, in seconds.
+    /// Extrapolation before the first sample, in seconds.
     before: f64,
-    /// The same to the right.
+    /// Extrapolation after the last sample, in seconds.
     after: f64,
-    /// The factor, unless a counter would begin below zero.
+    /// The extrapolation factor, valid unless it would take a counter below zero.
     factor: f64,
 }
 
@@ -235,7 +232,7 @@ impl Extrapolation {
         if let Some(start) = started {
             return self.whole(seconds(to - start), 0.0, after, window);
         }
-        // A counter is not extrapolated to below zero. Where it is far from that, there is no need to divide.
+        // A counter is never extrapolated below zero. Test by multiplication to avoid a division in the common case.
         let is_near_zero = self.counter
             && increase > 0.0
             && first >= 0.0
@@ -250,7 +247,7 @@ impl Extrapolation {
         let (count, before, sampled, after) = times;
         let sampled = seconds(sampled);
         let interval = if count > 1 { sampled / (count - 1) as f64 } else { 0.0 };
-        // Up to the edge of the window when that is near, else by half an interval.
+        // Extrapolate to the window edge if it is close, otherwise by half the average sample interval.
         let limit = interval * 1.1;
         let extend = |distance: f64| if distance >= limit { interval / 2.0 } else { distance };
         let (before, after) = (extend(seconds(before)), extend(seconds(after)));
@@ -287,16 +284,16 @@ impl Slide for Rate {
     }
 }
 
-/// `irate`, `idelta`: from the last two samples.
+/// `irate` and `idelta`, computed from the last two samples.
 struct Instant {
-    /// `irate`: divides by the time between and knows resets.
+    /// True for `irate`, which handles resets and divides by the time between the samples.
     counter: bool,
-    /// Whether start timestamps tell of resets.
+    /// Whether start timestamps are used to detect resets.
     use_starts: bool,
 }
 
 impl Instant {
-    /// From the last two of one kind.
+    /// Computes the result from the samples `last - 1` and `last` of `track`.
     fn of<L: Level>(
         &self,
         track: &Track<L>,
@@ -326,7 +323,7 @@ impl Slide for Instant {
     fn at(&mut self, window: &Window, notes: &mut Notes) -> Option<Point> {
         let samples = window.samples;
         let (floats, histograms) = (&window.floats, &window.histograms);
-        // Only the last two samples count, whatever else is in the window.
+        // Only the types of the last two samples matter. Earlier samples may be of either type.
         let time = |track: &[i64], range: &Range<usize>, back: usize| {
             range.len().checked_sub(back).map(|at| track[range.start + at])
         };
@@ -346,17 +343,17 @@ impl Slide for Instant {
     }
 }
 
-/// `changes`, `resets`: how often neighbours differ. Counted once a series, so a window costs nothing.
+/// `changes` and `resets`: counts adjacent samples that differ. Prefix sums per series make each window O(1).
 struct Steepness {
-    /// Whether the sample before the window counts as its first.
+    /// Whether the last sample before the window is treated as the window's first sample.
     is_anchored: bool,
-    /// Whether start timestamps tell of differences, too.
+    /// Whether a restart indicated by start timestamps also counts.
     use_starts: bool,
-    /// Whether two floats differ.
+    /// Returns whether a pair of adjacent floats counts.
     floats: fn(f64, f64) -> bool,
-    /// Whether a histogram differs from the one before.
+    /// Returns whether the histogram at an index and its predecessor count.
     histograms: fn(&Samples, usize) -> bool,
-    /// How many differences there are up to each sample, floats and histograms together.
+    /// Cumulative count at each sample, with floats and histograms merged in time order.
     counts: Vec<u32>,
 }
 
@@ -378,7 +375,7 @@ impl Slide for Steepness {
                 (a, _) => a.is_some(),
             };
             let differs = || match is_float {
-                // One of either kind.
+                // A switch between float and histogram always counts.
                 _ if is_float != was_float => true,
                 true => {
                     (self.floats)(floats.values[float - 1], floats.values[float])

@@ -1,4 +1,4 @@
-//! Quantiles and fractions of histograms: native ones, and classic ones, which are series that differ in their `le` only.
+//! The quantile and fraction functions for native and classic histograms.
 
 use super::buckets::{self, Bucket};
 use super::labels::is_label_name;
@@ -12,16 +12,16 @@ use model::histogram::FloatHistogram;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A histogram: its labels without `le`, and its buckets or itself.
+/// A classic or native histogram at all steps, identified by its labels (without `le` for classic buckets).
 struct Distribution {
     labels: Labels,
-    /// Of a classic histogram, by upper bound.
+    /// The classic buckets, each with its upper bound.
     buckets: Vec<(f64, Column)>,
-    /// Of a native one.
+    /// The native histograms, each with its step index.
     native: Vec<(u32, Arc<FloatHistogram>)>,
 }
 
-/// `histogram_quantile`
+/// Evaluates `histogram_quantile`.
 pub fn quantile(args: &Arguments) -> Result<Vec<Series>, Error> {
     let quantile = args.scalar(0)?;
     let histograms = histograms(args, 1)?;
@@ -29,7 +29,7 @@ pub fn quantile(args: &Arguments) -> Result<Vec<Series>, Error> {
     quantiles_of(args, 1, &histograms, &quantile)
 }
 
-/// `histogram_quantiles`: several, told apart by a label.
+/// Evaluates `histogram_quantiles`, which computes several quantiles and distinguishes them by a label.
 pub fn quantiles(args: &Arguments) -> Result<Vec<Series>, Error> {
     let label = args.string(1)?;
     if !is_label_name(&label) {
@@ -56,7 +56,7 @@ pub fn quantiles(args: &Arguments) -> Result<Vec<Series>, Error> {
     Ok(output.finish())
 }
 
-/// `histogram_fraction`: the share of observations between two values.
+/// Evaluates `histogram_fraction`: the fraction of observations between two values.
 pub fn fraction(args: &Arguments) -> Result<Vec<Series>, Error> {
     let (lower, upper) = (args.scalar(0)?, args.scalar(1)?);
     each_step(args, 2, &histograms(args, 2)?, |labels, step, histogram| match histogram {
@@ -73,7 +73,7 @@ pub fn fraction(args: &Arguments) -> Result<Vec<Series>, Error> {
     })
 }
 
-/// The histograms in the argument `index`.
+/// Evaluates the argument at `index` and groups its series into histograms.
 fn histograms(args: &Arguments, index: usize) -> Result<Vec<Distribution>, Error> {
     let mut found = Distributions::default();
     for Series { labels, mut column, .. } in args.vector(index)? {
@@ -97,7 +97,7 @@ fn histograms(args: &Arguments, index: usize) -> Result<Vec<Distribution>, Error
     Ok(found.all)
 }
 
-/// Histograms in the order in which they were found.
+/// Histograms in order of first appearance.
 #[derive(Default)]
 struct Distributions {
     all: Vec<Distribution>,
@@ -105,7 +105,7 @@ struct Distributions {
 }
 
 impl Distributions {
-    /// The one with these labels.
+    /// Returns the histogram with `labels`, creating it if necessary.
     fn with(&mut self, labels: Labels) -> &mut Distribution {
         let at = *self.by_labels.entry(labels).or_insert_with_key(|labels| {
             let labels = labels.clone();
@@ -122,7 +122,7 @@ enum Histogram<'a> {
     Native(&'a FloatHistogram),
 }
 
-/// One value for each histogram and step that has any.
+/// Calls `compute` for each histogram at each step where it has data. Annotations point to the argument at `index`.
 fn each_step(
     args: &Arguments,
     index: usize,
@@ -160,7 +160,7 @@ fn each_step(
     Ok(vector)
 }
 
-/// A quantile a step of each of the histograms that the argument `index` has.
+/// Computes `quantile[step]` of each histogram at each step. Annotations point to the argument at `index`.
 fn quantiles_of(
     args: &Arguments,
     index: usize,
@@ -202,7 +202,7 @@ fn inform(args: &Arguments, index: usize, labels: &Labels, text: &str) {
     args.evaluator.annotations.lock().info(args.expr(index).span, text);
 }
 
-/// As OpenMetrics writes the values of `quantile` labels: `1.0`, `0.5`, `1e-05`.
+/// Formats a `quantile` label value as OpenMetrics does: `1.0`, `0.5`, `1e-05`.
 fn open_metrics_float(value: f64) -> String {
     let text = number::general(value);
     if text.bytes().all(|b| b.is_ascii_digit() || b == b'-') { text + ".0" } else { text }

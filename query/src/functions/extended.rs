@@ -1,4 +1,4 @@
-//! `anchored` and `smoothed` windows.
+//! `rate`, `increase` and `delta` over `anchored` and `smoothed` ranges.
 
 use super::counter::{Restarts, SeriesRestarts};
 use super::level::{Level, between, noted};
@@ -8,27 +8,26 @@ use crate::engine::Point;
 use crate::eval::{Samples, Track};
 use std::ops::Range;
 
-/// `rate`, `increase`, `delta` without extrapolation.
+/// `rate`, `increase` and `delta` without extrapolation.
 ///
-/// Anchored: from the last sample at or before the window's start to the last one inside. Smoothed: between values
-/// interpolated at the very edges.
+/// `anchored` measures from the last sample at or before the window's start to the last sample inside the window.
+/// `smoothed` measures between values interpolated at the window's edges.
 pub struct ExtendedRate {
-    /// Whether a fall is a reset.
+    /// Whether a decrease is a counter reset.
     counter: bool,
     /// Whether to divide by the window's width.
     per_second: bool,
-    /// Which of the two.
+    /// True for `smoothed`, false for `anchored`.
     smoothed: bool,
     restarts: SeriesRestarts,
 }
 
 impl ExtendedRate {
-    /// For one of the three functions.
     pub fn new(counter: bool, per_second: bool, smoothed: bool) -> ExtendedRate {
         ExtendedRate { counter, per_second, smoothed, restarts: SeriesRestarts::default() }
     }
 
-    /// The value of a window over samples of one kind.
+    /// Computes the result for a window that contains only floats or only histograms.
     fn of<L: Level>(
         &self,
         window: &Window,
@@ -58,7 +57,7 @@ impl ExtendedRate {
         if !L::are_comparable(&levels[first..=last], self.counter, is_first_lost, notes) {
             return None;
         }
-        // The level at `t`, between sample `i` and the next.
+        // Interpolates the value at time `t` between samples `i` and `i + 1`.
         let at = |i: usize, t: i64| {
             let part = (t - times[i]) as f64 / (times[i + 1] - times[i]) as f64;
             between(&levels[i], &levels[i + 1], part, resets.contains(&(i + 1))).ok()
@@ -68,7 +67,7 @@ impl ExtendedRate {
         let mut result =
             if interpolate_right && last > first { at(last - 1, window.end)? } else { levels[last].clone() };
         noted(result.subtract(&left), Merging::Subtraction, notes)?;
-        // A reset between the first sample and the left edge is in the level there.
+        // The interpolated left value already accounts for a reset between the first two samples.
         let passed = if interpolate_left { first + 1 } else { first };
         for &i in resets.iter().filter(|i| **i > passed) {
             noted(result.add(&levels[i - 1]), Merging::Addition, notes)?;
@@ -91,7 +90,7 @@ impl Slide for ExtendedRate {
         }
         let samples = window.samples;
         let is_of_histograms = if window.floats.is_empty() && window.histograms.is_empty() {
-            // Only samples around the window can tell.
+            // The window is empty, so infer the sample type from the rest of the series.
             samples.floats.times.is_empty()
         } else {
             window.floats.is_empty()

@@ -1,4 +1,4 @@
-//! What there is to say of a function; [`super::FUNCTIONS`] says it of each.
+//! The [`Function`] descriptor. [`super::FUNCTIONS`] has one entry per PromQL function.
 
 use super::range::Prepared;
 use crate::ast::{Extension, ValueType};
@@ -7,78 +7,73 @@ use crate::eval::{Arguments, Asks, Detail, Series};
 use model::histogram::FloatHistogram;
 use std::fmt;
 
-/// A function of PromQL: all that the parser, the evaluator, the annotations and the documentation know of it.
+/// Describes a PromQL function for the parser, the evaluator and the generated documentation.
 pub struct Function {
-    /// Its name.
     pub name: &'static str,
-    /// What it takes.
+    /// The argument types.
     pub args: &'static [Argument],
-    /// How often the last argument may be given: at least, at most.
+    /// Minimum and maximum number of occurrences of the last argument.
     last_count: (usize, usize),
-    /// The flag behind which Prometheus has it. Here it is always there.
+    /// The feature flag that Prometheus requires for this function. Sarsen always enables the function.
     pub flag: Option<&'static str>,
-    /// How it runs.
+    /// The implementation.
     pub(crate) run: Run,
-    /// Whether the value may change from step to step although the arguments do not.
+    /// Whether the result can vary between steps even if the arguments are step-invariant.
     pub(crate) varies: bool,
-    /// Whether the name of the metric still fits the result. Otherwise the evaluator takes it off.
+    /// Whether the result keeps the metric name. If not, the evaluator drops it.
     pub(crate) keeps_name: bool,
-    /// What becomes of the order of the series.
     pub(crate) order: Order,
-    /// Whether it is meant for counters; a metric whose name is not a counter's is annotated.
+    /// Whether the function expects counters. If so, a metric name without a counter suffix yields an info.
     pub(crate) wants_counter: bool,
-    /// What it needs of native histograms.
+    /// The histogram detail that the function needs from its arguments.
     pub(crate) asks: Asks,
-    /// The modifiers that its range selector may have, besides none.
+    /// The range selector modifiers that the function supports.
     pub(crate) extensions: &'static [Extension],
 }
 
-/// What a function takes at one place.
+/// The type of a function argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Argument {
-    /// One number a step.
     Scalar,
-    /// An instant vector.
     Vector,
-    /// A range vector.
     Range,
     /// A string literal.
     String,
-    /// Matchers in braces, which select no series of their own and so may match everything.
+    /// Label matchers in braces. They are not evaluated as a selector, so they may all match the empty string.
     Matchers,
 }
 
-/// How a function runs, which settles the type of its result. Columns without histograms take the loops over floats.
+/// A function's implementation. The variant determines the result type.
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
-    /// Gives a number a step.
+    /// Returns one number per step.
     Scalar(fn(&Arguments) -> Result<Vec<f64>, Error>),
-    /// Maps each float of a vector; without an argument, the time of the step in seconds.
+    /// Maps each float of a vector. Without an argument, maps the step's timestamp in seconds.
     Value(fn(f64) -> f64),
-    /// Gives a number for each native histogram of a vector.
+    /// Maps each native histogram of a vector to a number.
     Histogram(fn(&FloatHistogram) -> f64),
-    /// Makes the state that slides over the windows of a range vector.
+    /// Prepares a sliding-window computation over a range vector.
     Range(fn(&Arguments) -> Prepared),
-    /// Gives a vector at all steps.
+    /// Returns an instant vector at all steps.
     Vector(fn(&Arguments) -> Result<Vec<Series>, Error>),
 }
 
-/// What a function does to the order of series at one step.
+/// A function's effect on the order of series in an instant query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// The result has none.
+    /// The result has no defined order.
     Lost,
-    /// The result has that of the first argument.
+    /// The result keeps the order of the first argument.
     Kept,
-    /// The function sorts.
+    /// The function sorts its result.
     Given,
 }
 
-/// Prometheus's flag for most functions that may still change.
+/// The Prometheus feature flag for experimental functions.
 const EXPERIMENTAL: &str = "promql-experimental-functions";
 
 impl Function {
-    /// Type of the result.
+    /// Returns the result type.
     pub fn returns(&self) -> ValueType {
         match self.run {
             Run::Scalar(_) => ValueType::Scalar,
@@ -86,7 +81,7 @@ impl Function {
         }
     }
 
-    /// The least and the most arguments it takes.
+    /// Returns the minimum and maximum number of arguments.
     pub fn arity(&self) -> (usize, usize) {
         match self.args.len().checked_sub(1) {
             None => (0, 0),
@@ -129,7 +124,7 @@ impl Function {
         Function::new(name, &[Argument::Vector], Run::Histogram(run)).keeps_order()
     }
 
-    /// Of the date that each value stands for, in seconds since 1970; by default that of the step.
+    /// Creates a date function. Its argument is in Unix seconds and defaults to the step's timestamp.
     pub(super) const fn date(name: &'static str, run: fn(f64) -> f64) -> Function {
         Function::value(name, run).last(0, 1).varies()
     }
@@ -148,17 +143,17 @@ impl Function {
         Function::new(name, args, Run::Vector(run))
     }
 
-    /// Takes these arguments.
+    /// Sets the argument types.
     pub(super) const fn of(self, args: &'static [Argument]) -> Function {
         Function { args, ..self }
     }
 
-    /// Takes the last argument between `least` and `most` times.
+    /// Allows the last argument to occur between `least` and `most` times.
     pub(super) const fn last(self, least: usize, most: usize) -> Function {
         Function { last_count: (least, most), ..self }
     }
 
-    /// Prometheus has it behind its flag for experimental functions.
+    /// Marks the function as experimental in Prometheus.
     pub(super) const fn experimental(self) -> Function {
         Function { flag: Some(EXPERIMENTAL), ..self }
     }
@@ -188,12 +183,12 @@ impl Function {
         Function { wants_counter: true, ..self }
     }
 
-    /// Needs only counts and sums of histograms.
+    /// Declares that the function needs only the count and sum of histograms.
     pub(super) const fn of_totals(self) -> Function {
         Function { asks: Asks::For(Detail::Totals), ..self }
     }
 
-    /// Gives histograms of which it needs no more than is asked of the result.
+    /// Declares that the function needs only as much histogram detail as is needed from its result.
     pub(super) const fn passes_histograms(self) -> Function {
         Function { asks: Asks::ForTheSame, ..self }
     }
@@ -211,7 +206,7 @@ impl fmt::Debug for Function {
 }
 
 impl Argument {
-    /// Type of the expression that stands there.
+    /// Returns the expression type that this argument requires.
     pub fn value_type(self) -> ValueType {
         match self {
             Argument::Scalar => ValueType::Scalar,

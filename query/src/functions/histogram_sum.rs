@@ -5,20 +5,20 @@ use crate::annotations::{Merging, Note, Notes};
 use model::histogram::{Amount, Combined, FloatHistogram, Incompatible, ResetHint};
 use std::ops::AddAssign;
 
-/// What a mean is made smaller by while it is summed up, so that it never overflows. A power of two changes no digit.
+/// Scale factor for the terms of a mean, so that their sum cannot overflow. A power of two preserves the mantissa.
 const HEADROOM: f64 = 1.0 / (1u64 << 63) as f64;
 
-/// Several histograms under way to their sum or mean.
+/// An accumulator for the sum or mean of histograms.
 #[derive(Clone, Debug)]
 pub struct HistogramSum {
     total: FloatHistogram<Sum>,
-    /// How many; for a mean only.
+    /// Number of histograms added, or `None` for a sum.
     count: Option<f64>,
     noticed: Result<Combined, Incompatible>,
     hints: Hints,
 }
 
-/// What the histograms say of resets of their counters. Gauges among them do not matter.
+/// The counter reset hints seen so far. Gauge hints are ignored.
 #[derive(Clone, Copy, Debug, Default)]
 struct Hints {
     reset: bool,
@@ -33,7 +33,6 @@ impl Hints {
 }
 
 impl HistogramSum {
-    /// Of one.
     pub fn new(first: &FloatHistogram, is_mean: bool) -> HistogramSum {
         let factor = if is_mean { HEADROOM } else { 1.0 };
         let total = first.map(|count| Sum { sum: count * factor, correction: 0.0 });
@@ -42,7 +41,6 @@ impl HistogramSum {
         HistogramSum { total, count: is_mean.then_some(1.0), noticed: Ok(Combined::default()), hints }
     }
 
-    /// One more.
     pub fn add(&mut self, histogram: &FloatHistogram) {
         let factor = if self.count.is_some() { HEADROOM } else { 1.0 };
         let result = self.total.add_scaled(histogram, factor);
@@ -51,7 +49,7 @@ impl HistogramSum {
         self.count = self.count.map(|count| count + 1.0);
     }
 
-    /// Those that another thread gathered.
+    /// Merges in an accumulator from another thread.
     pub fn merge(&mut self, other: &HistogramSum) {
         let result = self.total.merge(&other.total);
         self.notice(other.noticed);
@@ -61,7 +59,7 @@ impl HistogramSum {
         self.count = self.count.zip(other.count).map(|(a, b)| a + b);
     }
 
-    /// What it takes in memory, in float samples.
+    /// Returns the memory usage, measured in float samples.
     pub fn size(&self) -> usize {
         self.total.size()
     }
@@ -74,7 +72,7 @@ impl HistogramSum {
         }
     }
 
-    /// The result; none of exponential and custom buckets together.
+    /// Returns the sum or mean, or `None` if exponential and custom buckets were mixed.
     pub fn finish(&self, merging: Merging, notes: &mut Notes) -> Option<FloatHistogram> {
         super::level::noted(self.noticed, merging, notes)?;
         if self.hints.reset && self.hints.no_reset {

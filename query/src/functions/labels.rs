@@ -5,17 +5,17 @@ use crate::eval::{Arguments, Evaluator, Series, fail, output};
 use model::labels::METRIC_NAME;
 use model::regex::Rewrite;
 
-/// Whether a string can name a label. U+FFFD stands where bytes were not UTF-8.
+/// Returns whether `name` is a valid label name. U+FFFD is rejected because it stands in for invalid UTF-8.
 pub fn is_label_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(char::REPLACEMENT_CHARACTER)
 }
 
-/// `label_replace`
+/// Evaluates `label_replace`.
 pub fn replace(args: &Arguments) -> Result<Vec<Series>, Error> {
     replace_in(args, args.vector(0)?)
 }
 
-/// Has a frame of its own, since a [`Rewrite`] is large and the argument may be many calls deep.
+/// The body of [`replace`]. Not inlined, to keep the large [`Rewrite`] off the stack while nested arguments run.
 #[inline(never)]
 fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
     let evaluator = args.evaluator;
@@ -37,7 +37,7 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
     output::merge_same(vector)
 }
 
-/// `label_join`
+/// Evaluates `label_join`.
 pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
     let (evaluator, mut vector) = (args.evaluator, args.vector(0)?);
     let (target, separator, sources) = (&args.string(1)?, &args.string(2)?, args.strings(3)?);
@@ -57,11 +57,11 @@ pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
 }
 
 fn set(evaluator: &Evaluator, series: &mut Series, label: &str, value: &str) -> Result<(), Error> {
-    // Nested calls can double a value each time, so labels count against the budget by the samples that fit in them.
+    // Each nested call can double a label value, so charge it to the budget at one sample per 8 bytes.
     series.column.held.join(evaluator.budget.hold(value.len() / size_of::<f64>())?);
     series.labels = series.labels.with(label, value);
     if label == METRIC_NAME {
-        // A name given on purpose stays.
+        // An explicitly set name is not dropped.
         series.drop_name = false;
     }
     Ok(())

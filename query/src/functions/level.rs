@@ -1,38 +1,34 @@
-//! What a counter or a gauge stands at: a float or a native histogram.
+//! Arithmetic common to float and native histogram samples.
 
 use crate::annotations::{Merging, Note, Notes};
 use crate::engine::Point;
 use model::histogram::{Combined, FloatHistogram, Incompatible, ResetHint};
 use std::sync::Arc;
 
-/// A level that can be compared with others of its kind.
+/// The value of a counter or gauge: a float or a native histogram.
 pub trait Level: Clone {
-    /// Adds another one.
     fn add(&mut self, other: &Self) -> Result<Combined, Incompatible>;
 
-    /// Takes another one away.
     fn subtract(&mut self, other: &Self) -> Result<Combined, Incompatible>;
 
-    /// Multiplies it.
     fn scale(&mut self, factor: f64);
 
-    /// Divides it.
     fn divide(&mut self, by: f64);
 
-    /// What does not fall below zero in a counter.
+    /// Returns the float itself or the histogram's count. Used to stop extrapolating a counter at zero.
     fn amount(&self) -> f64;
 
-    /// As a result, which is no counter any more.
+    /// Converts the value to a result point, marking a histogram as a gauge.
     fn into_point(self) -> Point;
 
-    /// Whether both count in the same buckets.
+    /// Returns whether both values have the same bucket layout.
     fn has_layout_of(&self, other: &Self) -> bool;
 
-    /// Whether both have bounds of one kind, so that one can be taken from the other.
+    /// Returns whether the values can be subtracted: both have exponential buckets, or both have custom buckets.
     fn is_of_kind(&self, other: &Self) -> bool;
 
-    /// Notes what is odd about the levels of one window; whether they can be compared at all. If `is_first_lost`, the layout of the
-    /// first one does not matter.
+    /// Returns whether the values of one window can be combined, and records any problems in `notes`. If
+    /// `is_first_lost`, a reset follows the first value, so its layout is ignored.
     fn are_comparable(levels: &[Self], is_counter: bool, is_first_lost: bool, notes: &mut Notes) -> bool;
 }
 
@@ -141,7 +137,7 @@ impl Level for Arc<FloatHistogram> {
     }
 }
 
-/// The level at a moment between two others, of which this part has passed. A counter that was reset on the way began at zero.
+/// Interpolates at the fraction `part` between `before` and `after`. After a counter reset, starts from zero instead.
 pub fn between<L: Level>(before: &L, after: &L, part: f64, was_reset: bool) -> Result<L, Incompatible> {
     let mut level = after.clone();
     if was_reset {
@@ -154,7 +150,7 @@ pub fn between<L: Level>(before: &L, after: &L, part: f64, was_reset: bool) -> R
     Ok(level)
 }
 
-/// The result of an operation on two levels, with what was noticed.
+/// Records the outcome of an addition or subtraction in `notes`. Returns `None` if the operands were incompatible.
 pub fn noted(result: Result<Combined, Incompatible>, merging: Merging, notes: &mut Notes) -> Option<()> {
     match result {
         Ok(combined) => {

@@ -1,16 +1,15 @@
-//! Functions from number to number, and the summations that Prometheus uses.
+//! Numeric functions and summation algorithms that match those of Prometheus.
 
-/// A running sum with Neumaier's correction.
+/// A running sum with Kahan-Neumaier compensation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum {
-    /// The sum without the correction.
+    /// The uncompensated sum.
     pub sum: f64,
-    /// What rounding lost.
+    /// The accumulated rounding error.
     pub correction: f64,
 }
 
 impl Sum {
-    /// Adds one number.
     #[inline]
     pub fn add(&mut self, value: f64) {
         let total = self.sum + value;
@@ -24,14 +23,14 @@ impl Sum {
         self.sum = total;
     }
 
-    /// The corrected sum.
+    /// Returns the compensated sum.
     #[inline]
     pub fn total(&self) -> f64 {
         self.sum + self.correction
     }
 }
 
-/// A running mean: a corrected sum, turned into an incrementally updated mean once the sum would overflow.
+/// A running mean. Uses a compensated sum, and switches to an incremental mean if the sum would overflow.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mean {
     /// The sum, or the mean when `incremental`.
@@ -41,7 +40,6 @@ pub struct Mean {
 }
 
 impl Mean {
-    /// Adds one number.
     #[inline]
     pub fn add(&mut self, value: f64) {
         self.count += 1.0;
@@ -63,7 +61,7 @@ impl Mean {
         self.state.add(value / self.count);
     }
 
-    /// Adds all numbers of another mean.
+    /// Merges in all values accumulated by `other`.
     pub fn merge(&mut self, mut other: Mean) {
         if self.count == 0.0 || other.count == 0.0 {
             if self.count == 0.0 {
@@ -97,7 +95,6 @@ impl Mean {
         }
     }
 
-    /// The mean of what was added.
     pub fn mean(&self) -> f64 {
         if self.incremental {
             self.state.total()
@@ -107,7 +104,7 @@ impl Mean {
     }
 }
 
-/// Variance of all numbers, by Welford's method with corrected sums.
+/// Returns the population variance, using Welford's method with compensated sums.
 pub fn variance(values: &[f64]) -> f64 {
     let (mut mean, mut squares) = (Sum::default(), Sum::default());
     for (i, value) in values.iter().enumerate() {
@@ -118,12 +115,12 @@ pub fn variance(values: &[f64]) -> f64 {
     squares.total() / values.len() as f64
 }
 
-/// The order in which NaN is the least of all.
+/// Compares two floats, ordering NaN before all other values.
 pub fn cmp_nan_first(a: &f64, b: &f64) -> std::cmp::Ordering {
     a.partial_cmp(b).unwrap_or_else(|| b.is_nan().cmp(&a.is_nan()))
 }
 
-/// The `q`-quantile, interpolated between neighbours; sorts the values.
+/// Returns the `q`-quantile, interpolating between adjacent values. Sorts `values` in place.
 pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || q.is_nan() {
         return f64::NAN;
@@ -143,25 +140,25 @@ pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
     values[lower as usize] * (1.0 - weight) + values[upper] * weight
 }
 
-/// The greater: positive infinity if one is, else NaN if one is.
+/// Returns the maximum. `+Inf` takes precedence over NaN, and NaN over all other values.
 pub fn max(a: f64, b: f64) -> f64 {
     let unknown = (a.is_nan() || b.is_nan()) && a != f64::INFINITY && b != f64::INFINITY;
     if unknown { f64::NAN } else { a.max(b) }
 }
 
-/// The lesser: negative infinity if one is, else NaN if one is.
+/// Returns the minimum. `-Inf` takes precedence over NaN, and NaN over all other values.
 pub fn min(a: f64, b: f64) -> f64 {
     -max(-a, -b)
 }
 
-/// Rounds to the nearest multiple of `nearest`, halves up.
+/// Rounds to the nearest multiple of `nearest`. Ties round up.
 pub fn round(value: f64, nearest: f64) -> f64 {
-    // Multiplying with the inverse keeps more digits where `nearest` is a decimal fraction.
+    // Multiplying by the inverse is more accurate when `nearest` is a decimal fraction.
     let inverse = 1.0 / nearest;
     (value * inverse + 0.5).floor() / inverse
 }
 
-/// -1, 0 or 1. NaN and the zeros stay as they are.
+/// Returns -1 or 1 according to the sign. NaN and both zeros are returned unchanged.
 pub fn sign(value: f64) -> f64 {
     if value < 0.0 {
         -1.0
@@ -172,25 +169,25 @@ pub fn sign(value: f64) -> f64 {
     }
 }
 
-/// From here on, one of the two powers in `sinh` and `cosh` is lost in rounding.
+/// Magnitude above which the smaller exponential term of `sinh` and `cosh` is lost to rounding.
 const ONE_POWER: f64 = 21.0;
 
-/// Overflows with the power of e, as in Prometheus, although the result is half of it.
+/// Hyperbolic sine. As in Prometheus, it overflows as soon as `exp(|value|)` does, although the result is half that.
 pub fn sinh(value: f64) -> f64 {
     if value.abs() > ONE_POWER { (value.abs().exp() * 0.5).copysign(value) } else { value.sinh() }
 }
 
-/// Overflows like [`sinh`].
+/// Hyperbolic cosine. Overflows like [`sinh`].
 pub fn cosh(value: f64) -> f64 {
     if value.abs() > ONE_POWER { value.abs().exp() * 0.5 } else { value.cosh() }
 }
 
-/// From radians.
+/// Converts radians to degrees.
 pub fn degrees(value: f64) -> f64 {
     value * 180.0 / std::f64::consts::PI
 }
 
-/// From degrees.
+/// Converts degrees to radians.
 pub fn radians(value: f64) -> f64 {
     value * std::f64::consts::PI / 180.0
 }

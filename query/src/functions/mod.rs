@@ -1,4 +1,4 @@
-//! The functions of PromQL: one table, and what its rows name.
+//! The PromQL functions: the function table and the implementations it refers to.
 
 mod absence;
 pub mod buckets;

@@ -1,11 +1,11 @@
-//! Functions that sort: an instant query's answer has the order that they give.
+//! The sorting functions, which determine the order of an instant query's result.
 
 use crate::engine::Error;
 use crate::eval::order::is_ordered;
 use crate::eval::{Arguments, Series};
 use std::cmp::Ordering;
 
-/// `sort`, `sort_desc`: by value; NaN comes last either way. A range query has no one value to sort by.
+/// Evaluates `sort` or `sort_desc`. NaN sorts last in both. Range queries are not sorted.
 pub fn by_value(args: &Arguments, descending: bool) -> Result<Vec<Series>, Error> {
     let mut vector = args.vector(0)?;
     vector.iter_mut().for_each(|s| s.column.histograms.clear());
@@ -14,20 +14,20 @@ pub fn by_value(args: &Arguments, descending: bool) -> Result<Vec<Series>, Error
         let ordered = is_ordered(args.expr(0));
         vector.sort_by(|a, b| {
             let order = compare(a.column.floats[0], b.column.floats[0], descending);
-            // Equal values stay in their order, if they have one.
+            // Break ties by the argument's order if it defines one, otherwise by labels.
             order.then_with(|| if ordered { Ordering::Equal } else { a.labels.cmp(&b.labels) })
         });
     }
     Ok(vector)
 }
 
-/// The order of values for `sort` and `topk`; what is no number comes last, ascending or descending.
+/// Compares values for `sort` and `topk`. NaN sorts last in both directions.
 pub fn compare(a: f64, b: f64, descending: bool) -> Ordering {
     let order = a.partial_cmp(&b).unwrap_or(Ordering::Equal);
     a.is_nan().cmp(&b.is_nan()).then(if descending { order.reverse() } else { order })
 }
 
-/// `sort_by_label`, `sort_by_label_desc`: numbers inside the labels by their value.
+/// Evaluates `sort_by_label` or `sort_by_label_desc`, using natural sort order.
 pub fn by_label(args: &Arguments, descending: bool) -> Result<Vec<Series>, Error> {
     let (mut vector, names) = (args.vector(0)?, args.strings(1)?);
     vector.sort_by(|a, b| {
@@ -39,7 +39,7 @@ pub fn by_label(args: &Arguments, descending: bool) -> Result<Vec<Series>, Error
     Ok(vector)
 }
 
-/// Compares runs of digits by their value and everything else by bytes.
+/// Compares in natural order: runs of digits numerically, everything else bytewise.
 fn natural(mut a: &str, mut b: &str) -> Ordering {
     while !a.is_empty() && !b.is_empty() {
         let (chunk_a, rest_a) = chunk(a);
@@ -56,7 +56,7 @@ fn natural(mut a: &str, mut b: &str) -> Ordering {
     a.len().cmp(&b.len())
 }
 
-/// The longest run of digits or of other characters at the front, and the rest.
+/// Splits non-empty `text` after its leading run of digits or non-digits.
 fn chunk(text: &str) -> (&str, &str) {
     let digits = text.as_bytes()[0].is_ascii_digit();
     let end = text.bytes().position(|b| b.is_ascii_digit() != digits).unwrap_or(text.len());

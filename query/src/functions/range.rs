@@ -11,63 +11,63 @@ use model::histogram::FloatHistogram;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What slides over the windows of a series, which come in ascending order.
+/// A range function's state while it slides over the windows of a series. Windows arrive in ascending time order.
 pub trait Slide: Send {
     /// Called before the windows of each series.
     fn begin(&mut self, _samples: &Samples) {}
 
-    /// The value for one window, if it has one.
+    /// Returns the result for one window, if any.
     fn at(&mut self, window: &Window, notes: &mut Notes) -> Option<Point>;
 
-    /// Called after the windows of each series; says what makes the query fail.
+    /// Called after the windows of each series. An error fails the query.
     fn end(&mut self) -> Result<(), Error> {
         Ok(())
     }
 }
 
-/// Makes the state that slides, one for each thread.
+/// Creates one [`Slide`] state per thread.
 pub type Factory = Box<dyn Fn() -> Box<dyn Slide> + Sync>;
 
-/// A function over a range vector whose other arguments are evaluated.
+/// The result of preparing a range function by evaluating its other arguments.
 pub type Prepared = Result<Factory, Error>;
 
 /// A left-open window `(start, end]` over the samples of one series.
 pub struct Window<'a> {
-    /// All samples that were read.
+    /// All samples read for the series, including those outside the window.
     pub samples: &'a Samples,
-    /// Floats in the window.
+    /// Index range of the floats in the window.
     pub floats: Range<usize>,
-    /// Histograms in the window.
+    /// Index range of the histograms in the window.
     pub histograms: Range<usize>,
-    /// Milliseconds, excluded.
+    /// Exclusive start time in milliseconds.
     pub start: i64,
-    /// Milliseconds, included.
+    /// Inclusive end time in milliseconds.
     pub end: i64,
-    /// How far outside the window `anchored` and `smoothed` look.
+    /// Maximum distance outside the window at which `anchored` and `smoothed` use samples, in milliseconds.
     pub lookback: i64,
-    /// The step of the query.
+    /// Index of the evaluation step.
     pub step: usize,
-    /// The time of that step, which differs from `end` with `@` and `offset`.
+    /// Timestamp of the evaluation step. Differs from `end` with `@` or `offset`.
     pub time: i64,
 }
 
 impl<'a> Window<'a> {
-    /// Times of the floats.
+    /// Returns the timestamps of the floats in the window.
     pub fn times(&self) -> &'a [i64] {
         &self.samples.floats.times[self.floats.clone()]
     }
 
-    /// The floats.
+    /// Returns the float values in the window.
     pub fn values(&self) -> &'a [f64] {
         &self.samples.floats.values[self.floats.clone()]
     }
 
-    /// The native histograms.
+    /// Returns the native histograms in the window.
     pub fn histograms(&self) -> &'a [Arc<FloatHistogram>] {
         &self.samples.histograms.values[self.histograms.clone()]
     }
 
-    /// Whether there is a sample before the window that `anchored` finds.
+    /// Returns whether a sample precedes the window within the lookback delta, for use by `anchored`.
     pub fn has_anchor(&self) -> bool {
         let last = |times: &[i64], start: usize| start.checked_sub(1).map(|i| times[i]);
         let before = last(&self.samples.floats.times, self.floats.start)
@@ -75,12 +75,12 @@ impl<'a> Window<'a> {
         before.is_some_and(|time| time > self.start.saturating_sub(self.lookback))
     }
 
-    /// Width in seconds.
+    /// Returns the window's width in seconds.
     pub fn seconds(&self) -> f64 {
         self.end.saturating_sub(self.start) as f64 / 1000.0
     }
 
-    /// For functions that make no sense of floats and histograms together: whether the window has both, which is noted.
+    /// Returns whether the window has both floats and histograms, and adds [`Note::Mixed`] if so.
     pub fn is_mixed(&self, notes: &mut Notes) -> bool {
         let is_mixed = !self.floats.is_empty() && !self.histograms.is_empty();
         if is_mixed {
@@ -89,7 +89,7 @@ impl<'a> Window<'a> {
         is_mixed
     }
 
-    /// For functions that know floats only: notes that histograms beside floats are ignored.
+    /// Adds [`Note::HistogramsIgnored`] if the window has both floats and histograms. For float-only functions.
     pub fn ignore_histograms(&self, notes: &mut Notes) {
         if !self.floats.is_empty() && !self.histograms.is_empty() {
             notes.add(Note::HistogramsIgnored);
@@ -97,12 +97,12 @@ impl<'a> Window<'a> {
     }
 }
 
-/// A function that makes this state.
+/// Prepares a range function from a constructor of its state.
 pub fn sliding<S: Slide + 'static>(state: impl Fn() -> S + Sync + 'static) -> Prepared {
     Ok(Box::new(move || Box::new(state())))
 }
 
-/// Warns of quantiles outside of `0..=1`.
+/// Adds a warning for each quantile outside `0..=1`.
 pub fn warn_quantiles(evaluator: &Evaluator, quantiles: &[f64], span: Span) {
     for q in quantiles.iter().filter(|q| !(0.0..=1.0).contains(*q)) {
         let text = format!("quantile value should be between 0 and 1, got {}", number::general(*q));
@@ -110,7 +110,7 @@ pub fn warn_quantiles(evaluator: &Evaluator, quantiles: &[f64], span: Span) {
     }
 }
 
-/// A function without state.
+/// Adapts a stateless function to [`Slide`].
 struct Plain<F>(Arc<F>);
 
 impl<F: Fn(&Window, &mut Notes) -> Option<Point> + Send + Sync> Slide for Plain<F> {
@@ -119,13 +119,13 @@ impl<F: Fn(&Window, &mut Notes) -> Option<Point> + Send + Sync> Slide for Plain<
     }
 }
 
-/// A function that computes each window on its own.
+/// Prepares a range function that computes each window independently.
 pub fn plain(f: impl Fn(&Window, &mut Notes) -> Option<Point> + Send + Sync + 'static) -> Prepared {
     let f = Arc::new(f);
     sliding(move || Plain(f.clone()))
 }
 
-/// The same for one that knows floats only.
+/// Like [`plain`], for a function that ignores histograms.
 pub fn floats(f: impl Fn(&Window) -> Option<f64> + Send + Sync + 'static) -> Prepared {
     plain(move |window, notes| {
         if window.floats.is_empty() {
@@ -144,7 +144,7 @@ fn seconds(millis: i64) -> Option<Point> {
     float(millis as f64 / 1000.0)
 }
 
-/// `present_over_time`: 1 where there is anything.
+/// `present_over_time`: 1 for every non-empty window.
 pub fn present() -> Prepared {
     plain(|_, _| float(1.0))
 }
@@ -161,12 +161,12 @@ pub fn quantile(args: &Arguments) -> Prepared {
     floats(move |w| Some(math::quantile(quantile[w.step], &mut w.values().to_vec())))
 }
 
-/// `deriv`: the slope a second.
+/// `deriv`: the per-second slope of a linear regression.
 pub fn deriv(window: &Window) -> Option<f64> {
     Some(regression(window, *window.times().first()?)?.0)
 }
 
-/// `predict_linear`: the value some seconds after the step.
+/// `predict_linear`: the predicted value a given number of seconds after the evaluation time.
 pub fn predict_linear(args: &Arguments) -> Prepared {
     let ahead = args.scalar(1)?;
     floats(move |w| {
@@ -175,13 +175,12 @@ pub fn predict_linear(args: &Arguments) -> Prepared {
     })
 }
 
-/// `double_exponential_smoothing`
 pub fn double_exponential_smoothing(args: &Arguments) -> Prepared {
     let (smoothing, trend): (Arc<[f64]>, Arc<[f64]>) = (args.scalar(1)?.into(), args.scalar(2)?.into());
     sliding(move || Smoothing { smoothing: smoothing.clone(), trend: trend.clone(), problem: None })
 }
 
-/// The first or last sample.
+/// Returns the first or last sample of the window.
 fn edge(window: &Window, last: bool) -> Option<(i64, Point)> {
     let pick = |range: &Range<usize>| match last {
         _ if range.is_empty() => None,
@@ -218,7 +217,7 @@ pub fn time_of_last(window: &Window, _notes: &mut Notes) -> Option<Point> {
     seconds(edge(window, true)?.0)
 }
 
-/// The sum of the histograms of a window that has no floats.
+/// Returns the sum or mean of the histograms in the window.
 fn histograms(window: &Window, is_mean: bool, notes: &mut Notes) -> Option<Point> {
     let (first, others) = window.histograms().split_first()?;
     if others.is_empty() {
@@ -253,8 +252,8 @@ pub fn avg(window: &Window, notes: &mut Notes) -> Option<Point> {
     float(mean(window.values()))
 }
 
-/// The mean of some numbers. A plain sum gives the same and is several times faster; only one that was infinite on its
-/// way, and so ends without a finite value, has to be done again.
+/// Returns the same result as [`Mean`], but several times faster by trying a simple [`Sum`] first. Falls back to
+/// [`Mean`] only if that sum is not finite.
 fn mean(values: &[f64]) -> f64 {
     let mut sum = Sum::default();
     values.iter().for_each(|v| sum.add(*v));
@@ -267,7 +266,7 @@ fn mean(values: &[f64]) -> f64 {
     mean.mean()
 }
 
-/// `ts_of_max_over_time`, `ts_of_min_over_time`: the time of the last among the greatest or least.
+/// `ts_of_max_over_time`, `ts_of_min_over_time`: the timestamp of the last maximum or minimum.
 pub fn time_of(window: &Window, notes: &mut Notes, better: fn(f64, f64) -> bool) -> Option<Point> {
     window.ignore_histograms(notes);
     let (times, values) = (window.times(), window.values());
@@ -280,7 +279,7 @@ pub fn time_of(window: &Window, notes: &mut Notes, better: fn(f64, f64) -> bool)
     seconds(*times.get(best)?)
 }
 
-/// `mad_over_time`: the median distance from the median.
+/// `mad_over_time`: the median absolute deviation.
 pub fn mad(window: &Window) -> Option<f64> {
     let mut values = window.values().to_vec();
     if values.iter().any(|v| v.is_nan()) {
@@ -291,7 +290,7 @@ pub fn mad(window: &Window) -> Option<f64> {
     Some(math::quantile(0.5, &mut values))
 }
 
-/// Slope a second and value at `origin` of the line with the least squares.
+/// Fits a least-squares line. Returns its per-second slope and its value at time `origin`.
 fn regression(window: &Window, origin: i64) -> Option<(f64, f64)> {
     let (times, values) = (window.times(), window.values());
     if values.len() < 2 {
@@ -314,7 +313,7 @@ fn regression(window: &Window, origin: i64) -> Option<(f64, f64)> {
     Some((slope, y / n - slope * x / n))
 }
 
-/// Holt's linear method. Its factors matter only where there are samples.
+/// Holt's linear method. The factors are validated only for windows that contain samples.
 struct Smoothing {
     smoothing: Arc<[f64]>,
     trend: Arc<[f64]>,
@@ -344,7 +343,7 @@ impl Slide for Smoothing {
     }
 }
 
-/// The last level.
+/// Returns the final smoothed value, or `None` for fewer than two values.
 fn smoothed(values: &[f64], smoothing: f64, trend: f64) -> Option<f64> {
     if values.len() < 2 {
         return None;
@@ -367,7 +366,7 @@ pub fn extreme(better: impl Fn(f64, f64) -> bool + Copy + Send + Sync + 'static)
     sliding(move || Extreme { better, best: 0, seen: 0..0 })
 }
 
-/// Minimum or maximum: remembers the best sample, so only new ones are compared while it stays in the window.
+/// A sliding minimum or maximum. While the current extreme stays in the window, only new samples are compared.
 struct Extreme<F> {
     better: F,
     best: usize,

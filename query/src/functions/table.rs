@@ -1,6 +1,6 @@
-//! The functions of PromQL, one row each.
+//! The table of PromQL functions.
 //!
-//! A new function takes a row here and what the row names. Nothing else finds functions by their names.
+//! To add a function, implement it and add a row here. No other code dispatches on function names.
 
 use super::function::Argument::{Matchers, Range, Scalar, String, Vector};
 use super::function::Function;
@@ -41,7 +41,7 @@ pub static FUNCTIONS: &[Function] = &[
     Function::range("double_exponential_smoothing", range::double_exponential_smoothing)
         .of(&[Range, Scalar, Scalar])
         .experimental(),
-    // A test shows with this row that a function needs nothing else.
+    // Used by a test to show that a table row is all that a new function needs.
     #[cfg(test)]
     Function::value("double_for_tests", |v| 2.0 * v),
     Function::scalar("end", &[], scalar::end).experimental(),
@@ -135,7 +135,7 @@ pub static FUNCTIONS: &[Function] = &[
     Function::date("year", time::year),
 ];
 
-/// The function of this name.
+/// Looks up a function by name.
 pub fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.binary_search_by(|f| f.name.cmp(name)).ok().map(|at| &FUNCTIONS[at])
 }

@@ -1,4 +1,4 @@
-//! What holds for every row of the table.
+//! Tests that cover every row of the function table.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn optional_arguments_are_counted_as_prometheus_counts_them() {
     assert_eq!(arity("histogram_quantiles"), (3, 12));
 }
 
-/// `round(vector[, scalar])`
+/// Formats a function's signature, such as `round(vector[, scalar])`.
 fn usage(function: &Function) -> String {
     let name = |argument: &Argument| match argument {
         Argument::Scalar => "scalar",

@@ -1,59 +1,51 @@
-//! Functions of dates, in UTC. They take seconds since 1970.
+//! Date functions. They take Unix seconds and use UTC.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-/// `minute`
 pub fn minute(seconds: f64) -> f64 {
     part(seconds, |d| d.minute())
 }
 
-/// `hour`
 pub fn hour(seconds: f64) -> f64 {
     part(seconds, |d| d.hour())
 }
 
-/// `day_of_month`
 pub fn day_of_month(seconds: f64) -> f64 {
     part(seconds, |d| d.day())
 }
 
-/// `day_of_week`
 pub fn day_of_week(seconds: f64) -> f64 {
     part(seconds, |d| d.weekday().to_sunday_zero_offset())
 }
 
-/// `day_of_year`
 pub fn day_of_year(seconds: f64) -> f64 {
     part(seconds, |d| d.day_of_year())
 }
 
-/// `days_in_month`
 pub fn days_in_month(seconds: f64) -> f64 {
     part(seconds, |d| d.days_in_month())
 }
 
-/// `month`
 pub fn month(seconds: f64) -> f64 {
     part(seconds, |d| d.month())
 }
 
-/// `year`
 pub fn year(seconds: f64) -> f64 {
     let (cycles, date) = date(seconds);
     f64::from(date.year()) + 400.0 * cycles as f64
 }
 
-/// A part of the date that is the same in every cycle of the calendar.
+/// Extracts a date component that is the same in every 400-year cycle, that is, any component but the year.
 fn part<N: Into<f64>>(seconds: f64, part: fn(DateTime) -> N) -> f64 {
     part(date(seconds).1).into()
 }
 
-/// Seconds in 400 years, after which the calendar repeats itself with its weekdays.
+/// Seconds in 400 years, after which the Gregorian calendar repeats, including weekdays.
 const CYCLE: i64 = 146_097 * 86_400;
 
-/// How many cycles after 1970 a date is, and the same date in the first one. NaN and what is too large for 64 bits stand
-/// for 2^63 seconds, as in Prometheus on amd64.
+/// Splits a time into the number of 400-year cycles since 1970 and the equivalent date in the first cycle. NaN and
+/// values outside the `i64` range are treated as 2^63 seconds, as in Prometheus on amd64.
 fn date(seconds: f64) -> (i64, DateTime) {
     const END: f64 = (1u64 << 63) as f64;
     let (unix, beyond) = if (-END..END).contains(&seconds) { (seconds as i64, 0) } else { (i64::MAX, 1) };
@@ -74,7 +66,7 @@ mod tests {
         assert_eq!(year(-1.0), 1969.0);
     }
 
-    /// Answers of Prometheus.
+    /// The expected values come from Prometheus.
     #[test]
     fn there_are_dates_for_all_numbers() {
         let parts = |seconds| {

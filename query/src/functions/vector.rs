@@ -1,4 +1,4 @@
-//! Functions that map a vector with the help of other arguments, of time, or of nothing.
+//! The `vector`, `clamp`, `round` and timestamp functions.
 
 use super::math;
 use crate::ast::Kind;
@@ -7,12 +7,12 @@ use crate::eval::{Arguments, Pick, Series, bare, map_floats};
 
 type Vector = Result<Vec<Series>, Error>;
 
-/// `vector`: one series without labels.
+/// `vector`: converts a scalar to a series without labels.
 pub fn of_scalar(args: &Arguments) -> Vector {
     Ok(vec![args.alone(args.scalar(0)?)?])
 }
 
-/// `clamp`: nothing where the bounds leave no room.
+/// `clamp`. The result is empty at steps where the minimum exceeds the maximum.
 pub fn clamp(args: &Arguments) -> Vector {
     let mut vector = args.vector(0)?;
     let (low, high) = (args.scalar(1)?, args.scalar(2)?);
@@ -22,26 +22,24 @@ pub fn clamp(args: &Arguments) -> Vector {
     Ok(map_floats(vector, |step, v| math::max(low[step], math::min(high[step], v))))
 }
 
-/// `clamp_min`
 pub fn clamp_min(args: &Arguments) -> Vector {
     let (vector, low) = (args.vector(0)?, args.scalar(1)?);
     Ok(map_floats(vector, |step, v| math::max(low[step], v)))
 }
 
-/// `clamp_max`
 pub fn clamp_max(args: &Arguments) -> Vector {
     let (vector, high) = (args.vector(0)?, args.scalar(1)?);
     Ok(map_floats(vector, |step, v| math::min(high[step], v)))
 }
 
-/// `round`: to multiples of the second argument, or of 1.
+/// `round`: rounds to a multiple of the second argument, which defaults to 1.
 pub fn round(args: &Arguments) -> Vector {
     let vector = args.vector(0)?;
     let nearest = if args.count() > 1 { args.scalar(1)? } else { vec![1.0; args.steps.count] };
     Ok(map_floats(vector, |step, v| math::round(v, nearest[step])))
 }
 
-/// `timestamp`: of the samples that a selector finds; what was computed has the time of the step.
+/// `timestamp`: the sample timestamps if the argument is a selector, otherwise the evaluation time.
 pub fn timestamp(args: &Arguments) -> Vector {
     if let Some(vector) = of_selector(args, Pick::Time) {
         return vector;
@@ -55,7 +53,7 @@ pub fn timestamp(args: &Arguments) -> Vector {
     Ok(map_floats(vector, |step, _| args.steps.at(step) as f64 / 1000.0))
 }
 
-/// `start_timestamp`: of the samples that a selector finds. What was computed has no start.
+/// `start_timestamp`: the samples' start timestamps if the argument is a selector, otherwise an empty vector.
 pub fn start_timestamp(args: &Arguments) -> Vector {
     of_selector(args, Pick::Start).unwrap_or_else(|| args.vector(0).map(|_| Vec::new()))
 }

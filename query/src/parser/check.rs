@@ -1,4 +1,4 @@
-//! Types: what may be given to what.
+//! Type checking.
 
 use super::Fault;
 use crate::ast::*;
@@ -7,7 +7,7 @@ use model::labels::{METRIC_NAME, Quoted};
 
 type Result<T> = std::result::Result<T, Fault>;
 
-/// Checks the tree and settles what depends on types: the matching of binary operations. `text` is for positions.
+/// Type-checks `expr` and finalizes the vector matching of its binary operations. `text` is used for error positions.
 pub(super) fn check(expr: &mut Expr, text: &str) -> Result<ValueType> {
     let start = expr.span.start;
     match &mut expr.kind {
@@ -154,7 +154,7 @@ fn call(node: &mut Call, start: u32, text: &str) -> Result<ValueType> {
 
 fn selector(node: &VectorSelector, start: u32) -> Result<()> {
     match &node.name {
-        // The name from before the braces is the last matcher.
+        // The matcher for a name written before the braces is always last.
         Some(name) => {
             let inside = &node.matchers[..node.matchers.len() - 1];
             match inside.iter().find(|m| m.name == METRIC_NAME) {

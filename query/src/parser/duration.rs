@@ -1,4 +1,4 @@
-//! Durations: `[5m + step()]`, `offset -(2 * 30s)`, and what they come to when a query runs.
+//! Parsing and evaluation of duration expressions, such as `[5m + step()]` and `offset -(2 * 30s)`.
 
 use super::Fault;
 use super::grammar::{Parser, Tree, signed};
@@ -7,17 +7,17 @@ use crate::ast::{BinaryOp, Duration, DurationExpr, DurationKind, Span, UnaryOp};
 
 type Result<T> = std::result::Result<T, Fault>;
 
-/// Prometheus keeps durations as nanoseconds in 64 bits.
+/// Maximum duration in seconds. Prometheus stores durations as 64-bit nanoseconds.
 const SECONDS_MAX: f64 = (1i64 << 62) as f64 * 2.0 / 1e9;
 
-/// Whole milliseconds of a number of seconds, if there can be such a duration. Rounded to nanoseconds first, so that
-/// `1001ms`, which has no exact number of seconds, is not a millisecond short.
+/// Converts seconds to whole milliseconds, or returns `None` if out of range. Rounds to nanoseconds first, so that
+/// `1001ms`, which is inexact as a float in seconds, is not truncated to 1000.
 fn millis(seconds: f64) -> Option<i64> {
     (-SECONDS_MAX..=SECONDS_MAX).contains(&seconds).then(|| (seconds * 1e9).round() as i64 / 1_000_000)
 }
 
 impl Parser<'_> {
-    /// Whether a duration may begin with the token at hand.
+    /// Returns whether the current token can start a duration.
     pub fn starts_duration(&self) -> bool {
         use Keyword::{MaxOf, MinOf, Range, Step};
         matches!(
@@ -30,7 +30,7 @@ impl Parser<'_> {
         )
     }
 
-    /// The width or the step inside brackets.
+    /// Parses the range or step inside brackets.
     pub fn positive_duration(&mut self) -> Result<Duration> {
         let expr = self.duration_expr(0)?.node;
         if let DurationKind::Number(seconds, _) = expr.kind
@@ -41,8 +41,8 @@ impl Parser<'_> {
         literal_or_expr(expr)
     }
 
-    /// Behind `offset`: one operand with its sign. Arithmetic needs parentheses there, since `x offset 1m * 2` is
-    /// `(x offset 1m) * 2`.
+    /// Parses the duration after `offset`: a single, optionally signed operand. Arithmetic needs parentheses, because
+    /// `x offset 1m * 2` means `(x offset 1m) * 2`.
     pub fn offset_duration(&mut self) -> Result<Duration> {
         let start = self.token().span.start;
         let sign = self.sign();
@@ -140,7 +140,7 @@ fn literal_or_expr(expr: DurationExpr) -> Result<Duration> {
 }
 
 impl Duration {
-    /// Milliseconds, in a query with this step and this distance from start to end (both 0 for an instant query).
+    /// Evaluates the duration to milliseconds, given the query's step and range (both 0 for an instant query).
     pub fn resolve(&self, step_ms: i64, range_ms: i64) -> std::result::Result<i64, String> {
         match self {
             Duration::Millis(millis) => Ok(*millis),
@@ -151,7 +151,7 @@ impl Duration {
         }
     }
 
-    /// The same for the width of a range or the step of a subquery, which must be positive.
+    /// Like [`Self::resolve`], but fails unless the result is positive. Used for ranges and subquery steps.
     pub fn resolve_positive(&self, step_ms: i64, range_ms: i64) -> std::result::Result<i64, String> {
         let millis = self.resolve(step_ms, range_ms)?;
         match self {

@@ -1,8 +1,8 @@
-//! From tokens to tree: recursive descent with binding powers for binary operators.
+//! A recursive descent parser that uses binding powers for binary operators.
 //!
-//! Two bounds keep hostile text harmless: [`NESTING_MAX`] on the descent itself, and [`HEIGHT_MAX`] on the tree, whose
-//! left-leaning chains (`a + a + a …`) grow without descending. Everything that later walks the tree recursively,
-//! dropping it included, may rely on the second.
+//! Two limits prevent stack overflows on hostile input. [`NESTING_MAX`] bounds the parser's recursion. [`HEIGHT_MAX`]
+//! bounds the tree's height, since left-associative chains (`a + a + a …`) grow the tree without recursion. Any code
+//! that walks the tree recursively, including `Drop`, can rely on [`HEIGHT_MAX`].
 
 use super::Fault;
 use super::lexer::Tokens;
@@ -13,14 +13,14 @@ use crate::functions;
 use model::labels::{METRIC_NAME, Quoted};
 use model::{MatchOp, Matcher};
 
-/// How deep parentheses, calls, signs and right-hand sides may nest.
+/// Maximum nesting depth of parentheses, calls, unary operators and right operands.
 pub const NESTING_MAX: u32 = 256;
 
-/// Most nodes on a path from the root of a tree to a leaf. Evaluation takes up to 2.5 KB of stack for each, so that the
-/// highest tree needs half of the 2 MiB that a thread has.
+/// Maximum number of nodes on a path from the root to a leaf. Evaluation uses up to 2.5 KB of stack per node, so the
+/// tallest tree needs about half of a thread's 2 MiB stack.
 pub const HEIGHT_MAX: u32 = 500;
 
-/// A node and how many nodes there are below it on the longest path, itself included.
+/// A node and the height of its subtree. A leaf has height 1.
 pub(super) struct Tree<T> {
     pub node: T,
     pub height: u32,
@@ -31,7 +31,7 @@ pub(super) struct Parser<'a> {
     tokens: &'a Tokens,
     at: usize,
     nesting: u32,
-    /// Whether the arguments of an aggregation are at hand; messages say so.
+    /// Whether the parser is inside an aggregation's arguments. Used as context in error messages.
     in_aggregation: bool,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Parser<'a> {
         Parser { text, tokens, at: 0, nesting: 0, in_aggregation: false }
     }
 
-    /// The whole text as one expression.
+    /// Parses the whole input as one expression.
     pub fn whole(&mut self) -> Result<Expr> {
         if self.peek() == TokenKind::Eof {
             return Err(Fault::new(0, "no expression found in input"));
@@ -68,7 +68,7 @@ impl<'a> Parser<'a> {
         self.tokens.tokens.get(self.at + 1).map_or(TokenKind::Eof, |t| t.kind)
     }
 
-    /// Takes the token. The last one stays.
+    /// Returns the current token and advances, but never past the last token.
     pub fn take(&mut self) -> Token {
         let token = self.token();
         if self.at + 1 < self.tokens.tokens.len() {
@@ -89,7 +89,7 @@ impl<'a> Parser<'a> {
         if self.peek() == kind { Ok(self.take()) } else { Err(self.unexpected(context, expected)) }
     }
 
-    /// Complains about the token at hand; with the lexer's own words if that is where it stopped.
+    /// Returns an error for the current token, or the lexer's error if lexing failed there.
     pub fn unexpected(&self, context: &str, expected: &str) -> Fault {
         let token = self.token();
         if token.kind == TokenKind::Error {
@@ -108,12 +108,12 @@ impl<'a> Parser<'a> {
         Fault::new(token.span.start, message)
     }
 
-    /// End of the last token taken.
+    /// Returns the end offset of the last consumed token.
     fn end(&self) -> u32 {
         self.at.checked_sub(1).map_or(0, |last| self.tokens.tokens[last].span.end)
     }
 
-    /// One level deeper, for as long as `inside` runs.
+    /// Runs `inside` one nesting level deeper, enforcing [`NESTING_MAX`].
     pub fn nested<T>(&mut self, inside: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.nesting == NESTING_MAX {
             let message = format!("expression is nested deeper than {NESTING_MAX} levels");
@@ -125,7 +125,7 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// A node on top of others, the highest of which has `height`.
+    /// Wraps a node whose tallest child has `height`, enforcing [`HEIGHT_MAX`].
     pub fn above<T>(&self, node: T, height: u32) -> Result<Tree<T>> {
         if height >= HEIGHT_MAX {
             let message = format!(
@@ -136,7 +136,7 @@ impl<'a> Parser<'a> {
         Ok(Tree { node, height: height + 1 })
     }
 
-    /// An expression whose operators bind at least as tightly as `power`.
+    /// Parses an expression whose operators have a binding power of at least `power`.
     fn expr(&mut self, power: u8) -> Result<Tree<Expr>> {
         let mut lhs = self.nested(Self::operand)?;
         while let TokenKind::Operator(op) = self.peek() {
@@ -146,7 +146,7 @@ impl<'a> Parser<'a> {
             }
             self.take();
             let (return_bool, matching) = self.modifiers()?;
-            // Only `^` groups to the right.
+            // Only `^` is right-associative.
             let rhs = self.nested(|p| p.expr(if op == BinaryOp::Pow { own } else { own + 1 }))?;
             let height = lhs.height.max(rhs.height);
             let (lhs_node, rhs) = (lhs.node, rhs.node);
@@ -157,8 +157,8 @@ impl<'a> Parser<'a> {
         Ok(lhs)
     }
 
-    /// `bool`, `on (…)`, `group_left (…)`, `fill (…)` after an operator. The cardinality of set operators and the absence
-    /// of matching between scalars are settled when types are known.
+    /// Parses the modifiers after an operator: `bool`, `on (…)`, `group_left (…)`, `fill (…)` and their variants. The
+    /// type checker later sets the cardinality of set operators and removes the matching if an operand is a scalar.
     fn modifiers(&mut self) -> Result<(bool, Matching)> {
         let return_bool = self.accept(TokenKind::Keyword(Keyword::Bool));
         let mut matching = Matching {
@@ -184,7 +184,7 @@ impl<'a> Parser<'a> {
                 }
             }
         }
-        // `fill` without a parenthesis is a metric of that name.
+        // `fill` is a metric name unless a parenthesis follows.
         while self.peek_second() == TokenKind::LeftParen {
             let TokenKind::Keyword(word) = self.peek() else { break };
             let free = match word {
@@ -226,7 +226,7 @@ impl<'a> Parser<'a> {
         Some(sign)
     }
 
-    /// A number, or a duration in seconds.
+    /// Parses a number, or a duration as seconds.
     fn number(&mut self, context: &str, expected: &str) -> Result<f64> {
         match self.peek() {
             TokenKind::Number | TokenKind::Duration => self.seconds().map(|(seconds, _)| seconds),
@@ -234,7 +234,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Seconds of a number or a duration.
+    /// Consumes the current number or duration token and returns its value, with durations in seconds.
     pub fn seconds(&mut self) -> Result<(f64, Notation)> {
         let token = self.take();
         let text = token.text(self.text);
@@ -250,7 +250,7 @@ impl<'a> Parser<'a> {
         literal::string(token.text(self.text)).map_err(|m| Fault::new(token.span.start, m))
     }
 
-    /// `( label, "label", … )`, a comma at the end allowed.
+    /// Parses a label list: `( label, "label", … )`. A trailing comma is allowed.
     fn grouping(&mut self) -> Result<Vec<String>> {
         const CONTEXT: &str = "grouping opts";
         self.expect(TokenKind::LeftParen, CONTEXT, "\"(\"")?;
@@ -268,7 +268,7 @@ impl<'a> Parser<'a> {
         Ok(labels)
     }
 
-    /// What stands between operators: signs, then a primary expression with everything that is written behind it.
+    /// Parses an operand: optional signs, a primary expression, and postfix ranges and modifiers.
     fn operand(&mut self) -> Result<Tree<Expr>> {
         let start = self.token().span.start;
         if let Some(sign) = self.sign() {
@@ -347,7 +347,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `{ a="b", "c.d"=~"e", "metric.name" }`
+    /// Parses label matchers: `{ a="b", "c.d"=~"e", "metric.name" }`.
     fn braces(&mut self) -> Result<Vec<Matcher>> {
         const CONTEXT: &str = "label matching";
         self.expect(TokenKind::LeftBrace, CONTEXT, "\"{\"")?;
@@ -364,7 +364,7 @@ impl<'a> Parser<'a> {
                 TokenKind::Operator(BinaryOp::NotEqual) => MatchOp::NotEqual,
                 TokenKind::Matches => MatchOp::Matches,
                 TokenKind::NotMatches => MatchOp::NotMatches,
-                // A quoted string alone is the metric's name.
+                // A quoted string without an operator is the metric name.
                 TokenKind::Comma | TokenKind::RightBrace if label.kind == TokenKind::String => {
                     matchers.push(Matcher::equal(METRIC_NAME, name));
                     self.accept(TokenKind::Comma);
@@ -387,7 +387,7 @@ impl<'a> Parser<'a> {
         Ok(matchers)
     }
 
-    /// `( expr, … )`, and the greatest height among them.
+    /// Parses `( expr, … )`. Returns the arguments and their maximum height.
     fn arguments(&mut self) -> Result<(Vec<Expr>, u32)> {
         self.expect(TokenKind::LeftParen, "", "")?;
         let (mut args, mut height) = (Vec::new(), 0);
@@ -403,7 +403,7 @@ impl<'a> Parser<'a> {
                 return Ok((args, height));
             }
             self.expect(TokenKind::Comma, "", "")?;
-            // Prometheus takes the comma for the last one when no expression follows, whatever does.
+            // Prometheus reports a trailing comma whenever the next token cannot start an expression.
             if !self.peek().starts_expression() && self.peek() != TokenKind::Error {
                 return Err(Fault::new(
                     comma.span.start,
@@ -462,7 +462,7 @@ impl<'a> Parser<'a> {
         Ok(Some((word == Keyword::Without, self.grouping()?)))
     }
 
-    /// `[range]` or `[range:step]` behind an expression.
+    /// Parses `[range]` or `[range:step]` after an expression.
     fn brackets(&mut self, inner: Tree<Expr>) -> Result<Tree<Expr>> {
         const SUBQUERY: &str = "subquery selector";
         let bracket = self.take().span.start;
@@ -529,7 +529,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// `@ 12.5`, `@ start()`, `@ end()`
+    /// Parses `@ 12.5`, `@ start()` or `@ end()`.
     fn at_modifier(&mut self, expr: &mut Expr) -> Result<()> {
         const EXPECTED: &str = "timestamp";
         self.take();
@@ -597,7 +597,7 @@ impl<'a> Parser<'a> {
 }
 
 impl Expr {
-    /// Where `offset` and `@` of this node go, if it may have them.
+    /// Returns the node's `offset` and `@` fields, or `None` if it does not support these modifiers.
     fn time_modifiers(&mut self) -> Option<(&mut Option<Duration>, &mut Option<At>)> {
         match &mut self.kind {
             Kind::Vector(selector) => Some((&mut selector.offset, &mut selector.at)),
@@ -617,7 +617,7 @@ pub(super) fn signed(sign: Option<UnaryOp>, value: f64) -> f64 {
 }
 
 impl BinaryOp {
-    /// How tightly the operator binds; more is tighter.
+    /// Returns the operator's binding power. Higher values bind more tightly.
     pub(crate) fn power(self) -> u8 {
         use BinaryOp::*;
         match self {
@@ -632,7 +632,7 @@ impl BinaryOp {
 }
 
 impl AggregateOp {
-    /// Whether it takes an argument before the vector.
+    /// Returns whether the aggregation takes a parameter before the vector.
     pub fn has_param(self) -> bool {
         use AggregateOp::*;
         matches!(self, Topk | Bottomk | CountValues | Quantile | Limitk | LimitRatio)

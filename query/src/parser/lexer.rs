@@ -1,22 +1,22 @@
-//! From text to tokens.
+//! The PromQL lexer.
 //!
-//! The whole text is cut before the grammar looks at it. What a character means depends on the lexer's own state only:
-//! inside `{}` every word is a label's name, inside `[]` only durations and their functions are known.
+//! The whole input is tokenized before parsing, so the lexer depends only on its own state: inside `{}` every word is a
+//! label name, and inside `[]` the only valid words are the duration functions.
 
 use super::token::{Keyword, Token, TokenKind, word};
 use crate::ast::{BinaryOp, Span};
 use model::labels::Quoted;
 
-/// The tokens of a text. The last one is [`TokenKind::Eof`] or [`TokenKind::Error`].
+/// The tokens of a query. The last token is [`TokenKind::Eof`] or [`TokenKind::Error`].
 #[derive(Debug)]
 pub struct Tokens {
-    /// In order, comments and space left out.
+    /// The tokens in source order, without comments and whitespace.
     pub tokens: Vec<Token>,
-    /// Why the last token is an error.
+    /// The error message, if the last token is [`TokenKind::Error`].
     pub error: String,
 }
 
-/// Cuts `text`. It must be shorter than 4 GiB.
+/// Tokenizes `text`, which must be shorter than 4 GiB.
 pub fn tokens(text: &str) -> Tokens {
     let mut lexer = Lexer {
         text,
@@ -44,14 +44,14 @@ pub fn tokens(text: &str) -> Tokens {
 
 struct Lexer<'a> {
     text: &'a str,
-    /// Next character.
+    /// Byte offset of the next character.
     at: usize,
-    /// First character of the token at work.
+    /// Byte offset of the start of the current token.
     start: usize,
     parens: usize,
     in_braces: bool,
     in_brackets: bool,
-    /// Whether these brackets had their colon.
+    /// Whether a colon has appeared inside the current brackets.
     colon_seen: bool,
     tokens: Vec<Token>,
 }
@@ -64,7 +64,7 @@ fn is_alphanumeric(c: char) -> bool {
     is_alpha(c) || c.is_ascii_digit()
 }
 
-/// A character in single quotes, as Go's `%q` writes it.
+/// Formats a character in single quotes, like Go's `%q`.
 fn quoted(c: char) -> String {
     match c {
         '\'' => r"'\''".into(),
@@ -76,7 +76,7 @@ fn quoted(c: char) -> String {
     }
 }
 
-/// A character by its number, as Go's `%#U` writes it.
+/// Formats a character with its code point, like Go's `%#U`.
 fn numbered(c: char) -> String {
     if c.is_control() { format!("U+{:04X}", c as u32) } else { format!("U+{:04X} '{c}'", c as u32) }
 }
@@ -107,7 +107,7 @@ impl Lexer<'_> {
         self.start = self.at;
     }
 
-    /// One token, or space, or a comment. False at the end.
+    /// Consumes one token, whitespace character or comment. Returns false at the end of the input.
     fn next(&mut self) -> Result<bool, String> {
         self.start = self.at;
         match self.peek() {
@@ -182,7 +182,7 @@ impl Lexer<'_> {
                 TokenKind::LeftParen
             }
             ')' => {
-                // Prometheus has already taken the parenthesis when it complains, so the position is behind it.
+                // Prometheus reports this error at the position after the parenthesis.
                 let Some(left) = self.parens.checked_sub(1) else {
                     self.start = self.at;
                     return Err("unexpected right parenthesis ')'".into());
@@ -299,7 +299,8 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// Digits with `.`, `_`, an exponent or `0x`, as Prometheus takes them. Stops where a duration's unit may follow.
+    /// Scans a number with optional `.`, `_`, exponent or `0x`, as Prometheus does. Returns false if it is malformed or
+    /// followed by a letter, which may be a duration unit.
     fn number(&mut self) -> bool {
         const DECIMAL: &str = "0123456789";
         const HEX: &str = "0123456789abcdefABCDEF";
@@ -345,7 +346,7 @@ impl Lexer<'_> {
         !self.peek().is_some_and(is_alphanumeric)
     }
 
-    /// After a number: a unit, then more numbers with units. Order and size are checked when it is read.
+    /// Scans the rest of a duration after its first number. [`super::literal::duration`] checks unit order and range.
     fn rest_of_duration(&mut self) -> bool {
         if !self.accept("smhdwy") {
             return false;
@@ -358,7 +359,7 @@ impl Lexer<'_> {
             }
             self.accept("s");
         }
-        // The message shows the letter that is in the way.
+        // Include the offending character in the error message.
         if self.peek().is_some_and(is_alphanumeric) {
             self.at += 1;
             return false;
@@ -414,7 +415,7 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// Steps over the letter of an escape and gives back how many digits follow it.
+    /// Skips the letter of an escape sequence and returns `digits` unchanged.
     fn skip(&mut self, digits: usize) -> usize {
         self.at += 1;
         digits

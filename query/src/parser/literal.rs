@@ -1,6 +1,6 @@
-//! Values of literals: numbers, durations, strings.
+//! Parsing of number, duration and string literals.
 
-/// Milliseconds in each unit of a duration, in the order in which they must be written.
+/// Duration units and their lengths in milliseconds, in the order in which they must appear.
 const UNITS: [(&str, i64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -11,10 +11,10 @@ const UNITS: [(&str, i64); 7] = [
     ("ms", 1),
 ];
 
-/// Prometheus keeps durations as nanoseconds in 64 bits.
+/// Maximum duration in milliseconds. Prometheus stores durations as 64-bit nanoseconds.
 const MILLIS_MAX: i64 = i64::MAX / 1_000_000;
 
-/// Milliseconds of a duration such as `1h30m`, or why it is none. A bare `0` needs no unit.
+/// Parses a duration such as `1h30m` into milliseconds. A bare `0` needs no unit.
 pub fn duration(text: &str) -> Result<i64, String> {
     let invalid = || format!("not a valid duration string: {}", model::labels::Quoted(text));
     match text {
@@ -30,7 +30,7 @@ pub fn duration(text: &str) -> Result<i64, String> {
         let (number, tail) = rest.split_at(digits);
         let letters = tail.bytes().take_while(u8::is_ascii_alphabetic).count();
         let (unit, tail) = tail.split_at(letters);
-        // Each unit once, longest first: the search goes on where it stopped.
+        // The iterator only advances, so each unit can appear at most once and in descending order.
         let (_, millis) = units.find(|(name, _)| *name == unit).ok_or_else(invalid)?;
         if digits == 0 {
             return Err(invalid());
@@ -47,7 +47,7 @@ pub fn duration(text: &str) -> Result<i64, String> {
     Ok(total)
 }
 
-/// The value of a number as Go reads it: first as an integer, where a leading zero means octal, then as a float.
+/// Parses a number as Go does: first as an integer, where a leading zero means octal, then as a float.
 pub fn number(text: &str) -> Result<f64, String> {
     let fail = |why| {
         format!("error parsing number: strconv.ParseFloat: parsing {}: {why}", model::labels::Quoted(text))
@@ -71,12 +71,12 @@ pub fn number(text: &str) -> Result<f64, String> {
     Ok(value)
 }
 
-/// The content of a string literal with its quotes, which names or is compared with something and so has to be UTF-8.
+/// Unquotes a string literal that must be valid UTF-8, such as a label name or matcher value.
 pub fn string(literal: &str) -> Result<String, String> {
     String::from_utf8(bytes(literal)).map_err(|_| format!("string literal is not valid UTF-8: {literal}"))
 }
 
-/// The content of a string literal with its quotes. The lexer has checked the escapes.
+/// Unquotes and unescapes a string literal. The lexer must already have validated the escapes.
 pub fn bytes(literal: &str) -> Vec<u8> {
     let quote = literal.as_bytes()[0];
     let inner = &literal[1..literal.len() - 1];
@@ -128,9 +128,9 @@ pub fn bytes(literal: &str) -> Vec<u8> {
 
 enum Escape {
     Byte(u8),
-    /// The first of three digits.
+    /// The first of three octal digits.
     Octal(u8),
-    /// That many hexadecimal digits follow.
+    /// The number of hexadecimal digits that follow.
     Digits(usize),
 }
 

@@ -1,8 +1,8 @@
-//! From text to tree.
+//! The PromQL parser.
 //!
-//! `lexer` cuts the text, `grammar` and `duration` build the tree, `check` settles types. Messages and positions are
-//! Prometheus's. Time and memory are linear in the length of the text; depth is bounded by [`NESTING_MAX`] and
-//! [`HEIGHT_MAX`].
+//! `lexer` tokenizes the text, `grammar` and `duration` build the tree, and `check` checks types. Error messages and
+//! positions match those of Prometheus. Time and memory are linear in the length of the text. Depth is bounded by
+//! [`NESTING_MAX`] and [`HEIGHT_MAX`].
 
 mod check;
 mod duration;
@@ -17,12 +17,11 @@ pub use grammar::{HEIGHT_MAX, NESTING_MAX};
 use crate::ast::Expr;
 use std::fmt;
 
-/// Text that is not PromQL, in Prometheus's words.
+/// A parse error, worded as in Prometheus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// Where; nowhere when there is no text at all.
+    /// The position of the error, or `None` if the input is empty or too long.
     pub position: Option<Position>,
-    /// What is wrong.
     pub message: String,
 }
 
@@ -37,17 +36,17 @@ impl fmt::Display for Error {
     }
 }
 
-/// A place in a text as people are told it: `2:7`.
+/// A position in the query text, displayed as `line:column`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Line, from 1.
+    /// 1-based line number.
     pub line: u32,
-    /// Column in bytes, from 1.
+    /// 1-based column, in bytes.
     pub column: u32,
 }
 
 impl Position {
-    /// The place of byte `offset` of `text`.
+    /// Returns the position of byte `offset` in `text`.
     pub fn of(text: &str, offset: u32) -> Position {
         let before = &text.as_bytes()[..text.len().min(offset as usize)];
         let line = before.iter().filter(|b| **b == b'\n').count() as u32 + 1;
@@ -62,7 +61,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// An [`Error`] before its offset became a line and a column.
+/// A parse error with a byte offset, later converted to an [`Error`] with a line and column.
 struct Fault {
     at: u32,
     message: String,

@@ -1,4 +1,4 @@
-//! Series with their samples as one line, the notation of Prometheus's test scripts.
+//! Parser for the series notation of Prometheus's test scripts: one series and its samples per line.
 //!
 //! ```text
 //! line   := metric item*                      metric{a="b"} 1 2+3x4 _ stale {{schema:1 sum:3}}x2
@@ -18,29 +18,28 @@ use std::sync::Arc;
 
 type Result<T> = std::result::Result<T, Fault>;
 
-/// One line.
+/// A parsed line.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// The series.
     pub labels: Labels,
-    /// Whether the values are start timestamps, in milliseconds relative to the samples of the same positions.
+    /// Whether this is an `@st` line, whose values are start timestamps in milliseconds relative to each sample.
     pub starts: bool,
-    /// One value a step.
+    /// One value per step.
     pub values: Vec<Value>,
 }
 
-/// What a series has at one step.
+/// The value of a series at one step.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// Nothing: `_`
+    /// No sample, written `_`.
     Gap,
-    /// A float, the stale marker included.
+    /// A float or a stale marker.
     Float(f64),
     /// A native histogram, and whether `counter_reset_hint` was written.
     Histogram(Arc<Histogram>, bool),
 }
 
-/// Values that one line may have; more are a mistake.
+/// Maximum number of values on one line.
 const VALUES_MAX: usize = 1_000_000;
 
 /// Parses one line.
@@ -105,7 +104,7 @@ impl<'a> Line<'a> {
             .or_else(|e| self.fault(e.to_string()))
     }
 
-    /// Behind the closing brace, or where the name without braces ends.
+    /// Returns the offset after the closing brace, or after the metric name if there are no braces.
     fn end_of_metric(&self) -> usize {
         let mut quote = None;
         let mut in_braces = false;
@@ -120,7 +119,7 @@ impl<'a> Line<'a> {
                 (None, '{') => in_braces = true,
                 (None, '}') => return at + 1,
                 (None, c) if !in_braces && (c.is_whitespace() || c == '@') => {
-                    // `metric {a="b"}`
+                    // Whitespace may separate the name from its braces: `metric {a="b"}`.
                     let rest = &self.text[at..];
                     if !rest.trim_start().starts_with('{') || rest.trim_start().starts_with("{{") {
                         return at;
@@ -161,7 +160,7 @@ impl<'a> Line<'a> {
             _ => 0.0,
         };
         let count = self.times()?.unwrap_or(0) + 1;
-        // Added up step by step, as Prometheus does it, with the same rounding.
+        // Add repeatedly instead of multiplying, to get the same rounding as Prometheus.
         let mut current = first;
         self.push(values, count, |index| {
             if index > 0 {
@@ -199,7 +198,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// `x5`
+    /// Parses an optional repetition count such as `x5`.
     fn times(&mut self) -> Result<Option<usize>> {
         if !self.accept("x") {
             return Ok(None);
@@ -214,12 +213,12 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// A number, or a duration in milliseconds, with its sign.
+    /// Parses a signed number or, if `duration` is set, a signed duration in milliseconds.
     fn value(&mut self, duration: bool) -> Result<f64> {
         let sign = self.step_sign().unwrap_or(1.0);
         let rest = self.rest();
         let length = if duration {
-            // Units and digits, up to the `x` of a repetition.
+            // The duration ends before the `x` of a repetition count.
             rest.bytes().take_while(|b| b.is_ascii_alphanumeric() && *b != b'x').count()
         } else {
             number_length(rest)
@@ -239,7 +238,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// `{{schema:1 buckets:[1 2]}}`, and whether it says a counter reset hint.
+    /// Parses a histogram such as `{{schema:1 buckets:[1 2]}}`. Also returns whether it has an explicit reset hint.
     fn histogram(&mut self) -> Result<(Histogram, bool)> {
         if !self.accept("{{") {
             return self.fault("expected a histogram");
@@ -305,7 +304,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// How many bytes of `text` are a number: digits with point and exponent, or a word such as `NaN`.
+/// Returns the byte length of the number at the start of `text`: a decimal float, `NaN` or `Inf`.
 fn number_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     if bytes.first().is_some_and(u8::is_ascii_alphabetic) {
@@ -324,7 +323,7 @@ fn number_length(text: &str) -> usize {
     length
 }
 
-/// The parts of a histogram as they are written.
+/// The fields of a histogram literal.
 #[derive(Default)]
 struct Fields {
     schema: i32,
@@ -364,7 +363,7 @@ impl Fields {
     }
 }
 
-/// `a + sign * b`, at the coarser of both resolutions.
+/// Returns `a + sign * b` at the coarser of the two resolutions.
 fn add(a: &Histogram, b: &Histogram, sign: f64) -> std::result::Result<Histogram, String> {
     let mut sum = FloatHistogram::from(a);
     sum.add_scaled(&b.into(), sign).map_err(|error| format!("error combining histograms: {error}"))?;

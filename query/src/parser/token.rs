@@ -1,26 +1,22 @@
-//! Tokens, and how messages name them.
+//! Tokens and their descriptions in error messages.
 
 use crate::ast::{AggregateOp, BinaryOp, Span};
 use std::fmt;
 
-/// A token and where it stands.
+/// A token and its position in the query text.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
-    /// What it is.
     pub kind: TokenKind,
-    /// Where it stands.
     pub span: Span,
 }
 
-/// The kinds of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
-    /// The text is over.
     Eof,
-    /// The lexer gave up here; its message is in [`super::lexer::Tokens::error`].
+    /// Lexing failed here. The message is in [`super::lexer::Tokens::error`].
     Error,
     Identifier,
-    /// An identifier with a colon: a name for metrics, not for labels.
+    /// An identifier that contains a colon, which is valid as a metric name but not as a label name.
     MetricIdentifier,
     Number,
     Duration,
@@ -45,7 +41,7 @@ pub enum TokenKind {
     NotMatches,
 }
 
-/// Words with a meaning that are neither operators nor aggregations.
+/// Keywords other than operators and aggregations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keyword {
     Offset,
@@ -69,10 +65,10 @@ pub enum Keyword {
     MaxOf,
 }
 
-/// What a word means, whatever its case. Words that mean nothing are identifiers.
+/// Looks up a keyword case-insensitively. Returns `None` for an ordinary identifier.
 pub fn word(text: &str) -> Option<TokenKind> {
     use TokenKind::{Aggregate, Keyword as K, Operator};
-    // The longest word is `count_values`, so long identifiers need no lower-casing.
+    // The longest keyword, `count_values`, has 12 bytes.
     if text.len() > 12 {
         return None;
     }
@@ -124,7 +120,7 @@ pub fn word(text: &str) -> Option<TokenKind> {
 }
 
 impl Keyword {
-    /// Words that are calls in arithmetic and in durations: `step()`, `min_of(…)`.
+    /// Returns whether the keyword is also a function name, such as `step` or `min_of`.
     pub fn is_function(self) -> bool {
         use Keyword::*;
         matches!(self, Start | End | Step | Range | MinOf | MaxOf)
@@ -132,7 +128,7 @@ impl Keyword {
 }
 
 impl TokenKind {
-    /// Whether a metric may have this word as its name, without quotes.
+    /// Returns whether the token is valid as an unquoted metric name.
     pub fn names_metric(self) -> bool {
         use Keyword::*;
         match self {
@@ -143,7 +139,7 @@ impl TokenKind {
         }
     }
 
-    /// Whether an expression may begin with this.
+    /// Returns whether the token can start an expression.
     pub fn starts_expression(self) -> bool {
         use TokenKind::*;
         matches!(
@@ -152,7 +148,7 @@ impl TokenKind {
         ) || self.names_metric()
     }
 
-    /// Whether `by (…)`, `on (…)` and the like take this word as a label, without quotes.
+    /// Returns whether the token is valid as an unquoted label name in `by (…)`, `on (…)` and similar lists.
     pub fn names_label(self) -> bool {
         matches!(
             self,
@@ -165,12 +161,11 @@ impl TokenKind {
 }
 
 impl Token {
-    /// The token's text.
     pub fn text<'a>(&self, text: &'a str) -> &'a str {
         &text[self.span.start as usize..self.span.end as usize]
     }
 
-    /// As in `unexpected …`.
+    /// Describes the token for an `unexpected …` error message.
     pub fn describe(&self, text: &str) -> String {
         let value = self.text(text);
         match self.kind {
@@ -190,12 +185,12 @@ impl Token {
 
 use model::labels::Quoted as Go;
 
-/// Quoted; after ten characters cut off with dots.
+/// Displays a string in quotes, truncated to ten characters plus `...` if it is too long.
 struct Shortened<'a>(&'a str);
 
 impl fmt::Display for Shortened<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The limit for showing all of it counts bytes, the cut counts characters; as Prometheus does it.
+        // As in Prometheus, the length check counts bytes but the truncation counts characters.
         if self.0.len() <= 10 {
             return write!(f, "{}", Go(self.0));
         }

@@ -1,4 +1,4 @@
-//! Functions as queries call them.
+//! Tests of functions, called through queries.
 
 use super::*;
 use crate::ast::ValueType;
@@ -21,7 +21,7 @@ fn a_row_in_the_table_is_all_that_a_function_needs() {
     );
 }
 
-/// A call of `function` with `inner` as the argument `at`.
+/// Returns the text of a call to `function` with `inner` as the argument at index `at`.
 fn call(function: &Function, at: usize, inner: &str) -> String {
     let argument = |(index, argument): (usize, &Argument)| match argument {
         _ if index == at => inner,
@@ -59,7 +59,7 @@ fn only_some_functions_take_the_modifiers_of_range_selectors() {
     );
 }
 
-/// Notes how deep the stack is where a selector is evaluated.
+/// A source that records the stack pointer when a selector is evaluated.
 struct Probe(Memory, AtomicUsize);
 
 fn stack_pointer() -> usize {

@@ -1,4 +1,4 @@
-//! The evaluator over a small source in memory.
+//! Evaluator tests over a small in-memory source.
 
 mod functions;
 mod naive;
@@ -13,12 +13,12 @@ use model::{
 };
 use std::collections::BTreeMap;
 
-/// Series in memory.
+/// An in-memory source.
 #[derive(Clone, Default)]
 pub struct Memory(Vec<(Labels, Samples)>);
 
 impl Memory {
-    /// With one more series; `None` leaves a gap of `step` milliseconds.
+    /// Adds a series with one sample every `step` milliseconds from time 0. `None` leaves a gap.
     fn with(mut self, name: &str, labels: &[(&str, &str)], step: i64, values: &[Option<f64>]) -> Memory {
         let pairs = labels.iter().copied().chain([("__name__", name)]);
         let mut samples = Samples::default();
@@ -83,7 +83,7 @@ impl SeriesSet for Memory {
     }
 }
 
-/// One series for every label set, one value for every time.
+/// The float samples of a result, keyed by formatted label set.
 type Matrix = BTreeMap<String, Vec<(i64, f64)>>;
 
 fn floats(answer: Answer) -> Matrix {
@@ -117,7 +117,7 @@ fn instant(source: &Memory, query: &str, at: i64) -> Result<Answer, Error> {
     Engine::new(Options::default()).instant(source, query, Timestamp(at), &Params::default())
 }
 
-/// The values of an instant query by series.
+/// Runs an instant query and returns the labels and value of each series.
 fn values(source: &Memory, query: &str, at: i64) -> Vec<(String, f64)> {
     let matrix = floats(instant(source, query, at).unwrap());
     matrix.into_iter().map(|(labels, points)| (labels, points[0].1)).collect()
@@ -127,7 +127,7 @@ fn some(values: &[f64]) -> Vec<Option<f64>> {
     values.iter().copied().map(Some).collect()
 }
 
-/// Equal, or as near as another order of additions leads.
+/// Returns whether two values are equal, allowing for rounding errors from a different summation order.
 fn near(a: f64, b: f64) -> bool {
     a == b || a.is_nan() && b.is_nan() || (a - b).abs() <= 1e-9 * (a.abs() + b.abs()).max(1e-3)
 }

@@ -1,10 +1,10 @@
-//! The columnar evaluator against one that looks at each step alone.
+//! Property tests that compare the columnar evaluator with a naive step-by-step implementation.
 
 use super::*;
 use model::value::{is_stale, stale};
 use proptest::prelude::*;
 
-/// Samples with gaps, stale markers, resets and jumps.
+/// Generates samples with gaps, stale markers, resets and jumps.
 fn samples() -> impl Strategy<Value = Vec<(i64, f64)>> {
     let value = prop_oneof![
         8 => (0..50i32).prop_map(f64::from),
@@ -43,7 +43,7 @@ const FUNCTIONS: &[&str] = &[
     "stdvar_over_time",
 ];
 
-/// The value of a function for the samples of one window, straight from its definition.
+/// Computes a function over one window directly from its definition.
 fn naive(function: &str, window: &[(i64, f64)], start: i64, end: i64) -> Option<f64> {
     let values: Vec<f64> = window.iter().map(|(_, v)| *v).collect();
     let (first, last) = (*window.first()?, *window.last()?);
@@ -160,7 +160,7 @@ proptest! {
         prop_assert_eq!(got.len(), expected.len(), "{}", query);
         for ((at, got), (time, expected)) in got.into_iter().zip(expected) {
             prop_assert_eq!(at, time);
-            // With an infinity or NaN inside, sums that are corrected differ from plain ones in nothing that matters.
+            // Compensated and plain sums may give different non-finite results, so any two of those count as equal.
             let odd = !expected.is_finite() && !got.is_finite();
             let scale = data.iter().map(|(_, v)| v.abs()).filter(|v| v.is_finite()).fold(1.0, f64::max);
             let close = (got - expected).abs() <= 1e-7 * scale || near(got, expected);

@@ -1,4 +1,4 @@
-//! Vector matching and aggregation.
+//! Tests of vector matching and aggregation.
 
 use super::*;
 

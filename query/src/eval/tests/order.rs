@@ -1,8 +1,8 @@
-//! The order of series in the answers of instant queries. What is expected is what Prometheus answers.
+//! Tests of the series order in instant query results. The expected orders are those of Prometheus.
 
 use super::*;
 
-/// `m` and `n`, in the worst order that a source may have.
+/// Returns a source with the metrics `m` and `n`, deliberately unsorted.
 fn source() -> Memory {
     let m = [("c", 7.0), ("f", 0.0), ("a", 5.0), ("d", 5.0), ("e", 3.0), ("b", 1.0)];
     let n = [("d", 1.0), ("b", 20.0), ("c", 3.0), ("a", 2.0)];
@@ -13,7 +13,7 @@ fn source() -> Memory {
     n.iter().fold(source, |source, (x, value)| source.with("n", &[("x", x)], 1000, &some(&[*value])))
 }
 
-/// The values of the label `x`; in capitals where there is no `g`.
+/// Runs `query` and concatenates the `x` labels of the result, in upper case for series without a `g` label.
 fn rows(query: &str) -> String {
     let Value::Vector(vector) = instant(&source(), query, 0).unwrap().value else { panic!("no vector") };
     let row = |labels: &Labels| {

@@ -1,4 +1,4 @@
-//! Whole queries: times, limits, annotations.
+//! Tests of whole queries: evaluation times, limits and annotations.
 
 use super::*;
 use std::sync::Arc;
@@ -158,7 +158,8 @@ fn start_timestamps_tell_of_resets_that_values_hide() {
         time: 0,
     };
     let Some(Point::Float(value)) = rate.at(&window, &mut Notes::default()) else { panic!("no value") };
-    // 28 29 | 30 31 32, started anew before the third: 1 and then 32, over four intervals of five.
+    // The values are 28 29 | 30 31 32, with a restart at the bar. The increase of 1 + 32 covers four of the window's
+    // five intervals.
     assert!(near(value, 33.0 * 1.25), "{value}");
 }
 
@@ -186,7 +187,7 @@ fn each_step_says_what_it_added() {
         let answer = Engine::new(Options::default()).range(&counter(), text, from, to, 10_000, &params);
         answer.unwrap().by_step.into_iter().map(|(_, samples)| samples).collect::<Vec<_>>()
     };
-    // A sample every ten seconds, and one at the open end of the range.
+    // There is a sample every 10 seconds. The first step also reads the sample at the window's open start.
     assert_eq!(run("rate(c[1m])"), [7, 1, 1, 1]);
     assert_eq!(run("rate(c[1m] offset 30s)"), [7, 1, 1, 1]);
     assert_eq!(run("rate(c[1m]) + rate(c[30s])"), [11, 2, 2, 2]);
