@@ -1,4 +1,4 @@
-//! What all requests share: configuration, the data once it is open, gates, metrics.
+//! State shared by all requests: configuration, the open database, concurrency gates and metrics.
 
 use crate::conditions::Noticed;
 use crate::config::{Auto, Bytes, Config};
@@ -21,49 +21,48 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
-/// The version of this program.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The data, open.
+/// Handles to the open database.
 pub struct Database {
-    /// Takes writes and gives reads, wherever the copies are.
+    /// Routes reads and writes to the replicas.
     pub cluster: Arc<cluster::node::Node>,
-    /// What of the data is on this node, for status.
+    /// The local storage engine, for status and node-local operations.
     pub engine: Arc<storage::Engine>,
 }
 
-/// Where the node is in its life.
+/// Lifecycle phase of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The listener is up, the data is not.
+    /// The HTTP listener is up, but the database is not open yet.
     Starting {
-        /// What is being done.
+        /// Description of the current startup step.
         step: String,
-        /// Bytes done of this step.
+        /// Bytes processed so far in this step.
         done_bytes: u64,
-        /// Bytes of this step; 0 when not known.
+        /// Total bytes of this step, or 0 if unknown.
         total_bytes: u64,
     },
-    /// The listener is up, and there is no cluster: it waits until there is one to join, or until it is told to make one.
+    /// The HTTP listener is up, and the node is waiting for a cluster to join or for a request to create one.
     Waiting {
-        /// What was found where it was told to look.
+        /// Result of the attempts to reach the join addresses.
         why: String,
     },
-    /// Reads and writes are taken.
+    /// The node serves reads and writes.
     Ready,
-    /// Reads are answered. Nothing is written any more, and only a restart on a healthy disk changes that.
+    /// The node serves only reads. Writes resume only after a restart on a healthy disk.
     DiskFailed {
-        /// What was found.
+        /// The disk error.
         why: String,
     },
-    /// Requests are answered, and should go elsewhere: the process ends soon.
+    /// The process is about to stop. It still serves requests, but reports that it is not ready.
     Drained,
-    /// Requests under way finish; then the process ends.
+    /// The process exits once in-flight requests have finished.
     Stopping,
 }
 
 impl Phase {
-    /// One word.
+    /// Returns the phase's name in the API.
     pub fn word(&self) -> &'static str {
         match self {
             Phase::Starting { .. } => "starting",
@@ -75,7 +74,7 @@ impl Phase {
         }
     }
 
-    /// One sentence.
+    /// Returns a one-line description for users.
     pub fn reason(&self) -> String {
         match self {
             Phase::Starting { step, total_bytes: 0, .. } => format!("starting: {step}"),
@@ -92,59 +91,56 @@ impl Phase {
     }
 }
 
-/// The node as requests see it.
+/// State shared by all request handlers.
 pub struct App {
-    /// As configured, now.
+    /// The current configuration, which a reload may replace.
     pub config: InForce,
     /// Certificates and credentials.
     pub security: Arc<Security>,
-    /// This machine's clock.
     pub clock: model::Clock,
-    /// Places for evaluations and lookups.
+    /// Limits concurrent queries and lookups.
     pub queries: Gate,
-    /// Running and slow queries.
     pub query_log: QueryLog,
-    /// Places for decoding and appending.
+    /// Limits the writes that are decoded and appended concurrently.
     pub writes: Gate,
-    /// Memory for bodies of writes, in steps of [`body::STEP`].
+    /// Limits the memory of write request bodies, in units of [`body::STEP`].
     pub bodies: Gate,
-    /// Set while series are created faster than is allowed.
+    /// Whether the series creation rate currently exceeds its limit.
     pub creating_too_fast: AtomicBool,
-    /// Recycled batches and body buffers.
+    /// Pool of reusable body buffers and batches.
     pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
-    /// Series that senders repeat.
+    /// Cache of the series that senders repeat.
     pub seen: Seen,
-    /// Conditions that background work has noticed.
+    /// Conditions reported by background tasks.
     pub noticed: Noticed,
-    /// The node's own metrics.
     pub metrics: Metrics,
-    /// How long writes take.
+    /// Histogram of recent write latencies.
     pub latency: Writes,
-    /// When the process began to serve.
+    /// Start time on the monotonic clock.
     pub started: Instant,
-    /// The same by the wall clock, in milliseconds.
+    /// Start time in Unix milliseconds.
     pub started_at: i64,
     phase: RwLock<Phase>,
     node: OnceLock<cluster::node::Handle>,
     database: OnceLock<Arc<Database>>,
 }
 
-/// A recycled batch above this size is freed instead: one giant request must not hold its memory for ever.
+/// Maximum size of a pooled buffer and its batch. Larger ones are freed, so a huge request cannot pin its memory.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 
-/// CPUs that this process may use. Looked up once, since that reads several files.
+/// Returns the number of CPUs available to this process. Cached, because the lookup reads several files.
 pub fn cpus() -> u64 {
     static CPUS: OnceLock<u64> = OnceLock::new();
     *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, |n| n.get() as u64))
 }
 
-/// One of so many equal parts of the memory that this process may use.
+/// Returns the memory available to this process divided by `parts`, in bytes, or `u64::MAX` if it is unknown.
 pub fn memory_share(parts: u64) -> u64 {
     process::memory_bytes().map_or(u64::MAX, |bytes| bytes / parts)
 }
 
 impl App {
-    /// A node that is starting.
+    /// Creates the state of a node in the `Starting` phase.
     pub fn new(config: Config) -> App {
         let limits = &config.limits;
         let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
@@ -153,7 +149,7 @@ impl App {
             Auto::Set(bytes) => bytes.0,
             Auto::Auto => (4 * cpus() * (16 << 20)).min(memory_share(8)),
         };
-        // One body of the largest size must fit, or it could never be received.
+        // The budget must fit one maximum-size body, or such a body could never be received.
         let bodies = bodies.max(limits.write_body_bytes_max.0).div_ceil(body::STEP);
         App {
             clock: crate::clock::machine(limits.future_max),
@@ -200,7 +196,7 @@ impl App {
         }
     }
 
-    /// What ingest may take, now.
+    /// Returns the ingest limits from the current configuration.
     pub fn ingest(&self) -> ingest::Limits {
         let limits = &self.config.limits;
         let size = |bytes: Bytes| usize::try_from(bytes.0).unwrap_or(usize::MAX);
@@ -218,7 +214,7 @@ impl App {
         }
     }
 
-    /// Where the node is in its life.
+    /// Returns the current phase. `Waiting` and `DiskFailed` are derived from the cluster node and the engine.
     pub fn phase(&self) -> Phase {
         let phase = self.phase.read().clone();
         match phase {
@@ -233,17 +229,17 @@ impl App {
         }
     }
 
-    /// The node's identity is known.
+    /// Stores the cluster node's handle once its identity is known. Panics if called twice.
     pub fn identified(&self, node: cluster::node::Handle) {
         assert!(self.node.set(node).is_ok(), "BUG: the node is started twice");
     }
 
-    /// What can be known and asked of the node, before its data is open, too.
+    /// Returns the cluster node's handle, which is available before the database is open.
     pub fn node(&self) -> Option<&cluster::node::Handle> {
         self.node.get()
     }
 
-    /// Tells how far opening has come. Once the node is ready or stopping it changes nothing.
+    /// Records startup progress. Does nothing after the `Starting` phase.
     pub fn progress(&self, step: &str, done_bytes: u64, total_bytes: u64) {
         let mut phase = self.phase.write();
         if let Phase::Starting { step: before, .. } = &*phase {
@@ -254,7 +250,7 @@ impl App {
         }
     }
 
-    /// The data is open: from here on requests are answered.
+    /// Makes the database available to requests, and marks the node ready unless it is stopping.
     pub fn open(&self, database: Database) {
         assert!(self.database.set(Arc::new(database)).is_ok(), "BUG: the data was opened twice");
         let mut phase = self.phase.write();
@@ -263,7 +259,7 @@ impl App {
         }
     }
 
-    /// The same, and the process is not stopping yet. Says whether the data is open.
+    /// Moves a ready node to `Drained`, where it still serves requests. Returns whether the node is now drained.
     pub fn drain(&self) -> bool {
         let mut phase = self.phase.write();
         if *phase == Phase::Ready {
@@ -272,17 +268,17 @@ impl App {
         *phase == Phase::Drained
     }
 
-    /// From here on the node says that it is not ready. Requests are still answered.
+    /// Moves the node to `Stopping`. It reports that it is not ready, but still serves requests.
     pub fn stop(&self) {
         *self.phase.write() = Phase::Stopping;
     }
 
-    /// The data, if it is open.
+    /// Returns the database if it is open.
     pub fn opened(&self) -> Option<&Arc<Database>> {
         self.database.get()
     }
 
-    /// The data, or 503 with how far opening has come.
+    /// Returns the database, or a 503 error with the startup progress.
     pub fn database(&self) -> Result<Arc<Database>, ApiError> {
         self.database
             .get()
@@ -290,7 +286,7 @@ impl App {
             .ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
     }
 
-    /// 503 while too many series are being created.
+    /// Returns a 503 error while the series creation rate exceeds its limit.
     pub fn check_creation(&self) -> Result<(), ApiError> {
         if self.creating_too_fast.load(Ordering::Relaxed) {
             let rate = self.config.limits.series_created_rate_max;

@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments. clap prints the doc comments in this file as help text.
 
 use crate::client::{Output, profile};
 use crate::config::Flags;
@@ -114,7 +114,7 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// The flags that were given, by key.
+    /// Returns the configuration key and value of each flag that was given.
     pub fn flags(&self) -> Vec<(&'static str, String)> {
         self.settings.0.clone()
     }

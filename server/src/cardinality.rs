@@ -1,16 +1,16 @@
-//! Counts series by metric, label and pair, and how many would be left without each label.
+//! Counts series by metric, label and label pair, and how many series would remain if a label were dropped.
 
 use model::Labels;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// The label that holds the name of the metric.
+/// Name of the label that holds the metric name.
 pub const METRIC: &str = "__name__";
-/// What an entry of a map takes beside the text of its key, roughly.
+/// Approximate memory of a map entry, excluding the text of its key.
 const ENTRY_BYTES: usize = 64;
 
-/// The counts of one span of time.
+/// Series counts for one time range.
 #[derive(Debug, Default)]
 pub struct Census {
     series: u64,
@@ -21,14 +21,15 @@ pub struct Census {
 #[derive(Debug, Default)]
 struct Label {
     series_by_value: HashMap<String, u64>,
-    /// How many fewer series there would be without this label.
+    /// Number of series that dropping this label would eliminate.
     saved: u64,
 }
 
 impl Census {
-    /// Counts distinct series. All series of a metric must come in one call: only series of one call are found to merge when a label is dropped.
+    /// Adds distinct series to the counts. All series of a metric must be passed in one call, because series that
+    /// would merge without a label are only detected within a call.
     pub fn add(&mut self, series: &[Labels]) {
-        // The hash of a series is the XOR of those of its pairs, so that one more XOR drops a label.
+        // A series' hash is the XOR of the hashes of its label pairs, so one more XOR removes a label.
         let hasher = RandomState::new();
         let mut whole = Vec::with_capacity(series.len());
         let mut by_label: HashMap<&str, (HashMap<&str, u64>, Vec<u64>)> = HashMap::new();
@@ -60,12 +61,13 @@ impl Census {
         }
     }
 
-    /// The memory of the counts, roughly.
+    /// Returns the approximate memory used by the counts.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The `limit` largest items of each list, beside their counts in `before`. With `label`, only pairs of that label are listed.
+    /// Returns the top `limit` items of each list, with their counts in `before` for comparison. If `label` is given,
+    /// only that label's pairs are listed.
     pub fn report(&self, before: &Census, label: Option<&str>, limit: usize) -> api::Cardinality {
         let metric = |name: &str| api::MetricCount {
             name: name.to_owned(),
@@ -116,7 +118,7 @@ impl Census {
     }
 }
 
-/// The keys with the largest counts above 0. Keys with equal counts are sorted.
+/// Returns the `limit` keys with the largest non-zero counts, largest first. Ties are ordered by key.
 fn top<K: Ord>(counts: impl Iterator<Item = (K, u64)>, limit: usize) -> impl Iterator<Item = K> {
     let mut best = std::collections::BinaryHeap::new();
     for (key, count) in counts.filter(|(_, count)| *count > 0) {

@@ -1,29 +1,30 @@
-//! The memory that control groups leave to this process, in version 1 and 2 of their file system.
+//! Reads this process's memory limit from cgroup v1 or v2.
 //!
 //! ```text
-//! /proc/self/cgroup      which group, by hierarchy:      0::/kubepods/pod7/db            5:memory:/docker/4c…
-//! /proc/self/mountinfo   where which part is mounted:    … /kubepods/pod7 /sys/fs/cgroup … - cgroup2 …
+//! /proc/self/cgroup      group in each hierarchy:    0::/kubepods/pod7/db            5:memory:/docker/4c…
+//! /proc/self/mountinfo   subtree and mount point:    … /kubepods/pod7 /sys/fs/cgroup … - cgroup2 …
 //! ```
 //!
-//! Every group on the way up to the mounted one may have a limit, and the smallest counts. (The same is true of processors, and
-//! `std::thread::available_parallelism` sees to that.)
+//! The process's group and each ancestor up to the mount point may set a limit, and the smallest applies. The same
+//! holds for CPU limits, which `std::thread::available_parallelism` handles.
 
 use std::path::{Path, PathBuf};
 
-/// The smallest limit, if there is one. `root` is `/`, or what a test has put in its place.
+/// Returns the smallest memory limit, if any. `root` is `/` except in tests.
 pub fn memory_bytes(root: &Path) -> Option<u64> {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).ok();
     let (groups, mounts) = (read("proc/self/cgroup")?, read("proc/self/mountinfo")?);
     let limits = groups.lines().filter_map(Membership::parse).filter_map(|group| {
         let mount = mounts.lines().filter_map(Mount::parse).find(|mount| mount.has(&group))?;
         let top = root.join(mount.at.trim_start_matches('/'));
-        // Without the part above what is mounted. A group outside of it, as some containers see their own, is the mounted one.
+        // Make the path relative to the mounted subtree. Some containers see their own group outside that subtree; use
+        // the mount point then.
         let below = Path::new(group.path).strip_prefix(mount.shown).unwrap_or(Path::new(""));
         let own: PathBuf = top.join(below);
         let files =
             if group.is_unified() { &["memory.max", "memory.high"][..] } else { &["memory.limit_in_bytes"] };
         let up = own.ancestors().take_while(|dir| dir.starts_with(&top));
-        // "max" is no number, and no limit.
+        // "max" means no limit, and is skipped because it does not parse.
         let limit = |path: PathBuf| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
         up.flat_map(|dir| files.iter().filter_map(move |file| limit(dir.join(file)))).min()
     });
@@ -32,7 +33,7 @@ pub fn memory_bytes(root: &Path) -> Option<u64> {
 
 /// A line of `/proc/self/cgroup`.
 struct Membership<'a> {
-    /// Separated by commas; none in version 2.
+    /// Comma-separated controller names. Empty in v2.
     controllers: &'a str,
     path: &'a str,
 }
@@ -51,11 +52,11 @@ impl<'a> Membership<'a> {
 
 /// A line of `/proc/self/mountinfo`.
 struct Mount<'a> {
-    /// The folder of the file system that is mounted.
+    /// Root of the mounted subtree within the cgroup hierarchy.
     shown: &'a str,
     at: &'a str,
     kind: &'a str,
-    /// In version 1 they name the controllers.
+    /// Mount options. In v1 they name the controllers.
     options: &'a str,
 }
 
@@ -67,7 +68,7 @@ impl<'a> Mount<'a> {
         Some(Mount { shown: place.next()?, at: place.next()?, kind: kind.next()?, options: kind.nth(1)? })
     }
 
-    /// Whether the limits of memory of this group are found here.
+    /// Returns whether this mount holds the memory limits of `group`.
     fn has(&self, group: &Membership<'_>) -> bool {
         match group.is_unified() {
             true => self.kind == "cgroup2",
@@ -85,7 +86,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// A machine's files, by path and content.
+    /// Writes `files` (path and content) under a temporary root, and returns the memory limit found there.
     fn machine(files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in files {

@@ -1,4 +1,4 @@
-//! This machine's clock: where it is read, and what a person is told when something speaks against it.
+//! Creates the node's clock, and warns when other evidence contradicts it or a shortened retention hides samples.
 
 use crate::app::App;
 use crate::conditions::Condition;
@@ -9,13 +9,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often it is looked at.
+/// Interval between clock checks.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often what a shorter retention hides is counted anew.
+/// Interval between recounts of the samples hidden by a shortened retention.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The machine's clock, of which nothing is known yet. Samples may be so far in the future; clocks agree that differ by half of it, since a sender's
-/// may be wrong the other way.
+/// Creates the node's clock, initially unconfirmed. `future_max` is how far in the future a sample may be. Clocks
+/// count as agreeing within half of that, because a sender's clock may be off in the opposite direction.
 pub fn machine(future_max: Duration) -> Clock {
     let began = Instant::now();
     let running = move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -23,14 +23,15 @@ pub fn machine(future_max: Duration) -> Clock {
     Clock::new(Arc::new(time::now), Arc::new(running), tolerance_ms)
 }
 
-/// What contradicts the clock, what follows from that, and the way out.
+/// Returns a message that says what contradicts the clock, the consequence and the fix.
 pub fn sentence(doubt: Doubt) -> String {
     format!(
         "{doubt}: until one of them is set right, no sample is refused, hidden or removed because of its age; check the clock (`timedatectl`, NTP)"
     )
 }
 
-/// Says in the log when the clock begins or ceases to be doubted, and notices when a shorter retention hides samples, until `stopped` resolves.
+/// Logs when the clock becomes doubted or stops being doubted, and maintains the `RetentionShortened` condition.
+/// Runs until `stopped` resolves.
 pub async fn watch(app: Arc<App>, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
     let (mut doubted, mut counted) = (None, None::<Instant>);
@@ -53,7 +54,7 @@ pub async fn watch(app: Arc<App>, stopped: impl Future<Output = ()>) {
     }
 }
 
-/// Whether a retention that was shortened hides anything.
+/// Updates the `RetentionShortened` condition. Returns whether a shortened retention hides any samples.
 async fn notice_shortened(app: &App) -> bool {
     let Some(db) = app.opened().filter(|db| db.engine.shortened().is_some()) else {
         app.noticed.clear(Condition::RetentionShortened);

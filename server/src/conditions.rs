@@ -1,7 +1,7 @@
-//! What a person must know of this node beyond "it runs". Status, readiness, metrics and the page at `/` all read this one list.
+//! Abnormal conditions of this node. The status, readiness, metrics and `/` endpoints all report this one list.
 //!
-//! A new condition is one more line of the table below, and a sentence. Either [`now`] asks for the sentence, or the work that notices the
-//! condition says it with [`Noticed::set`] and takes it back with [`Noticed::clear`].
+//! To add a condition, add it to the table below and give it a message. Either compute the message in [`now`], or have
+//! the task that detects the condition call [`Noticed::set`] and [`Noticed::clear`].
 
 use crate::app::{App, Phase};
 use crate::{clock, security};
@@ -10,17 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 macro_rules! conditions {
     ($($(#[doc = $doc:literal])+ $name:ident = $word:literal,)+) => {
-        /// Something that is not as it should be.
+        /// An abnormal state that an operator should know about.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Condition {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Condition {
-            /// All that there can be.
             pub const ALL: &[Condition] = &[$(Condition::$name,)+];
 
-            /// Its name in JSON and metrics.
+            /// Returns the condition's name in JSON and metrics.
             pub fn word(self) -> &'static str {
                 match self {
                     $(Condition::$name => $word,)+
@@ -51,26 +50,25 @@ conditions! {
     CredentialsInvalid = "credentials_invalid",
 }
 
-/// The conditions that are so. Each has one sentence without a full stop: what is so, why, and what ends it.
+/// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.
 pub type Conditions = BTreeMap<Condition, String>;
 
-/// Conditions that background work has noticed.
+/// Conditions reported by background tasks.
 #[derive(Debug, Default)]
 pub struct Noticed(Mutex<Conditions>);
 
 impl Noticed {
-    /// It is so from now on. A later sentence takes the place of an earlier one.
+    /// Marks `condition` as active, replacing any earlier message.
     pub fn set(&self, condition: Condition, sentence: impl Into<String>) {
         self.0.lock().insert(condition, sentence.into());
     }
 
-    /// It is not so any more.
     pub fn clear(&self, condition: Condition) {
         self.0.lock().remove(&condition);
     }
 }
 
-/// What is so at this moment. Cheap enough for every probe of `/-/ready`.
+/// Returns the active conditions. Cheap enough to call on every `/-/ready` probe.
 pub fn now(app: &App) -> Conditions {
     let mut all = app.noticed.0.lock().clone();
     all.extend(security::conditions(app));
@@ -82,7 +80,7 @@ pub fn now(app: &App) -> Conditions {
     all
 }
 
-/// What the node says of itself in one sentence.
+/// Returns a one-line description of the node's state.
 pub fn reason(phase: &Phase, conditions: &Conditions) -> String {
     match (phase, conditions.get(&Condition::ReadOnly)) {
         (Phase::Ready, Some(why)) => {
@@ -92,7 +90,7 @@ pub fn reason(phase: &Phase, conditions: &Conditions) -> String {
     }
 }
 
-/// One place may concern many shards.
+/// Summarizes the damage, if any. Entries are deduplicated, because one damaged location may affect many shards.
 fn damage(found: &[model::Damage]) -> Option<String> {
     let places: BTreeSet<&str> = found.iter().map(|damage| damage.what.as_str()).collect();
     let first = places.first()?;

@@ -1,12 +1,11 @@
-//! The exit code, for the process's supervisor. The code tells what to do. The last line on standard error says it in words.
+//! Exit codes. The code tells a supervisor why the node stopped; the last line on standard error tells the user.
 
 use cluster::stop::{Reason, Stop};
 use std::io;
 
-/// A command line or configuration that makes no sense, as clap's own.
+/// Exit code for an invalid command line or configuration. Matches clap's code for usage errors.
 pub const USAGE: u8 = 2;
 
-/// The code for a reason.
 pub fn code(reason: Reason) -> u8 {
     match reason {
         Reason::Other => 1,
@@ -20,7 +19,7 @@ pub fn code(reason: Reason) -> u8 {
     }
 }
 
-/// Why a node did not start or ended, from the first of its errors that says so.
+/// Returns why the node stopped or failed to start, based on the first recognized error in the chain.
 pub fn reason(error: &anyhow::Error) -> Reason {
     error.chain().find_map(known).unwrap_or(Reason::Other)
 }
@@ -35,7 +34,7 @@ fn known(error: &(dyn std::error::Error + 'static)) -> Option<Reason> {
     if let Some(error) = error.downcast_ref::<storage::Error>() {
         return Some(match error {
             storage::Error::Corrupt { .. } => Reason::Disk,
-            // Another process has it open, or it is of another version: nothing of that makes the volume another's.
+            // The directory is locked by another process or has a different version. Neither makes it foreign.
             storage::Error::Refused { .. } => Reason::Other,
             storage::Error::Disk(error) => Reason::of_disk(error),
             storage::Error::Limit { .. } => Reason::Other,
@@ -61,7 +60,7 @@ mod tests {
         assert!(!codes.contains(&0) && !codes.contains(&USAGE));
         let mut cli = Cli::command();
         let help = cli.find_subcommand_mut("server").unwrap().render_long_help().to_string();
-        // Wherever its lines are broken.
+        // Normalize whitespace, so that line wrapping does not matter.
         let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
         let page = include_str!("../../docs/reference/errors.md");
         for reason in Reason::ALL {

@@ -1,4 +1,4 @@
-//! Bounded concurrency with bounded waiting.
+//! A concurrency limit with a wait timeout.
 
 use crate::http::Rejected;
 use crate::http::error::ApiError;
@@ -7,24 +7,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Lets so many in at a time; the others wait in line, first come first served, and are sent away after a while.
+/// A FIFO semaphore that rejects a request with 503 if it waits too long.
 #[derive(Debug)]
 pub struct Gate {
     permits: Arc<Semaphore>,
     size: u64,
     wait: Duration,
-    /// What is full, and the key that widens it.
+    /// Description of the exhausted resource, for the error message. `key` is the configuration key of the limit.
     full: &'static str,
     key: &'static str,
     waiting: AtomicU64,
     refused: AtomicU64,
 }
 
-/// Seconds after which one that was sent away may come back.
+/// `Retry-After` value for rejected requests, in seconds.
 const RETRY_AFTER_S: u32 = 5;
 
 impl Gate {
-    /// A gate for `size` units, set by `key`. `full` completes "there was no room within 10 s: …".
+    /// Creates a gate with `size` units and the timeout `wait`. `key` is the configuration key of the size, and `full`
+    /// completes the error message "there was no room within 10 s: …".
     pub fn new(size: u64, wait: Duration, full: &'static str, key: &'static str) -> Gate {
         let size = size.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize) as u64);
         Gate {
@@ -38,14 +39,14 @@ impl Gate {
         }
     }
 
-    /// Waits for `units` (at most the gate's size). They are free again when the permit is dropped.
+    /// Acquires `units`, capped at the gate's size. Dropping the permit releases them.
     pub async fn enter(&self, units: u64) -> Result<OwnedSemaphorePermit, ApiError> {
         let units = units.min(self.size) as u32;
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_many_owned(units) {
             return Ok(permit);
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        // The future may be dropped while it waits; the counter must go down all the same.
+        // The guard decrements the counter even if this future is dropped while waiting.
         let _waiting = Leave(&self.waiting);
         match tokio::time::timeout(self.wait, Arc::clone(&self.permits).acquire_many_owned(units)).await {
             Ok(permit) => Ok(permit.expect("BUG: the semaphore is never closed")),
@@ -64,17 +65,17 @@ impl Gate {
         }
     }
 
-    /// Units taken.
+    /// Returns the number of units in use.
     pub fn taken(&self) -> u64 {
         self.size - self.permits.available_permits() as u64
     }
 
-    /// Requests in line.
+    /// Returns the number of waiting requests.
     pub fn waiting(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Requests that were sent away since the start.
+    /// Returns the number of requests rejected since startup.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }

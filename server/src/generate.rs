@@ -1,15 +1,14 @@
-//! `sarsen generate`: man pages and shell completions, from the definition of the command line.
+//! `sarsen generate`: man pages and shell completions, generated from the clap definitions.
 
 use crate::args::{Cli, GenerateCommand};
 use anyhow::Context;
 use clap::CommandFactory;
 use std::io::Write;
 
-/// Prints or writes what was asked for.
 pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
     match command {
         GenerateCommand::Completions { shell } => {
-            // The generator panics when its output is closed, so it writes to memory.
+            // Generate into memory, because the generator panics if its output is closed.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "sarsen", &mut script);
             Ok(std::io::stdout().write_all(&script)?)

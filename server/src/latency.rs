@@ -1,28 +1,28 @@
-//! How long writes take of late, and how long they usually do: copies that are being made yield to them.
+//! Tracks recent and baseline write latency, so that shard copying can back off when it slows down client writes.
 //!
 //! ```text
-//!   requests ─► Writes: counts by duration ─► once a second ─► Foreground: 99th percentile of the last seconds, and of quiet times
+//!   requests ─► Writes: latency histogram ─► once a second ─► Foreground: recent p99, and baseline p99 without copying
 //! ```
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Steps in which a duration doubles. A percentile is as exact as one of them: 19 %.
+/// Histogram buckets per doubling of the latency. Percentiles are accurate to one bucket, or 19 %.
 const STEPS: f64 = 4.0;
-/// What is shorter than this is in the first bucket.
+/// Upper bound of the first bucket, in microseconds.
 const SHORTEST_US: f64 = 64.0;
-/// Up to more than a minute.
+/// Number of buckets, enough for latencies of over a minute.
 const BUCKETS: usize = 84;
-/// Of what was counted, this share is kept for another second: percentiles of late are those of about three seconds.
+/// Per-second decay factor of the recent histogram, which gives a window of about three seconds.
 const RECENT: f64 = 0.7;
-/// And of quiet times: of about a minute.
+/// Per-second decay factor of the baseline histogram, which gives a window of about a minute.
 const USUAL: f64 = 1.0 - 1.0 / 60.0;
-/// So many writes of quiet times make a percentile.
+/// Minimum number of writes needed to compute the baseline percentile.
 const USUAL_COUNT_MIN: f64 = 20.0;
-/// No client feels a difference below it.
+/// Lower bound on the baseline latency. Clients do not notice differences below it.
 const USUAL_MIN: Duration = Duration::from_millis(2);
 
-/// Writes that have ended since the last look, by how long they took.
+/// Latency histogram of the writes that finished since the last [`Foreground::look`].
 pub struct Writes([AtomicU32; BUCKETS]);
 
 impl Default for Writes {
@@ -32,7 +32,7 @@ impl Default for Writes {
 }
 
 impl Writes {
-    /// One has ended.
+    /// Records the latency of a finished write.
     pub fn note(&self, took: Duration) {
         self.0[bucket(took)].fetch_add(1, Ordering::Relaxed);
     }
@@ -44,11 +44,11 @@ impl Writes {
 
 fn bucket(took: Duration) -> usize {
     let steps = (took.as_micros() as f64 / SHORTEST_US).log2() * STEPS;
-    // What is below the first is negative, or infinitely so.
+    // `steps` is negative for latencies below the first bound, and -inf for zero.
     (steps.ceil().max(0.0) as usize).min(BUCKETS - 1)
 }
 
-/// Counts that fade.
+/// A histogram whose counts decay exponentially.
 struct Faded([f64; BUCKETS]);
 
 impl Faded {
@@ -56,7 +56,7 @@ impl Faded {
         self.0.iter_mut().zip(counts).for_each(|(sum, count)| *sum = *sum * kept + f64::from(*count));
     }
 
-    /// The longest of the bucket in which the 99th percentile is, if there were `least`.
+    /// Returns the upper bound of the bucket holding the 99th percentile, or `None` if the count is below `least`.
     fn p99(&self, least: f64) -> Option<Duration> {
         let all: f64 = self.0.iter().sum();
         let mut longer = all * 0.01;
@@ -69,7 +69,7 @@ impl Faded {
     }
 }
 
-/// What clients feel.
+/// Recent and baseline latency of client writes. The baseline is only updated while no shard is being copied.
 pub struct Foreground {
     recent: Faded,
     usual: Faded,
@@ -82,8 +82,8 @@ impl Default for Foreground {
 }
 
 impl Foreground {
-    /// A second has gone by. Gives the 99th percentile of late, zero if nothing was written, and the usual one; nothing as long as
-    /// no quiet time was seen.
+    /// Consumes the counts in `writes`; call once a second. Returns the recent p99 (zero without recent writes) and the
+    /// baseline p99, or `None` until there are enough writes for a baseline.
     pub fn look(&mut self, writes: &Writes, is_copying: bool) -> Option<(Duration, Duration)> {
         let counts = writes.take();
         self.recent.add(&counts, RECENT);
@@ -91,7 +91,7 @@ impl Foreground {
             self.usual.add(&counts, USUAL);
         }
         let usual = self.usual.p99(USUAL_COUNT_MIN)?.max(USUAL_MIN);
-        // What is left of one that was long ago is no longer felt.
+        // Ignore old writes once their total weight has decayed below 0.5.
         Some((self.recent.p99(0.5).unwrap_or_default(), usual))
     }
 }
@@ -104,7 +104,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A second with so many writes of each duration.
+    /// Simulates one second of writes, given as (count, latency in ms). Returns the recent and baseline p99 in ms.
     fn second(foreground: &mut Foreground, is_copying: bool, took: &[(u64, u64)]) -> Option<(u128, u128)> {
         let writes = Writes::default();
         took.iter().for_each(|(count, took)| (0..*count).for_each(|_| writes.note(ms(*took))));
@@ -146,7 +146,7 @@ mod tests {
             let (late, usual) = second(&mut foreground, true, &[(100, 80)]).unwrap();
             assert!(is_near(late, 80) && is_near(usual, 10), "{late} {usual}");
         }
-        // The machine has become slower, and nothing is copied: that is usual then.
+        // The machine slows down while nothing is being copied, so the higher latency becomes the baseline.
         let told: Vec<_> = (0..120).filter_map(|_| second(&mut foreground, false, &[(100, 80)])).collect();
         assert!(is_near(told[119].1, 80), "{told:?}");
     }
@@ -158,7 +158,7 @@ mod tests {
         second(&mut foreground, true, &[(3, 900)]);
         let told: Vec<_> = (0..30).map(|_| second(&mut foreground, true, &[]).unwrap().0).collect();
         assert!(is_near(told[0], 900) && told[29] == 0, "{told:?}");
-        // As fast as can be is no reason to call twice of that slow.
+        // The baseline has a floor, so that doubling a near-zero latency does not count as slow.
         let mut foreground = Foreground::default();
         assert_eq!(second(&mut foreground, false, &[(100, 0)]).unwrap(), (0, 2));
     }

@@ -1,4 +1,4 @@
-//! The node: configuration, HTTP API, limits, own metrics, start and stop; and the command line.
+//! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown) and its command-line client.
 
 pub mod app;
 pub mod args;

@@ -1,10 +1,10 @@
-//! Log lines on standard error.
+//! Logging to standard error.
 //!
 //! ```text
 //! ts=2026-01-02T03:04:05.678Z level=info msg="ready" seconds=0.012
 //! ```
 //!
-//! A panic of any thread is a line, too. One in the middle of [`storage::critical`] work ends the process.
+//! Panics on any thread are logged too. A panic inside a [`storage::critical`] section aborts the process.
 
 use crate::config::{LogFormat, LogLevel};
 use crate::stderr::{self, Stderr};
@@ -23,7 +23,7 @@ use tracing_subscriber::{Registry, reload};
 
 static FILTER: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
-/// Starts logging, once in a process.
+/// Installs the logger and the panic hook. Call once per process.
 pub fn init(format: LogFormat, level: LogLevel) {
     let (filter, handle) = reload::Layer::new(filter(level));
     FILTER.set(handle).expect("BUG: logging is started twice");
@@ -36,7 +36,7 @@ pub fn init(format: LogFormat, level: LogLevel) {
     std::panic::set_hook(Box::new(panicked));
 }
 
-/// From now on lines of this level and more severe ones are written.
+/// Changes the minimum level that is logged.
 pub fn set_level(level: LogLevel) {
     if let Some(handle) = FILTER.get() {
         handle.reload(filter(level)).expect("BUG: logging ends with the process");
@@ -114,14 +114,14 @@ impl Fields {
         if field.name() == "message" {
             self.message = value.to_string();
         } else {
-            // A name that is a Rust keyword is written `r#type`.
+            // A field named after a Rust keyword arrives as a raw identifier, such as `r#type`.
             let name = field.name().trim_start_matches("r#");
             write!(self.rest, " {name}={}", quoted(value)).expect("BUG: writing to memory failed");
         }
     }
 }
 
-/// The value, in quotes and escaped when it would not be one word otherwise.
+/// Quotes and escapes `value` unless it is already a single logfmt token.
 fn quoted(value: &str) -> String {
     let plain =
         !value.is_empty() && value.chars().all(|c| c > ' ' && !matches!(c, '"' | '=' | '\\' | '\u{7f}'));

@@ -13,13 +13,13 @@ use server::{client, exit, generate, log, node, stderr, surroundings};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Long-lived small objects beside large short-lived buffers from many threads: jemalloc keeps them apart and gives
-/// pages back.
+/// The server mixes small long-lived objects with large short-lived buffers from many threads. jemalloc keeps them
+/// apart and returns freed pages to the operating system.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// By default jemalloc adds a page to each large allocation, has four arenas for each CPU, and lets each thread keep freed buffers of up to 32 KiB.
-/// With 100,000 series these cost 1.5, 0.7 and 0.9 MiB.
+/// Overrides three jemalloc defaults: an extra page per large allocation, four arenas per CPU, and per-thread caching
+/// of freed buffers up to 32 KiB. With 100,000 series they cost 1.5, 0.7 and 0.9 MiB respectively.
 #[expect(
     unsafe_code,
     reason = "jemalloc reads its options from this symbol, a pointer to text that ends in NUL"
@@ -63,13 +63,13 @@ fn parse() -> anyhow::Result<Command> {
         Cli { command: command @ Command::Server(_), .. } | Cli { command, profile: None } => Ok(command),
         Cli { profile: Some(name), .. } => {
             client::profile::choose(&name)?;
-            // Once more, since the profile has the default of `--url`.
+            // Parse again, because the profile supplies the default for `--url`.
             Ok(Cli::parse().command)
         }
     }
 }
 
-/// `println!` panics when its output was closed, as `| head` closes it. The command then ends without an error.
+/// Installs a panic hook that exits with code 0 when `println!` panics on a closed pipe, as with `| head`.
 fn end_with_the_reader() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -81,7 +81,7 @@ fn end_with_the_reader() {
 }
 
 fn fail(error: &anyhow::Error, code: u8) -> ExitCode {
-    // A reader that has seen enough (`| head`) is no failure.
+    // A closed pipe (`| head`) is not a failure.
     let closed = |e: &(dyn std::error::Error + 'static)| {
         e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe)
     };
@@ -115,20 +115,20 @@ fn serve(args: &ServerArgs) -> ExitCode {
     }
     surroundings::raise_files_max();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    // Threads that have been started are kept: when the operating system gives no more, work waits for one of them.
+    // Keep idle threads alive. If the operating system refuses new threads, tasks then wait for an existing thread.
     let runtime = match runtime.enable_all().thread_keep_alive(Duration::MAX).build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&anyhow::Error::new(error).context("starting threads"), 1),
     };
     let outcome = runtime.block_on(node::run(config, sources, credentials));
-    // Evaluations that no client waits for any more must not hold up the end.
+    // Do not let abandoned queries delay the exit.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let reason = exit::reason(&error);
             tracing::error!(%reason, code = exit::code(reason), "the node ends");
-            // The last line: Kubernetes, for one, shows it as why the container ended.
+            // Make this the last line of output, which Kubernetes shows as the container's termination reason.
             stderr::conclude(&format!("error: {error:#}"));
             ExitCode::from(exit::code(reason))
         }

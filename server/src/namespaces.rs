@@ -1,7 +1,7 @@
-//! The settings of namespaces as people write them, and what applying them would change.
+//! Parses and prints namespace settings, and computes the changes that an update would make.
 //!
-//! A namespace is changed by naming what shall be different; what is not named stays. The user sees the difference first, and
-//! a change that removes samples must be confirmed.
+//! An update names only the settings to change. The user sees the diff first, and must confirm a change that removes
+//! samples.
 
 use crate::config::{Durability, Retention, Setting};
 use api::SettingChange;
@@ -12,13 +12,12 @@ use std::collections::BTreeMap;
 /// The namespace that all series belong to.
 pub const DEFAULT: &str = "default";
 
-/// By name of the namespace, then by setting: what the user wrote.
+/// Requested values as the user wrote them, by namespace and then by setting name.
 pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The settings in the order in which they are shown.
+/// Setting names, in display order.
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
-/// How long a namespace keeps samples.
 pub fn retention(namespace: &Namespace) -> Retention {
     match i64::try_from(namespace.retention_ms) {
         Ok(0) | Err(_) => Retention::Forever,
@@ -26,12 +25,11 @@ pub fn retention(namespace: &Namespace) -> Retention {
     }
 }
 
-/// When a write into a namespace is acknowledged.
 pub fn durability(namespace: &Namespace) -> Durability {
     if namespace.fsync { Durability::Fsync } else { Durability::Interval }
 }
 
-/// The value of a setting, as one would write it.
+/// Returns the value of `setting` as text that [`set`] accepts. Panics if it is not one of [`SETTINGS`].
 pub fn get(namespace: &Namespace, setting: &str) -> String {
     match setting {
         "retention" => retention(namespace).print(),
@@ -42,7 +40,7 @@ pub fn get(namespace: &Namespace, setting: &str) -> String {
     }
 }
 
-/// Sets one; or says what is wrong.
+/// Parses `text` and assigns it to `setting`. The error is a message for the user.
 pub fn set(namespace: &mut Namespace, setting: &str, text: &str) -> Result<(), String> {
     let bad = |expects: &str| format!("`{setting}` is set to `{text}`, but takes {expects}");
     let consistency = || text.parse::<Consistency>().map_err(|_| bad("`one`, `majority` or `all`"));
@@ -62,7 +60,7 @@ pub fn set(namespace: &mut Namespace, setting: &str, text: &str) -> Result<(), S
     Ok(())
 }
 
-/// The namespaces as they would be, each that would be another, and what is different about it.
+/// Applies `wanted` to a copy of `now`. Returns the namespaces that would change, and the individual changes.
 pub fn apply(
     now: &BTreeMap<String, Namespace>,
     wanted: &Wanted,
@@ -103,7 +101,7 @@ pub fn apply(
     Ok((changed, changes))
 }
 
-/// Why a namespace cannot be deleted, if so.
+/// Returns the reason why the namespace cannot be deleted, or `None` if it can.
 pub fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
     match name {
         DEFAULT => Some(format!(

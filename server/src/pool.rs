@@ -1,4 +1,4 @@
-//! Buffers that are used again.
+//! A pool of reusable buffers.
 
 use parking_lot::Mutex;
 
@@ -10,17 +10,17 @@ pub struct Pool<T> {
 }
 
 impl<T: Default> Pool<T> {
-    /// Holds at most `idle_max` values, and only such as `keep` wants.
+    /// Creates a pool that holds at most `idle_max` values, and only those for which `keep` returns true.
     pub fn new(idle_max: usize, keep: fn(&T) -> bool) -> Pool<T> {
         Pool { idle: Mutex::new(Vec::new()), idle_max, keep }
     }
 
-    /// One that was used before, as it was left, or a new one.
+    /// Returns a pooled value without clearing it, or a default value if the pool is empty.
     pub fn take(&self) -> T {
         self.idle.lock().pop().unwrap_or_default()
     }
 
-    /// Takes one back.
+    /// Puts `value` back, or drops it if the pool is full or `keep` rejects it.
     pub fn give(&self, value: T) {
         if (self.keep)(&value) {
             let mut idle = self.idle.lock();

@@ -1,35 +1,31 @@
-//! What the operating system knows about this process.
+//! Resource usage and limits of this process, read from `/proc`.
 
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// Resources in use.
+/// A snapshot of the process's resource usage.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
-    /// User and system time.
+    /// User plus system CPU time.
     pub cpu_seconds: f64,
-    /// Resident memory.
     pub resident_bytes: u64,
-    /// Virtual memory.
     pub virtual_bytes: u64,
-    /// Threads.
     pub threads: u64,
-    /// Start of the process, Unix seconds.
+    /// Process start time, in Unix seconds.
     pub start_seconds: f64,
-    /// Open file descriptors.
     pub open_fds: u64,
-    /// Limit of open file descriptors.
+    /// Soft limit on open file descriptors.
     pub max_fds: u64,
 }
 
-/// Ticks a second in `/proc`: fixed at 100 for user space on every architecture of Linux.
+/// Clock ticks per second in `/proc`. Linux fixes this at 100 for user space on every architecture.
 const TICKS: f64 = 100.0;
 
 impl Usage {
-    /// From `/proc`; `None` where there is none.
+    /// Reads the current usage. Returns `None` if `/proc` is unavailable.
     pub fn read() -> Option<Usage> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-        // The name in parentheses may hold anything; the fields after it are numbers. `state` is field 3.
+        // The command name in parentheses may contain anything, so split after it. The next field is number 3, `state`.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let status = std::fs::read_to_string("/proc/self/status").ok()?;
@@ -60,7 +56,7 @@ fn boot_seconds() -> Option<f64> {
     stat.lines().find_map(|l| l.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// Memory that this process may use: the machine's, or what its control groups leave of it. Looked up once.
+/// Returns the memory available to this process: the smaller of physical memory and the cgroup limit. Cached.
 pub fn memory_bytes() -> Option<u64> {
     static BYTES: OnceLock<Option<u64>> = OnceLock::new();
     *BYTES.get_or_init(|| {

@@ -1,6 +1,6 @@
-//! The queries that this node is running, and the last slow ones. The list is in memory only.
+//! In-memory lists of this node's running queries and most recent slow queries.
 //!
-//! A connection has one request at a time, so `limits.connections_max` bounds the running queries.
+//! A connection carries one request at a time, so `limits.connections_max` bounds the number of running queries.
 
 use crate::http::error::{ApiError, Kind};
 use api::QueryRecord;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A query that takes this long is remembered.
+/// Duration from which a query counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
-/// Slow queries that are remembered.
+/// Maximum number of slow queries to keep.
 const SLOW_COUNT_MAX: usize = 100;
 
 /// Running and slow queries.
@@ -34,14 +34,15 @@ struct Running {
 
 impl Default for QueryLog {
     fn default() -> QueryLog {
-        // An id from another node, or from before a restart, must not stop a query here. 48 bits are exact in JavaScript.
+        // Start at a random id, so that an id from another node or from before a restart cannot stop a query here.
+        // JavaScript represents 48 bits exactly.
         let last_id = crate::node::random() as u64 >> 16;
         QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new() }))
     }
 }
 
 impl QueryLog {
-    /// Lists a query while `evaluation` runs. Stopping the query drops `evaluation`.
+    /// Runs `evaluation` and lists it as a running query meanwhile. [`QueryLog::stop`] cancels it by dropping it.
     pub async fn follow<T>(
         &self,
         record: QueryRecord,
@@ -72,12 +73,12 @@ impl QueryLog {
         id
     }
 
-    /// Stops a query. False if no running query has this id.
+    /// Stops a query. Returns false if no running query has this id.
     pub fn stop(&self, id: u64) -> bool {
         self.0.lock().running.get(&id).map(|running| running.stop.notify_one()).is_some()
     }
 
-    /// Both lists at this moment.
+    /// Returns a snapshot of the running and slow queries.
     pub fn list(&self) -> api::Queries {
         let state = self.0.lock();
         let running = state.running.values().map(|running| QueryRecord {
@@ -92,7 +93,7 @@ impl QueryLog {
     }
 }
 
-/// Cuts a text to what the log keeps of it: a query may have a megabyte.
+/// Truncates `text` for storage in the query log. A query can be a megabyte long.
 pub fn shorten(text: &str) -> String {
     const BYTES_MAX: usize = 4096;
     match text.len() > BYTES_MAX {
@@ -101,7 +102,7 @@ pub fn shorten(text: &str) -> String {
     }
 }
 
-/// Takes a query off the list when it is dropped, which also happens when the client goes away.
+/// Guard that removes a query from the running list on drop, including when the client disconnects.
 struct Entry<'a> {
     log: &'a QueryLog,
     id: u64,

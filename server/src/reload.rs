@@ -1,7 +1,7 @@
-//! Reading the configuration again while the node runs: at SIGHUP and at `POST /-/reload`, as Prometheus does.
+//! Reloads the configuration on SIGHUP and on `POST /-/reload`, as Prometheus does.
 //!
-//! What is asked for at every request changes at once. What is built into the node at its start stays as it is, and the log names it. A configuration
-//! with a mistake changes nothing.
+//! Settings that are read on every request take effect immediately. Settings that are read only at startup keep their
+//! values, and the log lists them. An invalid configuration changes nothing.
 
 use crate::app::App;
 use crate::config::{Config, Error, Limits, Sources};
@@ -12,20 +12,21 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The configuration in force.
+/// The current configuration.
 ///
-/// One that was replaced is never freed, since a request may still read it: they are a few KiB each, and only a person's change makes one.
+/// Replaced configurations are leaked, because a request may still be reading them. Each is a few KiB, and only a
+/// reload that changes something creates one.
 pub struct InForce {
     now: RwLock<&'static Config>,
     sources: OnceLock<Sources>,
 }
 
-/// What became of the keys whose values have changed.
+/// The configuration keys whose values changed in a reload.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reloaded {
-    /// In force from now on.
+    /// Keys that took effect immediately.
     pub changed: Vec<String>,
-    /// In force after a restart.
+    /// Keys that take effect after a restart.
     pub restart: Vec<String>,
 }
 
@@ -38,17 +39,16 @@ impl Deref for InForce {
 }
 
 impl InForce {
-    /// As it is at the start.
     pub fn new(config: Config) -> InForce {
         InForce { now: RwLock::new(Box::leak(Box::new(config))), sources: OnceLock::new() }
     }
 
-    /// From where it was read, and is read again.
+    /// Records the sources that [`InForce::reload`] reads. Panics if called twice.
     pub fn read_from(&self, sources: Sources) {
         assert!(self.sources.set(sources).is_ok(), "BUG: a configuration of two sources");
     }
 
-    /// Reads it again.
+    /// Reads the sources again and applies the reloadable settings.
     pub fn reload(&self) -> Result<Reloaded, Error> {
         let Some(sources) = self.sources.get() else { return Ok(Reloaded::default()) };
         let (before, wanted) = (&**self, Config::load(sources)?);
@@ -57,7 +57,7 @@ impl InForce {
             a.values().zip(b.values()).filter(|(a, b)| a != b).map(|((key, _), _)| key).collect()
         };
         let mut reloaded = Reloaded { changed: differ(before, &next), restart: differ(&next, &wanted) };
-        // One token looks like another, since none is printed.
+        // Tokens are printed redacted, so the text comparison above misses a change from one token to another.
         let token = "join_token".to_string();
         if next.join_token != wanted.join_token && !reloaded.restart.contains(&token) {
             reloaded.restart.push(token);
@@ -69,7 +69,7 @@ impl InForce {
     }
 }
 
-/// The configuration `before`, with what can change while the node runs from `wanted`.
+/// Returns `before` with the reloadable settings taken from `wanted`.
 fn changeable(before: &Config, wanted: &Config) -> Config {
     let limits = &wanted.limits;
     Config {
@@ -104,7 +104,7 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
     }
 }
 
-/// Reads the configuration of a node again, and says in the log what came of it.
+/// Reloads the configuration and credentials, and logs the result.
 pub fn run(app: &App) -> anyhow::Result<Reloaded> {
     let read = Loaded::read(&app.config).and_then(|credentials| Ok((credentials, app.config.reload()?)));
     let (credentials, reloaded) = read.inspect_err(|error| {
@@ -123,12 +123,12 @@ pub fn run(app: &App) -> anyhow::Result<Reloaded> {
     Ok(reloaded)
 }
 
-/// Does so at every SIGHUP. From the return on, that signal does not end the process.
+/// Spawns a task that reloads on every SIGHUP. Once this returns, SIGHUP no longer terminates the process.
 pub fn at_signals(app: Arc<App>) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            // The log has the details.
+            // `run` logs any error.
             let _ = run(&app);
         }
     });

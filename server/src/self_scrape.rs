@@ -1,6 +1,7 @@
-//! The node stores its own metrics, so that the first query has an answer and an incident has a past.
+//! Stores the node's own metrics, so that a new user's first query returns data and incidents have a history.
 //!
-//! The text of `/metrics` goes through the same parser and sink as all other samples, under `job="sarsen"` and `instance="host:port"`, with `up` beside it.
+//! The `/metrics` text goes through the same parser and sink as other samples. It is labelled `job="sarsen"` and
+//! `instance="host:port"`, and an `up` sample is added.
 
 use crate::app::{App, Database};
 use crate::time;
@@ -9,7 +10,8 @@ use model::{Batch, Sink};
 use std::future::Future;
 use std::sync::Arc;
 
-/// Stores at once, then at every interval, until `stopped` resolves. `instance` must differ between nodes, which `0.0.0.0:7420` does not.
+/// Scrapes immediately and then at every interval, until `stopped` resolves. `instance` must be unique per node, so it
+/// cannot be a wildcard address such as `0.0.0.0:7420`.
 pub async fn run(app: Arc<App>, instance: String, stopped: impl Future<Output = ()>) {
     let interval = app.config.self_scrape_interval;
     if interval.is_zero() {
@@ -23,7 +25,7 @@ pub async fn run(app: Arc<App>, instance: String, stopped: impl Future<Output = 
             () = &mut stopped => return,
         }
         let Some(db) = app.opened() else { continue };
-        // They would get its time.
+        // Do not timestamp samples with a clock that may be wrong.
         if app.clock.doubt().is_some() {
             continue;
         }
@@ -34,11 +36,12 @@ pub async fn run(app: Arc<App>, instance: String, stopped: impl Future<Output = 
     }
 }
 
-/// Where own metrics go.
+/// Returns the sink for the node's own metrics.
 ///
-/// Until the first write into a cluster shards are dealt out anew to every node that joins, and from then on they have to be moved. Own metrics must never
-/// be that write, since the node cannot tell how many nodes are still to come. Until a client has written, they stay on the node. There, queries find
-/// those of shards that the node holds, which in a cluster of no more nodes than copies are all; repair spreads these.
+/// Until a cluster's first write, shards are simply reassigned whenever a node joins; afterwards they must be moved.
+/// A self-scrape must not be that first write, because more nodes may be about to join. So until a client has written,
+/// the samples go to the local engine only. Queries find those in shards that this node holds, and repair replicates
+/// them. The node holds every shard if the cluster has no more nodes than the replication factor.
 fn sink(db: &Database) -> Arc<dyn Sink> {
     match db.cluster.view().has_data {
         true => db.cluster.sink(None),

@@ -1,6 +1,7 @@
-//! Standard error, which may be closed, on a full disk, or a pipe that no process empties.
+//! Writes to standard error, which may be closed, on a full disk, or a pipe that is never read.
 //!
-//! A line that it does not take is dropped and counted. No thread waits for a reader that has stopped, and none panics, as `eprintln!` would.
+//! Lines that cannot be written are dropped and counted. Unlike `eprintln!`, this never panics and never blocks
+//! indefinitely on a stalled reader.
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -8,26 +9,26 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A pipe that takes anything takes so much at once (`PIPE_BUF`): a write of it does not wait.
+/// Maximum bytes per write (`PIPE_BUF`). A pipe that polls as writable accepts this much without blocking.
 const PIECE: usize = 4096;
 
-/// A reader may be so late, once. As long as it does not read, the following lines do not wait.
+/// Timeout for standard error to become writable. After a failure, later lines do not wait until a write succeeds.
 const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 static LINES: Mutex<Lines> = Mutex::new(Lines { is_torn: false, is_stuck: false, is_over: false });
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-/// Lines that were dropped since the start.
+/// Returns the number of lines dropped since startup.
 pub fn dropped() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Writes a line for people.
+/// Writes `text` and a newline, without log formatting.
 pub fn say(text: &str) {
     put(format!("{text}\n").as_bytes());
 }
 
-/// Writes the last line before the end. What other threads log after it is dropped.
+/// Writes the final line before exit. Anything that other threads log afterwards is discarded.
 pub fn conclude(text: &str) {
     let mut lines = LINES.lock();
     lines.put(&mut io::stderr(), format!("{text}\n").as_bytes());
@@ -40,7 +41,7 @@ fn put(lines: &[u8]) {
     }
 }
 
-/// Takes whole lines, one with each write, and never fails.
+/// A writer for standard error that never fails. Each `write` call must contain one complete line.
 #[derive(Clone, Copy, Debug)]
 pub struct Stderr;
 
@@ -56,16 +57,16 @@ impl Write for Stderr {
 }
 
 struct Lines {
-    /// The last line was cut off.
+    /// Whether the previous line was only partly written.
     is_torn: bool,
-    /// The last line was not taken.
+    /// Whether the previous line could not be written completely.
     is_stuck: bool,
-    /// The last line of all is written.
+    /// Whether [`conclude`] has written the final line.
     is_over: bool,
 }
 
 impl Lines {
-    /// Whether all of it was written, or nothing is to be written any more.
+    /// Writes `line`. Returns true if it was written completely, or was discarded because the final line is written.
     fn put(&mut self, to: &mut (impl Write + AsFd), line: &[u8]) -> bool {
         if self.is_over {
             return true;
@@ -79,7 +80,7 @@ impl Lines {
         whole
     }
 
-    /// How many bytes were written.
+    /// Writes as much of `bytes` as possible, and returns the number of bytes written.
     fn write(&mut self, to: &mut (impl Write + AsFd), bytes: &[u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && self.takes(&*to) {
@@ -95,7 +96,7 @@ impl Lines {
 
     fn takes(&self, to: &impl AsFd) -> bool {
         let patience = if self.is_stuck { Timespec { tv_sec: 0, tv_nsec: 0 } } else { PATIENCE };
-        // What is broken is ready, too: the write says so. So does it when this cannot be asked.
+        // A broken descriptor or a failed poll counts as ready; the write then reports the error.
         poll(&mut [PollFd::new(to, PollFlags::OUT)], Some(&patience)) != Ok(0)
     }
 }
@@ -114,11 +115,11 @@ mod tests {
         let written = (0..1000).take_while(|_| lines.put(&mut writer, LINE)).count();
         assert!((1..1000).contains(&written), "{written}");
         assert!(!lines.put(&mut writer, b"lost\n"));
-        // Room for the next lines.
+        // Drain the pipe to make room for more lines.
         let mut seen = vec![0; written * LINE.len()];
         reader.read_exact(&mut seen).unwrap();
         assert!(lines.put(&mut writer, b"found\n"));
-        // After the last line there is none.
+        // Nothing is written after the final line.
         lines.is_over = true;
         assert!(lines.put(&mut writer, b"late\n"));
         drop(writer);

@@ -1,4 +1,4 @@
-//! How the process fits into what it finds around itself at the start: the limit of open files, the memory, the file system of its data.
+//! Startup checks of the process's environment: the open file limit, memory, and the data directory's file system.
 
 use crate::app::{App, VERSION};
 use crate::config::Config;
@@ -6,11 +6,11 @@ use crate::process;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
 
-/// Files besides connections that a node may have open: blocks, the log, other nodes, the rest.
+/// File descriptors reserved for everything except HTTP connections, such as blocks, the WAL and peer connections.
 const FILES_OTHER: u64 = 1000;
 
-/// Lets the process open as many files as it may allow itself. Shells and service managers set the soft limit to 1,024, for the sake of
-/// programs that use `select`.
+/// Raises the soft limit on open files to the hard limit. Shells and service managers default to 1,024 for
+/// compatibility with programs that use `select`.
 pub fn raise_files_max() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -18,12 +18,13 @@ pub fn raise_files_max() {
     }
 }
 
-/// Files that the process may have open.
+/// Returns the soft limit on open files.
 fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// As many connections as are configured, and no more than leave files for the data: of a small limit, half.
+/// Returns the configured connection limit, reduced if needed to reserve file descriptors for other uses. At most half
+/// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
     connections_of(config.limits.connections_max, files_max())
 }
@@ -32,7 +33,7 @@ fn connections_of(wanted: u64, files_max: u64) -> u64 {
     wanted.min(files_max - FILES_OTHER.min(files_max / 2))
 }
 
-/// Logs what this process found, for later diagnosis.
+/// Logs the available resources for later diagnosis, and warns about a low file limit or a volatile file system.
 pub fn log(app: &App) {
     let config = &app.config;
     let (files_max, connections) = (files_max(), connections_max(config));
@@ -55,12 +56,12 @@ pub fn log(app: &App) {
     }
 }
 
-/// Why the file system below `dir` may not have tomorrow what it is given today.
+/// Returns a warning if `dir` is on a file system that does not persist data.
 fn forgets(dir: &Path) -> Option<&'static str> {
-    // The folder may still have to be made, on the file system of the one above it.
+    // The directory may not exist yet, so check its nearest existing ancestor.
     let dir = std::path::absolute(dir).ok()?;
     let found = dir.ancestors().find_map(|dir| rustix::fs::statfs(dir).ok())?;
-    // Numbers of statfs(2).
+    // Magic numbers from statfs(2).
     match found.f_type {
         0x0102_1994 | 0x8584_58f6 => Some(
             "the data directory is in memory (tmpfs): everything acknowledged is gone when the machine stops",
@@ -87,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_folder_in_memory_is_one_that_forgets_also_before_it_is_made() {
-        // Linux has it for POSIX shared memory.
+        // Linux mounts a tmpfs here for POSIX shared memory.
         let why = forgets(Path::new("/dev/shm/not/made/yet"));
         assert!(why.is_some_and(|why| why.contains("tmpfs")), "{why:?}");
         assert_eq!(forgets(Path::new("/proc")), None);

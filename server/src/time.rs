@@ -1,15 +1,15 @@
-//! Times and durations as people and Prometheus's API write them, and the one door to the wall clock.
+//! Parses and prints times and durations in Prometheus's formats, and reads the wall clock.
 
 use model::Timestamp;
 
-/// The wall clock. The only place where it enters: everything below is handed the time.
+/// Returns the wall-clock time. This is the only place that reads it; lower layers are passed the time.
 #[expect(clippy::disallowed_methods, reason = "this is the server's edge")]
 pub fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     Timestamp(since.map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)))
 }
 
-/// Units of Prometheus's durations, longest first, in milliseconds, for printing.
+/// Prometheus's duration units and their lengths in milliseconds, longest first. Used for printing.
 const UNITS: [(&str, i64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -20,16 +20,17 @@ const UNITS: [(&str, i64); 7] = [
     ("ms", 1),
 ];
 
-/// A Prometheus duration: `1h30m`, `500ms`; units from long to short, each at most once. `0` needs no unit.
+/// Parses a Prometheus duration such as `1h30m` or `500ms`. Units go from longest to shortest, each at most once. `0`
+/// needs no unit.
 pub fn parse_duration_ms(text: &str) -> Option<i64> {
     query::parser::literal::duration(text).ok()
 }
 
-/// The shortest text that [`parse_duration_ms`] reads back.
+/// Formats a duration in the syntax that [`parse_duration_ms`] accepts.
 pub fn print_duration_ms(mut millis: i64) -> String {
     let mut text = String::new();
     for (name, unit) in UNITS {
-        // Years and weeks only when they fit exactly: `90d` is not `12w6d`.
+        // Use years and weeks only when they divide exactly: print `90d`, not `12w6d`.
         let exact = !matches!(name, "y" | "w") || millis % unit == 0;
         if exact && millis >= unit {
             text.push_str(&format!("{}{name}", millis / unit));
@@ -39,12 +40,12 @@ pub fn print_duration_ms(mut millis: i64) -> String {
     if text.is_empty() { "0s".to_string() } else { text }
 }
 
-/// What [`parse_time`] gives for the texts with which Prometheus's own clients mean "from the beginning".
+/// The time that Prometheus's clients send for an unbounded start. [`parse_time`] maps it to `Timestamp::MIN`.
 pub const MIN_TEXT: &str = "-292273086-05-16T16:47:06Z";
-/// The same for "to the end".
+/// The time that Prometheus's clients send for an unbounded end. [`parse_time`] maps it to `Timestamp::MAX`.
 pub const MAX_TEXT: &str = "292277025-08-18T07:12:54.999999999Z";
 
-/// A moment as in the HTTP API: Unix seconds with a fraction, or RFC 3339.
+/// Parses an HTTP API timestamp: fractional Unix seconds or RFC 3339.
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     if let Ok(seconds) = text.parse::<f64>() {
         let millis = (seconds * 1000.0).round();
@@ -55,7 +56,7 @@ pub fn parse_time(text: &str) -> Option<Timestamp> {
         MAX_TEXT => return Some(Timestamp::MAX),
         _ => {}
     }
-    // The reader takes more of ISO 8601 than RFC 3339 has, and Prometheus takes only that.
+    // jiff accepts more of ISO 8601 than RFC 3339 allows, but Prometheus accepts only RFC 3339.
     let strict = |b: &[u8]| b.get(10) == Some(&b'T') && b.get(16) == Some(&b':') && !b.ends_with(b"z");
     if !strict(text.as_bytes()) || text.ends_with(']') {
         return None;
@@ -63,7 +64,7 @@ pub fn parse_time(text: &str) -> Option<Timestamp> {
     text.parse::<jiff::Timestamp>().ok().map(|t| Timestamp(t.as_millisecond()))
 }
 
-/// A span as in the HTTP API, in milliseconds: seconds with a fraction, or a duration.
+/// Parses an HTTP API duration (fractional seconds or a Prometheus duration) into milliseconds.
 pub fn parse_span_ms(text: &str) -> Option<i64> {
     if let Ok(seconds) = text.parse::<f64>() {
         let millis = seconds * 1000.0;
@@ -72,7 +73,7 @@ pub fn parse_span_ms(text: &str) -> Option<i64> {
     parse_duration_ms(text)
 }
 
-/// A moment as people write it on the command line: what [`parse_time`] reads, `now`, `now-1h30m`, `now+5m`.
+/// Parses a command-line time: `now`, `now-1h30m`, `now+5m`, or anything that [`parse_time`] accepts.
 pub fn parse_human_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     let Some(shift) = text.strip_prefix("now") else { return parse_time(text) };
     let shift = match shift.split_at_checked(1) {
@@ -84,7 +85,7 @@ pub fn parse_human_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     Some(Timestamp(now.0.checked_add(shift)?))
 }
 
-/// RFC 3339 with milliseconds, UTC; plain milliseconds where the calendar ends.
+/// Formats `t` as RFC 3339 in UTC with milliseconds, or as plain milliseconds if it is outside the calendar's range.
 pub fn print_rfc3339(t: Timestamp) -> String {
     match jiff::Timestamp::from_millisecond(t.0) {
         Ok(t) => format!("{t:.3}"),
