@@ -1,4 +1,4 @@
-//! `sarsen cluster autopilot …`: whether lost nodes are healed automatically.
+//! `sarsen cluster autopilot …`: shows, pauses and resumes the automatic healing of lost nodes.
 
 use super::{Output, cluster, http, operation, query, read};
 use crate::args::{AutopilotCommand, Remote};
@@ -6,7 +6,7 @@ use serde_json::json;
 
 const PATH: &str = "/api/v1/admin/cluster/autopilot";
 
-/// Asks or changes, and prints what is so then.
+/// Runs the subcommand and prints the resulting autopilot state.
 pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
     let pause = |remote: &Remote, paused: bool| {
         http::send("POST", &remote.url, PATH, &[], Some(&json!(api::PauseRequest { paused })))
@@ -31,7 +31,7 @@ pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Why no node is taken for lost, or would be; nothing if that is not so.
+/// Returns the reasons why the autopilot will not declare nodes lost. Empty if it is active.
 pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
     let mut reasons = Vec::new();
     let held = autopilot.held.as_ref();
@@ -46,7 +46,7 @@ pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
                 .to_owned(),
         );
     }
-    // A pause is told before the lease where both hold a healing back.
+    // If both a pause and a lease block healing, `held` names only the pause, so report the lease too.
     if let Some(lease) = autopilot.lease.as_ref().filter(|_| held.is_none() || paused) {
         let api::Lease { holder, ttl_s } = lease;
         reasons.push(format!(
@@ -69,7 +69,7 @@ mod tests {
                 .join("\n")
         };
         assert_eq!(told(false, &Value::Null, None), "");
-        // Of a node of an earlier version.
+        // The default value, as read from a node of an older version.
         assert_eq!(stands_still(&api::Autopilot::default()), [""; 0]);
         insta::assert_snapshot!(told(true, &lease, None), @r"
         paused: no node is taken for lost, however long it is away; `sarsen cluster autopilot resume` ends that

@@ -1,4 +1,4 @@
-//! `sarsen cluster …`: nodes, and who holds what.
+//! `sarsen cluster …`: shows nodes and shard placement, and starts cluster operations.
 
 use super::{Output, autopilot, http, jobs, operation, query, read, table};
 use crate::args::{ClusterCommand, Remote};
@@ -6,7 +6,6 @@ use crate::time::print_duration_ms;
 use api::{ClusterStatus, OperationRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Asks and prints.
 pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
     let about = |node| OperationRequest { node: Some(node), ..Default::default() };
     match command {
@@ -33,9 +32,9 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Whether the data is safe, then the nodes.
+/// Prints whether the data is safe, followed by the nodes and any work in progress.
 pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
-    // A node of an earlier version has no title.
+    // Older nodes do not send a title.
     let title = if cluster.title.is_empty() { cluster.safety.word() } else { &cluster.title }.to_uppercase();
     println!("{title}: {}\n", cluster.summary);
     print_nodes(cluster)?;
@@ -50,7 +49,7 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The nodes of which there is more to say than a word, each with a sentence.
+/// Returns the short name and explanation of each node whose state has an explanation.
 fn reasons(cluster: &ClusterStatus) -> Vec<(String, String)> {
     let names = short_names(cluster);
     let why = |node: &api::Member| {
@@ -59,7 +58,7 @@ fn reasons(cluster: &ClusterStatus) -> Vec<(String, String)> {
     cluster.nodes.iter().filter_map(why).collect()
 }
 
-/// The jobs at work, what is left to be copied, and what stands in the way. Nothing if there is nothing to do.
+/// Formats the active jobs, the remaining copies and anything that blocks them. Empty if the cluster is idle.
 fn work(cluster: &ClusterStatus) -> String {
     let names = short_names(cluster);
     let active: Vec<api::Job> = cluster.jobs.iter().filter(|job| job.state.is_active()).cloned().collect();
@@ -85,7 +84,7 @@ fn work(cluster: &ClusterStatus) -> String {
     out
 }
 
-/// How this node's copies come to be like the others': repair, hints, damage. Nothing of a node that is alone.
+/// Returns the status rows for this node's repair, hints and damage. Empty for a single-node cluster.
 pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
     if cluster.nodes.len() < 2 {
         return Vec::new();
@@ -187,7 +186,7 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
             roles.join(", "),
         ]
     };
-    // Those of one domain together.
+    // Group the nodes by failure domain.
     let mut nodes: Vec<&api::Member> = cluster.nodes.iter().collect();
     nodes.sort_by_key(|node| (&node.zone, &node.address));
     let rows: Vec<Vec<String>> = nodes.into_iter().map(row).collect();
@@ -238,7 +237,7 @@ fn shards(remote: &Remote, all: bool) -> anyhow::Result<()> {
     Ok(table::print(&["SHARD", "STATE", "COPIES", "NEEDS", "NODES"], &rows)?)
 }
 
-/// The nodes of a shard, with what is special about their copies.
+/// Formats the nodes that hold a shard, adding the state of each replica that is not `Available`.
 fn replicas(shard: &api::PlacedShard, names: &BTreeMap<String, String>) -> String {
     let replica = |replica: &api::Replica| {
         let id = &replica.node;
@@ -251,7 +250,7 @@ fn replicas(shard: &api::PlacedShard, names: &BTreeMap<String, String>) -> Strin
     shard.replicas.iter().map(replica).collect::<Vec<_>>().join("  ")
 }
 
-/// By id: as much of its beginning as tells it from the other nodes, and no less than eight digits.
+/// Maps each node id to a unique prefix. All prefixes have the same length, which is at least eight digits.
 pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
     let ids: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
     let cut = |length: usize| ids.iter().map(|id| id.get(..length).unwrap_or(id)).collect::<Vec<_>>();
@@ -264,12 +263,12 @@ pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
     ids.iter().map(ToString::to_string).zip(cut(length).into_iter().map(str::to_string)).collect()
 }
 
-/// Asks for the status of the cluster.
+/// Fetches the cluster status.
 pub fn fetch(remote: &Remote) -> anyhow::Result<ClusterStatus> {
     read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data)
 }
 
-/// Asks for the [`short_names`] of the nodes.
+/// Fetches the cluster status and returns the nodes' [`short_names`].
 pub fn fetch_names(remote: &Remote) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(short_names(&fetch(remote)?))
 }
@@ -279,7 +278,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// A status with these fields, and those that every status has.
+    /// Builds a cluster status from `fields` plus the required fields.
     fn status(fields: &Value) -> ClusterStatus {
         let mut all = json!({ "cluster": "c", "epoch": 1, "replication_factor": 3 });
         all.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());

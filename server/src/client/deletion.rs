@@ -7,7 +7,7 @@ use anyhow::bail;
 
 const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 
-/// Counts, and deletes if that is confirmed.
+/// Counts the matching samples, and deletes them if the user confirmed it.
 pub fn run(
     selectors: &[String],
     between: &Between,

@@ -1,34 +1,34 @@
-//! Requests to a node.
+//! HTTP client for a node's API.
 
 use super::profile::Profile;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::time::Duration;
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Its `data`.
+    /// The `data` field of the response envelope.
     pub data: Value,
 }
 
-/// Longer than any query may take, so that the node's own words are heard.
+/// Request timeout. Longer than the default query timeout, so that the user sees the node's own timeout error.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long a node may take for what it has in memory, whatever else it does.
+/// Timeout for status requests, which a node serves from memory even when it is busy.
 const TIMEOUT_STATUS: Duration = Duration::from_secs(10);
 
-/// `GET`s what a node says of itself, which it does at once unless it is frozen.
+/// Sends a `GET` to a status endpoint, with a short timeout to detect a frozen node.
 pub fn status(url: &str, path: &str) -> anyhow::Result<Answer> {
     exchange("GET", url, path, &[], None, TIMEOUT_STATUS)
 }
 
-/// `GET`s a path with parameters and unwraps the envelope. Warnings and infos go to standard error.
+/// Sends a `GET` request and unwraps the response envelope. Prints warnings and infos to standard error.
 pub fn get(url: &str, path: &str, params: &[(&str, String)]) -> anyhow::Result<Answer> {
     send("GET", url, path, params, None)
 }
 
-/// Sends a request, with a JSON body if there is one, and unwraps the envelope.
+/// Sends a request with an optional JSON body and unwraps the response envelope.
 pub fn send(
     method: &str,
     url: &str,

@@ -1,4 +1,4 @@
-//! `sarsen jobs …`: the work on a cluster.
+//! `sarsen jobs …`: lists, watches and controls cluster jobs.
 
 use super::{Output, cluster, http, operation, query, read, table};
 use crate::args::{JobsCommand, OneJob, Remote};
@@ -13,12 +13,11 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 const PATH: &str = "/api/v1/admin/jobs";
-/// Between two looks at a job that is followed.
+/// Polling interval while watching a job.
 const LOOK: Duration = Duration::from_secs(1);
-/// Characters of a bar.
+/// Width of the progress bar, in characters.
 const BAR: usize = 30;
 
-/// Asks or changes, and prints.
 pub fn run(command: JobsCommand) -> anyhow::Result<()> {
     match command {
         JobsCommand::List(remote) => list(&remote),
@@ -56,7 +55,7 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How to come back to a job.
+/// Returns the command that resumes watching job `id`.
 pub fn return_to(id: u64, remote: &Remote) -> String {
     match remote.url.as_str() {
         "http://127.0.0.1:7420" => format!("`sarsen jobs watch {id}`"),
@@ -79,9 +78,9 @@ fn list(remote: &Remote) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Jobs as a table, and below it what they wait for and why they failed.
+/// Formats jobs as a table, followed by the reasons why any of them are waiting or have failed.
 pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
-    // Nodes that are gone have no name any more.
+    // Removed nodes are missing from `names`, so abbreviate their ids here.
     let mut names = names.clone();
     for id in jobs.iter().flat_map(|job| [&job.leaving, &job.coming]).flatten() {
         names.entry(id.to_owned()).or_insert_with(|| id.chars().take(8).collect());
@@ -137,7 +136,7 @@ fn step(job: &OneJob, step: &str, means: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Follows a job until it is over: a bar on a terminal, else a line whenever something has changed.
+/// Polls a job until it ends. Shows a progress bar on a terminal, and otherwise prints a line for each change.
 pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("waiting")?;
     let terminal = std::io::stdout().is_terminal() && remote.output == Output::Table;
@@ -155,7 +154,7 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
         };
         let mut out = std::io::stdout().lock();
         if terminal {
-            // To the beginning of the line, and what is left of the one before is cleared.
+            // Overwrite the current line and clear any leftover characters.
             write!(out, "\r{} {line}\x1b[K", bar(job.percent.unwrap_or(0.0)))?;
         } else if line != last {
             writeln!(out, "{line}")?;
@@ -190,7 +189,7 @@ fn bar(percent: f64) -> String {
     format!("[{}{}]", "#".repeat(full), "-".repeat(BAR - full))
 }
 
-/// How far a job is, in a line.
+/// Formats a job's progress as one line.
 fn progress(job: &Job) -> String {
     let mut parts = vec![format!("{} {}", percent(job), job.phase)];
     if let Some(left) = job.copies_left {

@@ -1,4 +1,4 @@
-//! The client side of the command line.
+//! Implementations of the client subcommands.
 
 mod autopilot;
 pub mod cluster;
@@ -23,7 +23,8 @@ pub enum Output {
     Json,
 }
 
-/// The `data` of an answer as one of the types of [`api`]. JSON output prints `data` itself, so that it keeps the fields of a newer node.
+/// Deserializes a response's `data` into an [`api`] type. JSON output should print the raw `data` instead, to preserve
+/// fields added by newer nodes.
 fn read<T: serde::de::DeserializeOwned>(data: &serde_json::Value) -> anyhow::Result<T> {
     T::deserialize(data)
         .map_err(|error| anyhow::anyhow!("the answer cannot be read: {error}; is it a Sarsen?"))

@@ -11,7 +11,6 @@ use std::path::Path;
 const PATH: &str = "/api/v1/admin/namespaces";
 const PURGE: &str = "/api/v1/admin/purge";
 
-/// Asks or changes, and prints.
 pub fn run(command: NsCommand) -> anyhow::Result<()> {
     match command {
         NsCommand::List(remote) => ls(&remote),
@@ -109,7 +108,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     Ok(())
 }
 
-/// What a shorter retention hides, until when it can be taken back, and how.
+/// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
 fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
     let api::SettingChange { namespace, from, to, .. } = change;
     format!(
@@ -119,7 +118,7 @@ fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
     )
 }
 
-/// How much a node has, for people.
+/// Formats the amount of affected data on the queried node.
 fn amount(of: &api::Amount) -> String {
     let bytes = table::bytes(of.bytes);
     match &of.oldest {
@@ -130,7 +129,7 @@ fn amount(of: &api::Amount) -> String {
     }
 }
 
-/// Asks all nodes before any removes something.
+/// Purges expired samples on every node. Does a dry run on all nodes before any of them deletes data.
 fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
     let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
     let api::ClusterStatus { me, nodes, .. } = cluster::fetch(remote)?;

@@ -1,4 +1,4 @@
-//! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: asks for a job, or for what it would do.
+//! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: starts or previews a job.
 
 use super::cluster::fetch_names;
 use super::{Output, http, jobs, query, read, table};
@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
-/// Asks, and prints what would be done, or waits until it is done.
+/// Starts `operation` and, on a terminal, watches its job unless detached. A dry run only prints the plan.
 pub fn run(operation: &str, mut body: api::OperationRequest, how: &Operation) -> anyhow::Result<()> {
     let remote = &how.remote;
     body.dry_run = how.dry_run;
@@ -35,7 +35,7 @@ pub fn run(operation: &str, mut body: api::OperationRequest, how: &Operation) ->
     jobs::watch(id, remote)
 }
 
-/// What would be done, for people.
+/// Formats a plan as a table of moves followed by a summary.
 fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     let node = |id: &Option<String>| match id {
         Some(id) => names.get(id).unwrap_or(id).clone(),
@@ -102,7 +102,7 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     text
 }
 
-/// A text with ids cut to names.
+/// Replaces the node ids in `text` with their short names.
 pub fn shortened(text: &str, names: &BTreeMap<String, String>) -> String {
     names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
 }

@@ -1,4 +1,4 @@
-//! The command line's credentials: from a named profile, or from the environment. No flag takes one, since `ps` shows flags.
+//! Client credentials, from a named profile or the environment. There are no flags for them, because `ps` shows flags.
 
 use crate::config;
 use crate::security::files::Files;
@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
-/// Where a node listens by default.
+/// Default URL of a node.
 const URL: &str = "http://127.0.0.1:7420";
 
-/// A process of the command line has one.
+/// The profile used by this process.
 static CHOSEN: OnceLock<Profile> = OnceLock::new();
 
-/// How a database is reached. Without a named profile, each key is read from a variable such as `SARSEN_CA_FILE`.
+/// Connection settings. Without a named profile, each field comes from a variable such as `SARSEN_CA_FILE`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
@@ -31,7 +31,7 @@ pub struct Profile {
     ca_file: Option<String>,
     cert_file: Option<String>,
     key_file: Option<String>,
-    /// What paths are relative to.
+    /// Base directory for relative paths.
     #[serde(skip)]
     dir: PathBuf,
 }
@@ -40,7 +40,7 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Uses the profile of this name from now on.
+/// Loads the named profile and selects it for this process.
 pub fn choose(name: &str) -> Result<()> {
     let home =
         variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".config")));
@@ -57,14 +57,15 @@ pub fn choose(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The node to ask when no flag names one. A profile goes before `SARSEN_URL`, so that its credentials do not reach another database by accident.
+/// Returns the default node URL. A profile takes precedence over `SARSEN_URL`, so that its credentials are not sent to
+/// another database by accident.
 pub fn url() -> &'static str {
     let chosen = CHOSEN.get().and_then(|profile| profile.url.as_deref());
     chosen.or_else(|| Some(variable("SARSEN_URL")?.leak())).unwrap_or(URL)
 }
 
 impl Profile {
-    /// The one that was chosen, or else the environment.
+    /// Returns the selected profile, or one built from the environment.
     pub(super) fn current() -> &'static Profile {
         let read = |key| variable(&config::variable(key));
         CHOSEN.get_or_init(|| Profile {
@@ -85,7 +86,7 @@ impl Profile {
         Ok(Some(config::read(&self.dir.join(file))?.trim_end_matches(['\r', '\n']).to_owned()))
     }
 
-    /// The value of the `Authorization` header.
+    /// Returns the value of the `Authorization` header, if there are credentials.
     pub(super) fn authorization(&self) -> Result<Option<String>> {
         let token = self.secret(&self.bearer_token, &self.bearer_token_file)?;
         Ok(match (token, &self.username, self.secret(&self.password, &self.password_file)?) {
@@ -100,7 +101,7 @@ impl Profile {
         })
     }
 
-    /// The authorities to trust, by default those of the system, and the client's certificate.
+    /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.
     pub(super) fn tls(&self) -> Result<TlsConfig> {
         let pem = |file: &str| Files::default().pem(&self.dir.join(file));
         let convert = |all: Vec<rustls::pki_types::CertificateDer>| -> Vec<Certificate<'static>> {

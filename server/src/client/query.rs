@@ -7,10 +7,9 @@ use anyhow::{Context, bail};
 use model::{Labels, Timestamp};
 use serde_json::Value;
 
-/// Points that a range has when no step is given.
+/// Target number of points in a range query when no step is given.
 const POINTS: i64 = 250;
 
-/// Asks and prints.
 pub fn run(command: QueryCommand) -> anyhow::Result<()> {
     let now = time::now();
     match command {
@@ -53,7 +52,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
     }
 }
 
-/// The parameters of a range query; `start` says where it begins if nothing was said.
+/// Builds the parameters of a range query. `start` computes the default start time from the end time.
 fn range_params(
     expr: String,
     between: &Between,
@@ -67,7 +66,7 @@ fn range_params(
         Some(text) => parse_span_ms(text)
             .filter(|ms| *ms > 0)
             .with_context(|| format!("--step {text:?} is not a duration such as 30s"))?,
-        // Whole seconds, as a person would have chosen.
+        // Round down to whole seconds for readability.
         None => (end.0.saturating_sub(start.0) / POINTS).max(1000).div_euclid(1000) * 1000,
     };
     Ok(vec![
@@ -78,7 +77,7 @@ fn range_params(
     ])
 }
 
-/// A row for each part, those inside further to the right.
+/// Appends a row for `part` and each of its descendants, indented by depth.
 fn explain(part: &api::ExplainedPart, depth: usize, rows: &mut Vec<Vec<String>>) {
     rows.push(vec![
         format!("{:.1} ms", part.seconds * 1000.0),
@@ -100,7 +99,7 @@ fn moment(flag: &str, text: Option<&str>, now: Timestamp) -> anyhow::Result<Opti
     Ok(Some(time))
 }
 
-/// The start and end of `between` in the API's words.
+/// Parses the optional start and end of `between`.
 pub fn range(between: &Between, now: Timestamp) -> anyhow::Result<(Option<Timestamp>, Option<Timestamp>)> {
     let start = moment("--start", between.start.as_deref(), now)?;
     Ok((start, moment("--end", between.end.as_deref(), now)?))
@@ -126,7 +125,7 @@ pub(super) fn lookup(
     Ok(params)
 }
 
-/// Names outside the classic alphabet travel as `U__…`, so that they need no escaping in a path.
+/// Encodes a label name outside the legacy character set as `U__…`, so that it is safe in a URL path.
 fn escape_label_name(name: &str) -> String {
     if model::labels::is_legacy_name(name, false) && !name.starts_with("U__") {
         return name.to_string();
@@ -162,7 +161,7 @@ fn print_list(
     Ok(table::print(&[header], &rows)?)
 }
 
-/// Prints JSON, one line.
+/// Prints `data` as one line of JSON.
 pub fn print_json(data: &Value) -> anyhow::Result<()> {
     use std::io::Write;
     Ok(writeln!(std::io::stdout().lock(), "{data}")?)

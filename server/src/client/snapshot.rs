@@ -9,12 +9,12 @@ use std::path::Path;
 
 const SNAPSHOT: &str = "/api/v1/admin/tsdb/snapshot";
 
-/// Has a node take a snapshot, and moves it to the folder `to` if one is named.
+/// Asks a node to take a snapshot, and moves it to the directory `to` if given.
 pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     if let Some(to) = to.filter(|to| to.exists()) {
         bail!("{} exists already; name a folder that does not", to.display());
     }
-    // Before the snapshot is taken: one that cannot be moved stays behind.
+    // Create the parent first: failing after the snapshot is taken would leave the snapshot behind.
     if let Some(parent) = to.and_then(Path::parent) {
         std::fs::create_dir_all(parent)
             .with_context(|| format!("the folder {} cannot be made", parent.display()))?;
@@ -33,7 +33,7 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves a folder; to another file system by copying it.
+/// Moves a directory, falling back to copy and delete across file systems.
 fn put(from: &Path, to: &Path) -> anyhow::Result<()> {
     if !from.is_dir() {
         bail!("that is on the machine of the node, not here: copy it from there, or run this command there");
@@ -47,7 +47,7 @@ fn put(from: &Path, to: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// The identity comes last: without it a folder is not taken for a whole directory.
+/// Copies a directory durably. `identity` is copied last, so that a partial copy is not a valid data directory.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir(to)?;
     let mut entries = std::fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;

@@ -1,14 +1,13 @@
-//! `sarsen status`: the first line answers "am I safe?".
+//! `sarsen status`. The first line of output says whether the data is safe.
 
 use super::{Output, cluster, http, query, read, table};
 use crate::args::Remote;
 use serde_json::Value;
 
-/// Asks and prints.
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let mut data = http::status(&remote.url, "/api/v1/status/node")?.data;
     let node: api::NodeStatus = read(&data)?;
-    // A node that starts, or waits for a cluster to join, knows none yet.
+    // A node that is starting or waiting to join has no cluster status yet.
     let cluster = match node.state {
         api::Phase::Starting | api::Phase::Waiting => None,
         _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?.data),
@@ -50,7 +49,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
     }
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
-    // Damaged places have a line each already.
+    // Skip the damage condition: each damaged location already has its own row.
     let conditions = node.conditions.into_iter().filter(|found| found.condition != "damage");
     rows.extend(conditions.map(|found| vec![found.condition, found.text]));
     Ok(table::print(&["NODE", &remote.url], &rows)?)

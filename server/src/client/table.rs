@@ -1,16 +1,16 @@
-//! Columns for people.
+//! Formats tables, sizes and durations for terminal output.
 
 use std::io::{self, Write};
 
-/// Columns of names. A name such as the node id `15871855` may look like a number.
+/// Columns that are always left-aligned, because a name such as the node id `15871855` can look like a number.
 const NAMES: [&str; 6] = ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"];
 
-/// Prints rows under a header, columns aligned; numbers to the right.
+/// Prints a table to standard output.
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     io::stdout().lock().write_all(render(header, rows).as_bytes())
 }
 
-/// Rows under a header as text.
+/// Formats a table with aligned columns. Numeric columns are right-aligned.
 pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = header.len();
     let numeric = |c: usize| !NAMES.contains(&header[c]) && rows.iter().all(|r| r[c].parse::<f64>().is_ok());
@@ -35,7 +35,7 @@ pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// `1536` as `1.5 KiB`.
+/// Formats a size, such as `1536` as `1.5 KiB`.
 pub fn bytes(n: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let mut value = n as f64;
@@ -50,7 +50,7 @@ pub fn bytes(n: u64) -> String {
     if unit == "B" { format!("{n} B") } else { format!("{value:.1} {unit}") }
 }
 
-/// `90` as `1m30s`.
+/// Formats a duration, such as `90` as `1m30s`.
 pub fn seconds(n: u64) -> String {
     crate::time::print_duration_ms(i64::try_from(n.saturating_mul(1000)).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,4 @@
-//! `sarsen tsdb …`: looking into data, of a running node or of a folder at rest.
+//! `sarsen tsdb …`: inspects the data of a running node or of an offline data directory.
 
 use super::{Output, http, query, table};
 use crate::args::{Offline, TsdbCommand};
@@ -14,7 +14,6 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads and prints.
 pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
     match command {
         TsdbCommand::Dump { data, selector, between } => {
@@ -37,7 +36,7 @@ pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Nothing in the directory is changed, whatever is found there.
+/// Opens a data directory read-only. Nothing in it is modified, even if it is damaged.
 fn open(dir: &Path) -> anyhow::Result<Arc<storage::Engine>> {
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     if !vfs.exists(&dir.join("identity"))? {
@@ -104,7 +103,7 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same as `/api/v1/status/tsdb`, of a folder at rest.
+/// Returns the data of `/api/v1/status/tsdb` for an offline data directory.
 fn analyze(dir: &Path, limit: usize) -> anyhow::Result<Value> {
     let engine = open(dir)?;
     let mut body = crate::http::json::Json::default();
