@@ -1,4 +1,4 @@
-//! The YAML file, flattened to keys and scalars.
+//! Reads YAML files and flattens them to dotted keys with scalar values.
 
 use super::Error;
 use encoding_rs::{Encoding, UTF_8};
@@ -7,18 +7,17 @@ use serde_saphyr::Spanned;
 use std::fmt;
 use std::path::Path;
 
-/// One `key: value` of the file, with its groups in front of the key.
+/// One `key: value` entry of a YAML file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Scalar {
-    /// `limits.query_timeout`
+    /// The key with its group prefixes, such as `limits.query_timeout`.
     pub key: String,
-    /// As written.
     pub value: String,
-    /// Line of the key, from 1.
+    /// Line number of the key, starting at 1.
     pub line: u64,
 }
 
-/// The text of a file that was saved as UTF-8, or as the UTF-16 that Windows makes.
+/// Reads a text file encoded as UTF-8, or as UTF-16 with a byte order mark, which Windows tools produce.
 pub fn read(path: &Path) -> Result<String, Error> {
     let wrong = |what: String| Error::File { place: path.display().to_string(), what };
     text(&std::fs::read(path).map_err(|e| wrong(e.to_string()))?).map_err(wrong)
@@ -36,11 +35,11 @@ fn text(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Reads YAML. `name` is the file's, for messages; they quote no line, which may hold a secret.
+/// Parses YAML. `name` is the file name for error messages. Errors never quote a line, because it may hold a secret.
 pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
     serde_saphyr::from_str(text).map_err(|e| {
         let mut what = what(&e.to_string());
-        // It looks like any other blank, and the parser speaks of what it makes of it.
+        // A no-break space looks like a normal space, and the parser's error does not point to it.
         if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
             what += &format!("; line {} has a no-break space, type a normal one", line + 1);
         }
@@ -51,12 +50,12 @@ pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
     })
 }
 
-/// For a key that stands without a value, as when its last entry is commented out.
+/// Deserializes a key without a value as the default. This happens when its last entry is commented out.
 pub fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Every scalar of the file.
+/// Parses YAML and returns all its scalar entries.
 pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
     let mut out = Vec::new();
     match parse(name, text)? {
@@ -72,7 +71,7 @@ pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
     Ok(out)
 }
 
-/// Of the parser's message the part that says what is wrong: its first line, without the place that stands in front of it already.
+/// Returns the first line of a parser error without its location, which the caller already prints.
 fn what(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
     let first = first.strip_prefix("error: ").unwrap_or(first);

@@ -1,9 +1,9 @@
-//! The flags of `sarsen server`: one for each line of the table.
+//! The flags of `sarsen server`, generated from the settings table.
 
 use super::entries;
 use clap::{Arg, ArgMatches, Command};
 
-/// Keys whose flags are explained by `--help`. Of all others it shows the names with the defaults.
+/// Settings that `--help` describes. For the others it lists only the flag and its default.
 const EVERYDAY: [&str; 14] = [
     "data_dir",
     "http_listen",
@@ -21,7 +21,7 @@ const EVERYDAY: [&str; 14] = [
     "log_level",
 ];
 
-/// Width of a column in the list of all other flags. Two fit into the width of the help.
+/// Column width in the list of other flags. Two columns fit the width of the help text.
 const COLUMN: usize = 48;
 
 /// Keys and values of the flags that were given.
@@ -34,7 +34,7 @@ impl clap::Args for Flags {
             let (first, _) = line.doc.trim().split_once(". ").unwrap_or((line.doc.trim(), ""));
             let flag = Arg::new(line.key)
                 .long(line.flag)
-                // As Prometheus spells it.
+                // Also accept Prometheus's spelling.
                 .aliases((line.key == "web_config_file").then_some("web.config.file"))
                 .value_name(line.form)
                 .help(format!("{} [default: {}]", first.trim_end_matches('.'), line.default))
@@ -64,7 +64,7 @@ impl clap::FromArgMatches for Flags {
     }
 }
 
-/// The flags that [`Flags`] does not explain, with their defaults, in two columns.
+/// Formats the flags that `--help` does not describe, with their defaults, in two columns.
 pub fn others() -> String {
     let others = entries().filter(|line| !EVERYDAY.contains(&line.key));
     let shown = others.map(|line| match line.is_switch {

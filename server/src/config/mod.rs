@@ -1,9 +1,9 @@
-//! Configuration: one table of settings, three places to set them.
+//! Configuration: a single table of settings that can be set by flags, environment variables or a YAML file.
 //!
-//! Every setting has one key (`limits.query_timeout`). It is set by the flag of that name (`--limits-query-timeout`), by the
-//! environment (`SARSEN_LIMITS_QUERY_TIMEOUT`), by the YAML file, or stays at its default; the first of these that
-//! speaks wins. All of them give text to the same parser, so a value means the same wherever it stands.
-//! `docs/reference/configuration.md` is printed from the table and a test keeps the two equal.
+//! Each setting has one key, such as `limits.query_timeout`. In order of precedence, its value comes from the flag
+//! (`--limits-query-timeout`), the environment (`SARSEN_LIMITS_QUERY_TIMEOUT`), the YAML file, or the default. All
+//! sources use the same parser. `docs/reference/configuration.md` is generated from the table, and a test checks that
+//! it is up to date.
 
 mod file;
 mod flags;
@@ -22,35 +22,31 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Why a configuration was refused. The texts name the place, the key and the way out.
+/// An invalid configuration. The message gives the location, the key and the fix.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A key that does not exist.
     #[error("{place}: unknown key `{key}`{}", hint(key))]
     UnknownKey {
-        /// File and line, or the environment.
+        /// The file and line, or the environment.
         place: String,
-        /// As written.
         key: String,
     },
-    /// A value that its key does not take.
     #[error("{place}: `{key}` is set to `{value}`, but takes {expects}")]
     BadValue {
         /// File and line, the flag, or the variable.
         place: String,
-        /// The setting.
         key: String,
-        /// As written.
+        /// The rejected text, redacted for secrets.
         value: String,
-        /// What may be written.
+        /// Description of the accepted values.
         expects: &'static str,
     },
-    /// The file is not YAML, or not of the right shape.
+    /// The file is unreadable, is not valid YAML, or has the wrong structure.
     #[error("{place}: {what}")]
     File {
-        /// The file, with a line where there is one.
+        /// The file name, with the line number if known.
         place: String,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
 }
@@ -62,7 +58,7 @@ fn hint(key: &str) -> String {
     }
 }
 
-/// What a group says of one of its settings.
+/// Metadata that `settings!` generates for one setting, without its group prefix.
 struct Entry {
     name: &'static str,
     doc: &'static str,
@@ -71,29 +67,29 @@ struct Entry {
     secret: bool,
 }
 
-/// A line of the table.
+/// Metadata of one setting in the settings table.
 #[derive(Clone, Copy, Debug)]
 pub struct Line {
-    /// Its key, with the group: `limits.query_timeout`.
+    /// The full key, such as `limits.query_timeout`.
     pub key: &'static str,
-    /// The group, with its dot, or nothing.
+    /// The group prefix including its dot, or empty for a top-level setting.
     pub group: &'static str,
-    /// Its flag without the dashes in front: `limits-query-timeout`.
+    /// The flag name without leading dashes, such as `limits-query-timeout`.
     pub flag: &'static str,
-    /// What it does, for people.
+    /// The help text.
     pub doc: &'static str,
-    /// Its default, as one would write it.
+    /// The default value as text.
     pub default: &'static str,
-    /// What a value looks like, in a word: `DURATION`.
+    /// The value placeholder in the help text, such as `DURATION`.
     pub form: &'static str,
-    /// Whether its flag needs no value, and means yes then.
+    /// Whether the flag may be given without a value, which means `yes`.
     pub is_switch: bool,
-    /// Whether its value is never shown.
+    /// Whether the value is redacted in all output.
     pub secret: bool,
 }
 
 impl Line {
-    /// Its key without the group.
+    /// Returns the key without its group prefix.
     pub fn name(&self) -> &'static str {
         &self.key[self.group.len()..]
     }
@@ -125,7 +121,8 @@ macro_rules! settings {
                 $(Entry { name: stringify!($name), doc: concat!($($doc),+), default: $default, form: <$type as Setting>::FORM, secret: <$type as Setting>::SECRET },)+
             ];
 
-            /// Sets one key. `None`: no such key. `Some(Err(expects))`: it does not take that.
+            /// Parses and assigns a value. Returns `None` for an unknown key, and `Some(Err(expects))` for an invalid
+            /// value.
             fn set(&mut self, key: &str, text: &str) -> Option<Result<(), &'static str>> {
                 $(if key == stringify!($name) {
                     return Some(<$type as Setting>::parse(text)
@@ -138,7 +135,7 @@ macro_rules! settings {
                 None
             }
 
-            /// The value in force, as one would write it.
+            /// Returns a setting's value as text, or `None` for an unknown key.
             fn get(&self, key: &str) -> Option<String> {
                 $(if key == stringify!($name) {
                     return Some(self.$name.print());
@@ -335,12 +332,12 @@ settings! {
     }
 }
 
-/// All lines of the table, in order.
+/// Returns all settings in declaration order.
 pub fn entries() -> impl Iterator<Item = Line> {
     static TABLE: LazyLock<Vec<Line>> = LazyLock::new(|| {
         let line = |group: &'static str| {
             move |entry: &Entry| {
-                // Made once, and kept as long as the process.
+                // Leaking is fine: the table is built once and lives as long as the process.
                 let key: &str = format!("{group}{}", entry.name).leak();
                 let flag: &str = key.replace(['_', '.'], "-").leak();
                 let &Entry { doc, default, form, secret, .. } = entry;
@@ -353,12 +350,12 @@ pub fn entries() -> impl Iterator<Item = Line> {
     TABLE.iter().copied()
 }
 
-/// The environment variable of a key.
+/// Returns the name of the environment variable for a configuration key.
 pub fn variable(key: &str) -> String {
     format!("SARSEN_{}", key.to_uppercase().replace('.', "_"))
 }
 
-/// Where values come from, besides the defaults.
+/// The sources of configuration values other than the defaults.
 #[derive(Debug, Default)]
 pub struct Sources {
     /// `--config FILE` (or `SARSEN_CONFIG`).
@@ -390,12 +387,12 @@ impl Config {
         Ok(config)
     }
 
-    /// Whether the join token admits a node.
+    /// Returns whether the join token is enough to admit a node to the cluster.
     pub fn trusts_token(&self) -> bool {
         self.cluster_tls_cert_file.0.is_none() || self.cluster_tls_trust_token
     }
 
-    /// Applies one YAML file.
+    /// Applies the settings in a YAML file.
     pub fn apply_file(&mut self, path: &Path) -> Result<(), Error> {
         self.apply_yaml(&path.display().to_string(), &file::read(path)?)
     }
@@ -420,7 +417,7 @@ impl Config {
         }
     }
 
-    /// Every key and the value in force.
+    /// Returns every key with its value as text.
     pub fn values(&self) -> impl Iterator<Item = (String, String)> {
         entries().map(|line| {
             let value = self.get(line.key).expect("BUG: a key of the table without a value");
@@ -428,7 +425,7 @@ impl Config {
         })
     }
 
-    /// The whole configuration as a YAML file that says the same.
+    /// Formats the whole configuration as YAML, with secrets redacted.
     pub fn to_yaml(&self) -> String {
         let mut text = String::new();
         let mut group = "";
@@ -439,7 +436,7 @@ impl Config {
             }
             let indent = if group.is_empty() { "" } else { "  " };
             let value = self.get(line.key).expect("BUG: a key of the table without a value");
-            // JSON strings are YAML strings, whatever is in them.
+            // Every JSON string is also a valid YAML string.
             let value = serde_json::Value::String(value);
             text.push_str(&format!("{indent}{}: {value}\n", line.name()));
         }
@@ -447,7 +444,7 @@ impl Config {
     }
 }
 
-/// Environment variables that look as if a key had been misspelt, with the variable that was probably meant.
+/// Returns the environment variables that look like misspelled settings, each with the closest valid name.
 pub fn suspicious_variables(environment: &[(String, String)]) -> Vec<(String, String)> {
     let known: Vec<String> = entries().map(|line| variable(line.key)).collect();
     environment
@@ -457,10 +454,10 @@ pub fn suspicious_variables(environment: &[(String, String)]) -> Vec<(String, St
         .collect()
 }
 
-/// The key that was probably meant: the same last part in another group, or few typing mistakes away.
+/// Suggests a replacement for an unknown key: one with the same name in another group, or a small edit distance.
 fn nearest(key: &str) -> Option<String> {
     let keys: Vec<&str> = entries().map(|line| line.key).collect();
-    // Flags are written with dashes; so will keys be, now and then.
+    // Users sometimes write keys with dashes, like the flags.
     let wanted = key.replace('-', "_").to_lowercase();
     let last = wanted.rsplit('.').next().unwrap_or(&wanted);
     keys.iter()
@@ -477,7 +474,7 @@ fn closest<'a>(wanted: &str, known: impl Iterator<Item = &'a str>, distance_max:
         .map(|(_, k)| k.to_string())
 }
 
-/// Insertions, deletions and substitutions of bytes that turn `a` into `b` (Wagner and Fischer, one row).
+/// Returns the Levenshtein distance between `a` and `b` in bytes (Wagner-Fischer algorithm with a single row).
 fn edit_distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {
@@ -492,7 +489,7 @@ fn edit_distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// `docs/reference/configuration.md`.
+/// Generates `docs/reference/configuration.md`.
 pub fn to_markdown() -> String {
     let mut text = String::from(include_str!("preamble.md"));
     let mut group = None;

@@ -1,4 +1,4 @@
-//! The types of settings, and how they are written: `16MiB`, `1h30m`, `auto`.
+//! Value types of settings and their text syntax, such as `16MiB`, `1h30m` and `auto`.
 
 use cluster::placement::Domain;
 use rustls::pki_types::ServerName;
@@ -6,20 +6,19 @@ use std::fmt;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;
 
-/// What stands where a secret would.
+/// Placeholder printed instead of a secret.
 pub const REDACTED: &str = "<redacted>";
 
-/// A setting's type: reads what a person writes and prints what is in force.
+/// A setting's value type, which can be parsed from and printed as text.
 pub trait Setting: Sized {
-    /// What may be written, for error messages: `a duration such as 30s or 1h30m`.
+    /// Description of the accepted values for error messages, such as `a duration such as 30s or 1h30m`.
     const EXPECTS: &'static str;
-    /// What that looks like, in a word.
+    /// The value placeholder in the help text, such as `DURATION`.
     const FORM: &'static str;
-    /// Whether its value is never shown.
+    /// Whether the value is redacted in all output.
     const SECRET: bool = false;
-    /// Reads a value.
     fn parse(text: &str) -> Option<Self>;
-    /// Prints it so that `parse` reads it back.
+    /// Formats the value in the syntax that `parse` accepts. Secrets are redacted instead.
     fn print(&self) -> String;
 }
 
@@ -68,12 +67,11 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// Origins of web pages, as browsers send them.
+/// The allowed CORS origins, in the form of the `Origin` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origins {
-    /// Any.
     All,
-    /// These; none if there are none.
+    /// Only the listed origins. An empty list allows none.
     Listed(Vec<String>),
 }
 
@@ -124,7 +122,7 @@ impl Setting for Duration {
 pub enum Retention {
     /// Until the user deletes it.
     Forever,
-    /// Samples older than this many milliseconds go.
+    /// Maximum sample age, in milliseconds.
     Millis(i64),
 }
 
@@ -136,7 +134,7 @@ impl Setting for Retention {
         if text == "forever" {
             return Some(Retention::Forever);
         }
-        // Less than an hour is most likely a slip of the unit (`15m` for fifteen months), and it would delete data.
+        // Less than an hour is probably a unit mistake (`15m` for fifteen months), which would delete data.
         crate::time::parse_duration_ms(text).filter(|&ms| ms >= 3_600_000).map(Retention::Millis)
     }
 
@@ -148,17 +146,16 @@ impl Setting for Retention {
     }
 }
 
-/// A setting that the server chooses by itself unless it is told.
+/// A setting that the server chooses unless the user gives a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Auto<T> {
-    /// Chosen at the start from CPUs, memory or disk.
+    /// Chosen at startup, for example from the CPU count, memory or disk size.
     Auto,
-    /// As told.
     Set(T),
 }
 
 impl<T: Copy> Auto<T> {
-    /// What was told, or `choose()`.
+    /// Returns the explicit value, or the result of `choose` for `Auto`.
     pub fn or(self, choose: impl FnOnce() -> T) -> T {
         match self {
             Auto::Auto => choose(),
@@ -224,7 +221,7 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
-/// The path of a file, or none.
+/// An optional file path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath(pub Option<std::path::PathBuf>);
 
@@ -259,7 +256,7 @@ impl Setting for ServerName<'static> {
 pub struct Listen(pub String);
 
 impl Listen {
-    /// Whether only this machine reaches it.
+    /// Returns whether the host is `localhost` or a loopback address.
     pub fn is_loopback(&self) -> bool {
         let host = self.0.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
         host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
@@ -303,12 +300,11 @@ impl Setting for Peers {
     }
 }
 
-/// A secret that nodes share. Nothing prints it but [`Secret::reveal`].
+/// A secret shared by the nodes. It is redacted everywhere except in [`Secret::reveal`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The secret itself.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -326,9 +322,9 @@ impl Setting for Secret {
     const SECRET: bool = true;
 
     fn parse(text: &str) -> Option<Self> {
-        // What a header can carry. How good a secret is, is its owner's affair.
+        // The token must be valid in a header. Its strength is not checked here.
         let fits = (1..=128).contains(&text.len()) && text.bytes().all(|c| c.is_ascii_graphic());
-        // Copied out of a printed configuration.
+        // Reject the placeholder, which was probably copied from a printed configuration.
         (fits && text != REDACTED).then(|| Secret(text.to_string()))
     }
 
@@ -337,12 +333,12 @@ impl Setting for Secret {
     }
 }
 
-/// What stands before the paths of the HTTP API.
+/// A path prefix for the HTTP API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathPrefix(String);
 
 impl PathPrefix {
-    /// Without slashes around it.
+    /// Returns the prefix without leading or trailing slashes.
     pub fn text(&self) -> &str {
         self.0.trim_matches('/')
     }
@@ -363,7 +359,7 @@ impl Setting for PathPrefix {
     }
 }
 
-/// Where a node stands.
+/// A node's failure domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(pub Domain);
 
@@ -424,7 +420,7 @@ impl Setting for NonZeroU8 {
     }
 }
 
-/// An enumeration among the settings, from its words.
+/// Defines an enum and implements [`Setting`] for it from each variant's keyword.
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident { $($(#[$vmeta:meta])* $variant:ident = $word:literal),+ $(,)? } $expects:literal) => {
         $(#[$meta])*
@@ -447,39 +443,36 @@ macro_rules! words {
 words! {
     /// Whether connections between nodes are encrypted.
     ClusterTls {
-        /// Except with a node that is known to have no TLS.
+        /// Use TLS, except with a node that is known not to support it.
         Auto = "auto",
-        /// Always.
         Required = "required",
-        /// Except with an address that does not answer TLS.
+        /// Use TLS, except with an address that does not answer the TLS handshake.
         Optional = "optional",
-        /// Never.
         Off = "off",
     } "`auto`, `required`, `optional` or `off`"
 }
 
 words! {
-    /// Form of the log lines.
+    /// Format of log lines.
     LogFormat {
         /// `ts=… level=info msg="…" key=value`
         Logfmt = "logfmt",
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = "json",
     } "`logfmt` or `json`"
 }
 
 words! {
-    /// Least severe lines that are logged.
+    /// Minimum severity that is logged.
     LogLevel {
-        /// Something is broken and a human must look.
+        /// Failures that need an operator's attention.
         Error = "error",
-        /// Something may need a look.
+        /// Possible problems.
         Warn = "warn",
-        /// Start, stop, background work.
+        /// Startup, shutdown and background work.
         Info = "info",
         /// Every request.
         Debug = "debug",
-        /// Everything.
         Trace = "trace",
     } "one of error, warn, info, debug, trace"
 }
@@ -487,9 +480,9 @@ words! {
 words! {
     /// When a write is acknowledged.
     Durability {
-        /// After its part of the write-ahead log has been fsynced.
+        /// After the write has been fsynced to the write-ahead log.
         Fsync = "fsync",
-        /// At once; the log is fsynced every 200 ms. A power cut can lose that much of what was acknowledged.
+        /// Immediately. The log is fsynced every 200 ms, so a power cut can lose 200 ms of acknowledged writes.
         Interval = "interval",
     } "`fsync` or `interval`"
 }
