@@ -1,4 +1,4 @@
-//! The role that a route needs, and the answer to a request that lacks it.
+//! Per-route authorization, and the error responses for denied requests.
 
 use super::Rejected;
 use super::error::{ApiError, Kind};
@@ -10,14 +10,14 @@ use axum::http::{HeaderValue, Method, Request, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-/// Which clients a route serves.
+/// The access rule of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// All, also without TLS: the probes of load balancers and of Kubernetes have no credentials.
+    /// Open to all clients, even without TLS, because load balancer and Kubernetes probes have no credentials.
     Probe,
-    /// Those with this role.
+    /// Requires the given role.
     Only(Role),
-    /// `GET` needs `read`, other methods `admin`.
+    /// `GET` requires the `read` role; other methods require `admin`.
     Setting,
 }
 
@@ -31,7 +31,7 @@ impl Access {
         }
     }
 
-    /// Hands a request on to its route, or refuses it before its body is read.
+    /// Passes an authorized request to its handler. Rejects other requests without reading the body.
     pub(super) async fn guard(self, app: &App, request: Request<Body>, next: Next) -> Response {
         if let Some(role) = self.role(request.method()) {
             let caller = request.extensions().get().expect("BUG: a request without its caller");

@@ -1,4 +1,5 @@
-//! The autopilot makes the copies of lost nodes anew, unless it is paused or an operator holds the lease.
+//! Endpoints of the autopilot, which rebuilds the replicas of lost nodes unless it is paused or an external operator
+//! holds the lease.
 
 use super::cluster::propose;
 use super::error::ApiError;
@@ -13,7 +14,7 @@ use cluster::node::Status;
 use cluster::state::Command;
 use std::sync::Arc;
 
-/// The longest name of a holder.
+/// Maximum length of a lease holder's name, in characters.
 const HOLDER_CHARS_MAX: usize = 60;
 
 fn lease_command(LeaseRequest { holder, ttl_s }: LeaseRequest) -> Result<Command, ApiError> {
@@ -25,7 +26,7 @@ fn lease_command(LeaseRequest { holder, ttl_s }: LeaseRequest) -> Result<Command
     Ok(Command::HoldLease { holder, ttl_ms: ttl_s.saturating_mul(1000) })
 }
 
-/// `GET /api/v1/admin/cluster/autopilot`, and of the lease
+/// `GET /api/v1/admin/cluster/autopilot` and `GET /api/v1/admin/cluster/lease`
 pub async fn get(State(app): State<Arc<App>>) -> Response {
     match app.database() {
         Ok(db) => answer(&describe(&db.cluster.status())),
@@ -57,7 +58,7 @@ async fn changed<T: serde::de::DeserializeOwned>(
     Ok(answer(&describe(&db.cluster.status())))
 }
 
-/// Also for the status of the cluster.
+/// Returns the autopilot's state in API form. The cluster status includes it too.
 pub fn describe(status: &Status) -> api::Autopilot {
     let lease = status.view.lease.as_ref();
     let held = &status.outlook.held;

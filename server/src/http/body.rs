@@ -1,4 +1,4 @@
-//! Receiving bodies: bounded in size, memory and time.
+//! Receives request bodies with limits on size, memory and time.
 
 use super::Rejected;
 use super::error::ApiError;
@@ -11,26 +11,25 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Memory for bodies is handed out in steps of this many bytes, one unit of a [`Gate`] each.
+/// Bytes of body memory per [`Gate`] unit.
 pub const STEP: u64 = 64 << 10;
 
-/// A sender may be arbitrarily slow for this long.
+/// Grace period before the minimum upload rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What bounds a body.
+/// Limits for receiving one body.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds<'a> {
-    /// Largest size, and the key that sets it.
     pub bytes_max: u64,
-    /// The key behind `bytes_max`.
+    /// Configuration key of `bytes_max`, for error messages.
     pub key: &'static str,
-    /// Slowest sending after the grace, bytes a second.
+    /// Minimum average upload rate after the grace period, in bytes per second.
     pub rate_min: u64,
-    /// The memory of all bodies together, in [`STEP`]s.
+    /// Memory budget shared by all bodies, in units of [`STEP`].
     pub memory: Option<&'a Gate>,
 }
 
-/// A body as it comes, from a sender that must not be too slow.
+/// A streaming request body that fails if the sender is slower than the minimum rate.
 pub struct Incoming {
     body: Body,
     rate_min: u64,
@@ -39,12 +38,12 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// The body of a request that has just come.
+    /// Wraps `body` and starts the grace period. `rate_min` is in bytes per second.
     pub fn new(body: Body, rate_min: u64) -> Incoming {
         Incoming { body, rate_min, started: Instant::now(), received: 0 }
     }
 
-    /// The next bytes; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         let seconds = self.received / self.rate_min.max(1);
         let deadline = self.started + GRACE + Duration::from_secs(seconds.min(86_400));
@@ -64,9 +63,9 @@ impl Incoming {
     }
 }
 
-/// Reads a whole body into `into`. The permits hold its memory; keep them as long as the bytes.
+/// Reads a whole body into `into`. The returned permits account for its memory; keep them as long as the bytes.
 ///
-/// Memory is taken as bytes arrive, not as they are announced: a lie in `Content-Length` costs nothing.
+/// Memory is reserved as bytes arrive, so an inflated `Content-Length` cannot exhaust it.
 pub async fn receive(
     headers: &HeaderMap,
     body: Body,
@@ -89,7 +88,8 @@ pub async fn receive(
             return Err(too_large(len));
         }
         if let Some(memory) = bounds.memory.filter(|_| len > held) {
-            // As much as was announced, but no more than twice what has come: few waits, and no trust.
+            // Reserve up to the announced length, but at most twice the bytes received. This keeps waits rare without
+            // trusting the header.
             let wanted = announced.unwrap_or(len).min(len * 2).max(len) - held;
             let steps = wanted.div_ceil(STEP);
             permits.push(memory.enter(steps).await?);
@@ -103,7 +103,7 @@ pub async fn receive(
     Ok(permits)
 }
 
-/// Senders throw away what is answered with 4xx. A lost route is no reason for that.
+/// Returns a retryable 503 error. Senders drop data on a 4xx, which a network problem must not cause.
 fn too_slow(rate_min: u64) -> ApiError {
     let text = format!("the body came slower than {rate_min} bytes a second (`limits.body_rate_min`)");
     ApiError::busy(text, 1).by(Rejected::by("limits.body_rate_min"))

@@ -1,4 +1,4 @@
-//! `/api/v1/status/cardinality`: which metrics and labels make the most series, in the whole cluster.
+//! `/api/v1/status/cardinality`: the metrics and labels that contribute the most series across the cluster.
 
 use super::endpoint::Context;
 use super::error::ApiError;
@@ -9,12 +9,12 @@ use model::{LabelQuery, MatchOp, Matcher, TimeRange};
 use std::sync::atomic::Ordering;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Items of each list without `limit`.
+/// Number of items per list if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 20;
-/// Metrics whose series are looked up together.
+/// Maximum number of metrics per series lookup.
 const GROUP_METRICS_MAX: usize = 256;
 
-/// Counts the hour before `time`, and the same hour a day earlier.
+/// Reports on the hour before `time`, compared with the same hour one day earlier.
 pub fn cardinality(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT);
     let end = params.optional_time("time")?.unwrap_or(context.now).0;
@@ -30,8 +30,8 @@ pub fn cardinality(context: &Context, params: &Params) -> Result<Vec<u8>, ApiErr
     })
 }
 
-/// Counts one group of metrics after the other, so that a large database is not in memory at once. A group with more than
-/// `limits.query_series_max` series is halved.
+/// Counts the series in the hour before `end`. Metrics are looked up in groups to bound memory, and a group with more
+/// than `limits.query_series_max` series is split in half.
 fn count_hour(
     context: &Context,
     selectors: &[Vec<Matcher>],
@@ -77,7 +77,7 @@ fn count_hour(
     Ok(census)
 }
 
-/// The selectors, for these metrics only.
+/// Restricts `selectors` to the given metric names.
 fn narrow(selectors: &[Vec<Matcher>], metrics: &[String]) -> Result<Vec<Vec<Matcher>>, ApiError> {
     let pattern = metrics.iter().map(|name| regex_syntax::escape(name)).collect::<Vec<_>>().join("|");
     let matcher = Matcher::new(METRIC, MatchOp::Matches, pattern)

@@ -1,4 +1,4 @@
-//! What the cluster says about itself, and the changes that an administrator makes.
+//! Endpoints for cluster status and namespace administration.
 
 use super::body::{self, Bounds};
 use super::endpoint::Context;
@@ -22,10 +22,10 @@ use cluster::view::View;
 use model::Replica;
 use std::sync::Arc;
 
-/// Largest body of a change.
+/// Maximum body size of an admin request.
 pub(super) const BODY_BYTES_MAX: u64 = 1 << 20;
 
-/// `/api/v1/status/cluster`: nodes, copies, agreement.
+/// `/api/v1/status/cluster`: the state of the nodes, replicas and control plane.
 pub async fn status(State(app): State<Arc<App>>) -> Response {
     match app.database() {
         Ok(db) => answer(&overview::cluster(&db.cluster.status(), &view(&db))),
@@ -33,7 +33,7 @@ pub async fn status(State(app): State<Arc<App>>) -> Response {
     }
 }
 
-/// The cluster as this node knows it, with what it knows of itself at this moment.
+/// Returns the cluster view, updated with this node's current read-only and damage state.
 pub fn view(db: &Database) -> View {
     let mut view = View::clone(&db.cluster.view());
     if let Some(own) = view.nodes.get_mut(&view.me) {
@@ -43,7 +43,7 @@ pub fn view(db: &Database) -> View {
     view
 }
 
-/// `/api/v1/status/placement`: who holds which shard.
+/// `/api/v1/status/placement`: the nodes that hold each shard.
 pub async fn placement(State(app): State<Arc<App>>) -> Response {
     match app.database() {
         Ok(db) => answer(&overview::placement(&db.cluster.view())),
@@ -51,13 +51,13 @@ pub async fn placement(State(app): State<Arc<App>>) -> Response {
     }
 }
 
-/// `/api/v1/status/digests`: of every shard of which this node has a copy, the digest of what it holds between `start` and `end`. Two
-/// nodes with equal digests hold the same samples.
+/// `/api/v1/status/digests`: a digest of the samples between `start` and `end` for each shard that this node holds.
+/// Two nodes with equal digests hold the same samples.
 pub fn digests(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let range = params.lookup_range()?;
     let view = context.db.cluster.view();
     let held = view.held_by(view.me);
-    // What is past the retention goes from one node earlier than from another.
+    // Exclude expired samples, which different nodes delete at different times.
     let range = context.db.engine.visible(range);
     let digest = |shard| Ok((shard, context.db.engine.digest(shard, range)?));
     let digests = held.iter().map(digest).collect::<Result<Vec<_>, ApiError>>()?;
@@ -86,8 +86,8 @@ pub async fn namespaces(State(app): State<Arc<App>>) -> Response {
     answer(&all.collect::<Vec<_>>())
 }
 
-/// `POST /api/v1/admin/namespaces`: `{"default":{"retention":"30d"}}`; what is not named stays. With `dry_run=true` nothing is
-/// changed. The answer is the difference.
+/// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}` and returns the
+/// diff. With `dry_run=true` nothing is changed.
 pub async fn apply_namespaces(
     State(app): State<Arc<App>>,
     request: Request<Body>,
@@ -138,18 +138,18 @@ pub async fn delete_namespace(
     Ok(answer(&api::NamespaceDeleted { deleted: true }))
 }
 
-/// Waits until this node has heard of every change that another node has confirmed. When no leader answers in time, the node
-/// goes on with what it knows.
+/// Waits until this node has applied all committed control plane changes. If no leader responds in time, returns
+/// anyway, and the local view may be stale.
 pub(super) async fn try_to_catch_up(db: &Database) {
     let _ = db.cluster.catch_up().await;
 }
 
-/// Has a change agreed on.
+/// Proposes `command` to the control plane and waits for its outcome.
 pub(super) async fn propose(db: &Database, command: Command) -> Result<Outcome, ApiError> {
     db.cluster.propose(command).await.map_err(failed)
 }
 
-/// Why a change was not agreed on, or would not be.
+/// Converts a control plane error to an API error.
 pub(super) fn failed(error: Error) -> ApiError {
     let message = error.to_string();
     match error {
@@ -160,7 +160,7 @@ pub(super) fn failed(error: Error) -> ApiError {
         },
         Error::Refused(_) => ApiError::new(Kind::Internal, message),
         Error::Control(ControlError::NoMajority { .. }) => ApiError::busy(message, 60),
-        // Whether it was agreed on may be unknown; applying the same again changes nothing.
+        // The command may or may not have been committed. Retrying is safe because it is idempotent.
         _ => ApiError::busy(format!("{message}; reads and writes go on meanwhile"), 5),
     }
 }

@@ -1,4 +1,4 @@
-//! `POST /api/v1/admin/cluster/create`: a node that waits for a cluster to join makes one instead.
+//! `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.
 
 use super::cluster::failed;
 use super::error::{ApiError, Kind};
@@ -11,7 +11,7 @@ use cluster::node::{Error, Facts};
 use serde_json::json;
 use std::sync::Arc;
 
-/// A client that got no answer asks again: 409 with a cluster is "done already", or "it joined that one".
+/// Creates the cluster. Safe to retry: a 409 that names a cluster means the node has already created or joined it.
 pub async fn create(State(app): State<Arc<App>>) -> Response {
     let Some(node) = app.node() else {
         return ApiError::busy(app.phase().reason(), 1).into_response();
@@ -27,7 +27,7 @@ fn describe(facts: Facts) -> api::Created {
     api::Created { cluster, node: facts.node.to_string() }
 }
 
-/// As every error, and with what is known of the node.
+/// Builds the error response. A 409 also carries the node and cluster ids in `data`.
 fn refused(error: Error, facts: Facts) -> Response {
     let error = failed(error);
     if error.kind != Kind::Conflict {

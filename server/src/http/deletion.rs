@@ -1,4 +1,4 @@
-//! Deleting series, as Prometheus does: `POST /api/v1/admin/tsdb/delete_series` and `/clean_tombstones`.
+//! Prometheus-compatible series deletion: `POST /api/v1/admin/tsdb/delete_series` and `/clean_tombstones`.
 
 use super::cluster::failed;
 use super::error::{ApiError, Kind};
@@ -14,7 +14,7 @@ use model::{Deletion, Matcher, Samples, Selection, SeriesId, Source, TimeRange};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Deletes the samples that there are now of the series that match, on all nodes. With `dry_run=true` they are only counted.
+/// Deletes the existing samples of the matching series on all nodes. With `dry_run=true` it only counts them.
 pub async fn delete_series(
     State(app): State<Arc<App>>,
     request: Request<Body>,
@@ -42,12 +42,13 @@ pub async fn delete_series(
     }
     refuse_unless_allowed(&app)?;
     db.cluster.delete(selectors, range).await.map_err(failed)?;
-    // Not which: a label may be deleted because it has a secret.
+    // Do not log the selectors: the series may be being deleted because a label contains a secret.
     tracing::info!(start = %range.min, end = %range.max, "deleted series on request");
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Frees the disk of this node of what was deleted, now. Otherwise that happens when no new blocks have come for a while.
+/// Reclaims the disk space of deleted samples on this node now. Otherwise that happens once no new blocks have been
+/// written for a while.
 pub async fn clean_tombstones(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let engine = app.database()?.engine.clone();
     refuse_unless_allowed(&app)?;

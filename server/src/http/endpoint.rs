@@ -1,4 +1,4 @@
-//! What all reading endpoints have in common: parameters, a turn, a thread, a deadline.
+//! Common handling for read endpoints: parameter parsing, the query gate, a blocking thread and the timeout.
 
 use super::error::{ApiError, Kind};
 use super::params::Params;
@@ -17,31 +17,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Answers one request on a thread that may block. The result is the whole body.
+/// A read endpoint's handler. Runs on a blocking thread and returns the complete response body.
 pub type Handler = fn(&Context, &Params) -> Result<Vec<u8>, ApiError>;
 
-/// What a handler may use.
+/// Per-request state passed to a [`Handler`].
 pub struct Context {
-    /// The node.
     pub app: Arc<App>,
-    /// Its data.
     pub db: Arc<Database>,
-    /// The data as this request reads it.
+    /// The data source, configured with this request's read options.
     pub source: Arc<dyn Source>,
-    /// The path, for parameters in it.
+    /// The request path, for handlers with path parameters.
     pub path: String,
-    /// What the client takes.
+    /// Value of the `Accept` header.
     pub accept: String,
-    /// When the request was received.
+    /// Arrival time of the request.
     pub now: Timestamp,
-    /// How long it waited for its turn.
+    /// Time between receiving the request and starting its evaluation.
     pub queued: Duration,
-    /// Becomes true when the client has stopped waiting.
+    /// Set when the request is abandoned: the client disconnected, or the query timed out or was stopped.
     pub cancel: Arc<AtomicBool>,
 }
 
 impl Context {
-    /// An error if an answer with so many bytes is too long.
+    /// Returns an error if a response of `bytes` bytes exceeds the response size limit.
     pub fn check_answer(&self, bytes: usize) -> Result<(), model::Error> {
         let (max, got) = (self.app.config.limits.query_response_bytes_max.0, bytes as u64);
         if got <= max {
@@ -52,12 +50,12 @@ impl Context {
     }
 }
 
-/// Runs `handler`, which writes JSON, for a request.
+/// Serves a request with `handler`, which produces JSON.
 pub async fn run(app: State<Arc<App>>, request: Request<Body>, handler: Handler) -> Response {
     run_as("application/json", app, request, handler).await
 }
 
-/// Runs `handler`, which writes text of this type, for a request.
+/// Serves a request with `handler`, which produces `content_type`.
 pub async fn run_as(
     content_type: &'static str,
     State(app): State<Arc<App>>,
@@ -108,21 +106,21 @@ async fn answer(app: Arc<App>, request: Request<Body>, handler: Handler) -> Resu
     Ok(response)
 }
 
-/// When and how something is asked for.
+/// Request metadata that [`evaluate`] needs.
 pub struct Asked {
-    /// When the request was received.
+    /// Arrival time of the request, on the wall clock.
     pub now: Timestamp,
-    /// The same by the clock that only goes forward.
+    /// Arrival time of the request, on the monotonic clock.
     pub received: Instant,
-    /// The path, for parameters in it.
+    /// The request path, for handlers with path parameters.
     pub path: String,
-    /// What the client takes.
+    /// Value of the `Accept` header.
     pub accept: String,
-    /// Which copies answer, and the time for all of it.
+    /// Read consistency and the timeout for the whole request.
     pub options: ReadOptions,
 }
 
-/// Does `work` on a thread that may block, in a place among the queries, unless that takes too long.
+/// Acquires a query permit and runs `work` on a blocking thread, subject to the request's timeout.
 pub async fn evaluate<T: Send + 'static>(
     app: Arc<App>,
     db: Arc<Database>,
@@ -134,7 +132,7 @@ pub async fn evaluate<T: Send + 'static>(
     let timeout = options.timeout.unwrap_or(longest);
     let permit = app.queries.enter(1).await?;
     let cancel = Arc::new(AtomicBool::new(false));
-    // When the client goes away this future is dropped, and the evaluation stops at its next look.
+    // A client disconnect drops this future, and the evaluation stops when it next checks the flag.
     let _cancel = CancelOnDrop(Arc::clone(&cancel));
     db.cluster.before_read(timeout.saturating_sub(received.elapsed())).await?;
     let queued = received.elapsed();
@@ -142,7 +140,7 @@ pub async fn evaluate<T: Send + 'static>(
     let source = db.cluster.source(ReadOptions { timeout: left, ..options });
     let context = Context { app: app.clone(), db, source, path, accept, now, queued, cancel };
     let work = tokio::task::spawn_blocking(move || {
-        // The permit goes with the work: an abandoned evaluation still counts until it has stopped.
+        // Move the permit into the task, so that an abandoned evaluation counts until it actually stops.
         let _permit = permit;
         catch_unwind(AssertUnwindSafe(|| work(&context)))
     });
@@ -153,7 +151,7 @@ pub async fn evaluate<T: Send + 'static>(
             Err(ApiError::new(Kind::Timeout, text).by(Rejected::by(key)))
         }
         Ok(Ok(Ok(done))) => done,
-        // The panic hook has logged where and why.
+        // The panic hook has already logged the details.
         Ok(Ok(Err(_)) | Err(_)) => {
             app.metrics.query_panics.inc();
             let text = "a bug stopped this query; the log of the node has the details";
@@ -162,7 +160,7 @@ pub async fn evaluate<T: Send + 'static>(
     }
 }
 
-/// `timeout`, but never more than the configured one.
+/// Returns the `timeout` parameter capped at `max`, or `max` if it is absent.
 fn timeout(params: &Params, max: Duration) -> Result<Duration, ApiError> {
     let Some(millis) = params.span("timeout")? else { return Ok(max) };
     match u64::try_from(millis) {

@@ -1,4 +1,4 @@
-//! The one table from what went wrong to what HTTP says.
+//! The API error type, and the single mapping from internal errors to HTTP statuses.
 
 use super::Rejected;
 use super::json::Json;
@@ -22,7 +22,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The word in the body and the status.
+    /// Returns the `errorType` string and the HTTP status code.
     pub fn wire(self) -> (&'static str, u16) {
         match self {
             Kind::BadData => ("bad_data", 400),
@@ -33,47 +33,45 @@ impl Kind {
             Kind::Unauthorized => ("unauthorized", 401),
             Kind::Forbidden => ("forbidden", 403),
             Kind::NotFound => ("not_found", 404),
-            // The request conflicts with the present state. The user has to decide.
+            // The request conflicts with the current state, and only the user can resolve that.
             Kind::Conflict => ("conflict", 409),
-            // Prometheus answers 500. It is a condition that passes (starting, too busy, no majority), so 503, as
-            // the guarantees say.
+            // Prometheus returns 500 here. Sarsen guarantees 503 for temporary conditions such as startup, overload or
+            // a missing majority.
             Kind::Unavailable => ("unavailable", 503),
         }
     }
 }
 
-/// An error as the API tells it.
+/// An error response of the HTTP API.
 #[derive(Clone, Debug)]
 pub struct ApiError {
-    /// What sort.
     pub kind: Kind,
-    /// Overrides the kind's status: 405, 413.
+    /// Overrides the default status of `kind`, for example with 413.
     pub status: Option<StatusCode>,
-    /// For people.
     pub message: String,
-    /// Seconds after which a retry makes sense.
+    /// Value of the `Retry-After` header, in seconds.
     pub retry_after_s: Option<u32>,
-    /// For the metrics, when a limit or the state of the node is behind it.
+    /// Reason label for the rejection metric, if a limit or the node's state caused the error.
     pub rejected: Option<Rejected>,
 }
 
 impl ApiError {
-    /// An error with the status of its kind.
+    /// Creates an error with the default status of `kind`.
     pub fn new(kind: Kind, message: impl Into<String>) -> ApiError {
         ApiError { kind, status: None, message: message.into(), retry_after_s: None, rejected: None }
     }
 
-    /// 400.
+    /// Creates a 400 error.
     pub fn bad_data(message: impl Into<String>) -> ApiError {
         ApiError::new(Kind::BadData, message)
     }
 
-    /// 400 in Prometheus's words for a parameter.
+    /// Creates a 400 error for an invalid parameter, worded as in Prometheus.
     pub fn parameter(name: &str, message: impl std::fmt::Display) -> ApiError {
         ApiError::bad_data(format!("invalid parameter \"{name}\": {message}"))
     }
 
-    /// 413 with the limit's name, its value and its key.
+    /// Creates a 413 error that names the limit, its value and its configuration key.
     pub fn too_large(what: &'static str, key: &'static str, max: u64, got: u64) -> ApiError {
         ApiError {
             status: Some(StatusCode::PAYLOAD_TOO_LARGE),
@@ -82,24 +80,23 @@ impl ApiError {
         }
     }
 
-    /// The same error, counted under a reason.
+    /// Attaches the reason under which the rejection metric counts this error.
     pub fn by(self, rejected: Rejected) -> ApiError {
         ApiError { rejected: Some(rejected), ..self }
     }
 
-    /// 503 with `Retry-After`.
+    /// Creates a 503 error with a `Retry-After` header.
     pub fn busy(reason: impl Into<String>, retry_after_s: u32) -> ApiError {
         ApiError { retry_after_s: Some(retry_after_s), ..ApiError::new(Kind::Unavailable, reason) }
     }
 
-    /// The status.
     pub fn status(&self) -> StatusCode {
         self.status.unwrap_or_else(|| StatusCode::from_u16(self.kind.wire().1).expect("BUG: not a status"))
     }
 }
 
 impl Rejected {
-    /// What a failure of the engine is counted under; damage and bugs are no rejections.
+    /// Returns the rejection reason for a database error. Corruption, I/O errors and cancellation are not rejections.
     pub fn of(error: &model::Error) -> Option<Rejected> {
         use model::Error::*;
         match error {

@@ -1,8 +1,8 @@
-//! What each part of a query cost, in JSON.
+//! Converts a query's execution profile to its API form.
 
 use query::PlanNode;
 
-/// A part with those inside it.
+/// Converts `part` and its children recursively.
 pub fn describe(part: &PlanNode) -> api::ExplainedPart {
     api::ExplainedPart {
         expr: part.text.clone(),

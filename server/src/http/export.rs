@@ -1,7 +1,8 @@
-//! `GET /api/v1/export`: series with all their samples, as JSON lines, however many there are.
+//! `GET /api/v1/export`: streams series and their samples as JSON lines, with no limit on the total size.
 //!
-//! The time asked for is cut in halves until a part has no data or is a day long, and a day is read shard by shard. So the memory that an export
-//! takes does not grow with it, and years without data cost nothing. Between pieces it gives its place back to queries.
+//! The time range is halved until each part is empty or at most a day long, and each remaining part is read one shard
+//! at a time. Memory therefore does not grow with the range, and long empty ranges are cheap. The query permit is
+//! released between response pieces.
 
 use super::error::ApiError;
 use super::json::{Json, put_float};
@@ -19,13 +20,13 @@ use model::{Error, Matcher, Samples, Selection, SeriesId, SeriesSet, ShardSet, S
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// What is read of a shard at once.
+/// Maximum time range that is read from a shard at once.
 const WINDOW_MS: i64 = 24 * 3600 * 1000;
 
-/// Samples of a line, unless `max_rows_per_line` says fewer. Importers have limits on the length of lines.
+/// Maximum number of samples per line, because importers limit line length. `max_rows_per_line` can reduce it.
 const ROWS: usize = 10_000;
 
-/// Answers with the series that match any `match[]`, between `start` and `end`.
+/// Streams the series that match any `match[]`, between `start` and `end`.
 pub async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     begin(app, request).await.unwrap_or_else(IntoResponse::into_response)
 }
@@ -52,16 +53,16 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
     Ok(response)
 }
 
-/// What is still to be written.
+/// State of an export in progress.
 struct Export {
     selectors: Vec<Vec<Matcher>>,
     rows_per_line: usize,
-    /// The next one last.
+    /// Stack of the parts that remain to be exported.
     parts: Vec<ShardSpan>,
-    /// The part that is being read.
+    /// The part currently being read.
     open: Option<Open>,
     samples: Samples,
-    /// The format has none.
+    /// Number of native histogram samples skipped because the format cannot represent them.
     histograms_left_out: u64,
 }
 
@@ -79,19 +80,19 @@ impl Pieces for Export {
     }
 }
 
-/// Some shards over some time.
+/// One part of an export: a time range on a set of shards.
 struct ShardSpan {
     range: TimeRange,
     shards: ShardSet,
 }
 
-/// The series of a part, for each selector.
+/// Read position within one part, which has one series set per selector.
 struct Open {
     range: TimeRange,
     sets: Vec<Box<dyn SeriesSet>>,
-    /// The next series of the last set.
+    /// Index of the next series in the last set.
     next: usize,
-    /// Those that were written, if several selectors may give them.
+    /// Series already written, to remove duplicates when there are several selectors.
     written: HashSet<SeriesId>,
 }
 
@@ -120,7 +121,7 @@ impl Export {
         })
     }
 
-    /// Writes lines until there are enough for a piece, or no more.
+    /// Appends lines until `json` holds a full piece or the export is complete.
     fn write(&mut self, source: &dyn Source, json: &mut Json) -> Result<(), Error> {
         while json.0.len() < PIECE_BYTES {
             if let Some(mut open) = self.open.take() {
@@ -164,12 +165,12 @@ impl Export {
         self.selectors.iter().map(of).collect()
     }
 
-    /// Whether there may be samples in a range.
+    /// Returns whether `range` may contain matching samples.
     fn has_any(&self, source: &dyn Source, range: TimeRange) -> Result<bool, Error> {
         for selection in self.selections(range, 1, None) {
             match source.select(&selection) {
                 Ok(set) if set.is_empty() => {}
-                // Two are too many, and so they are there.
+                // Exceeding the limit of one series also shows that there is data.
                 Ok(_) | Err(Error::Limit { .. }) => return Ok(true),
                 Err(error) => return Err(error),
             }
@@ -177,7 +178,7 @@ impl Export {
         Ok(false)
     }
 
-    /// Writes one series of an open part; false if there was none left.
+    /// Advances `open` by one series and writes that series. Returns false when the part is exhausted.
     fn write_next(&mut self, open: &mut Open, json: &mut Json) -> Result<bool, Error> {
         let Some(set) = open.sets.last() else { return Ok(false) };
         if open.next == set.len() {
@@ -211,7 +212,7 @@ impl Export {
     }
 }
 
-/// A value as importers of these lines take it: JSON has no number for some.
+/// Appends a value as importers expect it: `null` for a stale marker, and a string for NaN and the infinities.
 fn put_value(json: &mut Json, value: f64) {
     match value {
         _ if model::value::is_stale(value) => json.raw("null"),

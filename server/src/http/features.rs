@@ -1,4 +1,4 @@
-//! `/api/v1/features`: what clients can rely on, by category.
+//! `/api/v1/features`: the supported features, by category.
 
 use super::status::data;
 use crate::app::App;
@@ -8,7 +8,7 @@ use query::FUNCTIONS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// All functions of PromQL are there, also those that Prometheus has behind flags.
+/// Lists the features. All PromQL functions are enabled, including those that need a feature flag in Prometheus.
 pub async fn features(State(app): State<Arc<App>>) -> Response {
     let functions: Value = FUNCTIONS.iter().map(|function| (function.name, true)).collect();
     let features = json!({

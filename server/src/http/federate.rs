@@ -1,4 +1,4 @@
-//! `GET /federate`: the newest samples as text, for a Prometheus that scrapes them.
+//! `GET /federate`: the latest samples in the text exposition format, for Prometheus to scrape.
 
 use super::endpoint::Context;
 use super::error::ApiError;
@@ -10,10 +10,9 @@ use model::{Error, Labels, MetricType, Samples, Selection, SeriesId, TimeRange, 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
-/// The text format, as scrapers know it.
+/// Content type of the text exposition format.
 pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The newest sample of a series.
 struct Newest {
     labels: Labels,
     timestamp: i64,
@@ -22,11 +21,12 @@ struct Newest {
 
 enum Value {
     Float(f64),
-    /// Count and sum: the text has no other form for a native histogram.
+    /// Count and sum of a native histogram. The text format cannot represent its buckets.
     Histogram(f64, f64),
 }
 
-/// The newest sample of each series that matches any `match[]`, unless it is older than a query looks back, or the series has ended.
+/// Returns the newest sample of each series that matches any `match[]`. Omits series that are stale or have no sample
+/// within the lookback window.
 pub fn federate(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let selectors = params.selectors().map_err(|error| ApiError::parameter("match[]", error.message))?;
     let options = query_options(&context.app.config);
@@ -36,7 +36,7 @@ pub fn federate(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError>
         .map(|matchers| Selection { matchers, range, series_max: options.series_max, shards: None })
         .collect();
     let (mut samples, mut seen) = (Samples::default(), HashSet::<SeriesId>::new());
-    // What belongs to one family stands together, below one type.
+    // Group by family: a family's series must be adjacent, under a single TYPE line.
     let mut families: BTreeMap<String, Vec<Newest>> = BTreeMap::new();
     let types: BTreeMap<String, MetricType> =
         context.source.metadata(None)?.into_iter().map(|known| (known.family, known.metric_type)).collect();
@@ -73,7 +73,7 @@ pub fn federate(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError>
     Ok(text.out)
 }
 
-/// The last sample, unless it says that the series has ended.
+/// Returns the newest sample, or `None` if there is none or it is a stale marker.
 fn newest(samples: &Samples) -> Option<(i64, Value)> {
     let float = samples.timestamps.last().map(|&at| (at, samples.values[samples.values.len() - 1]));
     match (float, samples.histograms.last()) {
@@ -85,7 +85,7 @@ fn newest(samples: &Samples) -> Option<(i64, Value)> {
     }
 }
 
-/// What a metric is called where its type stands: a histogram and a summary have several metrics.
+/// Returns the metric family of `name`, stripping the suffix from the metrics of a known histogram or summary.
 fn family<'a>(name: &'a str, types: &BTreeMap<String, MetricType>) -> &'a str {
     let whole = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix));
     let has_parts =
@@ -93,12 +93,12 @@ fn family<'a>(name: &'a str, types: &BTreeMap<String, MetricType>) -> &'a str {
     whole.filter(has_parts).unwrap_or(name)
 }
 
-/// What becomes of names outside the classic alphabet.
+/// How to write names outside the legacy character set.
 #[derive(Clone, Copy)]
 enum Names {
-    /// The client takes them in quotes.
+    /// Quote them, for clients that accept UTF-8 names.
     Quoted,
-    /// Each odd character becomes `_`: older clients refuse the whole text otherwise.
+    /// Replace each invalid character with `_`. Older clients would otherwise reject the whole response.
     Replaced,
 }
 
@@ -112,7 +112,7 @@ impl Text {
         self.out.extend_from_slice(text.as_bytes());
     }
 
-    /// A name, and whether it stands in quotes.
+    /// Appends a name, quoted or sanitized if necessary. `colons` is true for metric names, which may contain colons.
     fn name(&mut self, name: &str, colons: bool) {
         match self.names {
             _ if is_legacy_name(name, colons) => self.raw(name),
@@ -170,7 +170,7 @@ impl Text {
             self.name(&name, true);
             self.raw("{");
         }
-        // Without one, the scraper would set its own, that of this node.
+        // Send an empty `instance` if the series has none. Otherwise the scraper would add this node's address.
         let instance = newest.labels.get("instance").is_none().then_some(("instance", ""));
         let labels = newest.labels.iter().filter(|(name, _)| *name != METRIC_NAME);
         for (i, (name, value)) in labels.chain(bound.map(|bound| ("le", bound))).chain(instance).enumerate() {

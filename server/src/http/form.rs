@@ -1,4 +1,4 @@
-//! The parameters of a request: of its URL, and of a form in its body.
+//! Collects a request's parameters from its URL and its form body.
 
 use super::body::{self, Bounds};
 use super::error::ApiError;
@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 
-/// Receives the body of a POST or PUT for its form. As Go's, a body of another type has no parameters.
+/// Returns the parameters from the URL and, for POST and PUT, the form body. As in Go, other body types are ignored.
 pub async fn params(app: &App, parts: &Parts, body: Body) -> Result<Params, ApiError> {
     let mut form = Vec::new();
     if parts.method == Method::POST || parts.method == Method::PUT {
@@ -32,7 +32,7 @@ pub async fn params(app: &App, parts: &Parts, body: Body) -> Result<Params, ApiE
     Ok(Params::new(target::query(&parts.extensions, &parts.uri), &form))
 }
 
-/// A form in parts, as `curl -F` sends it, in the usual form.
+/// Converts a multipart form, as sent by `curl -F`, to a URL-encoded form.
 async fn unfolded(kind: &str, body: Vec<u8>) -> Result<Vec<u8>, ApiError> {
     let wrong = |error: multer::Error| ApiError::bad_data(format!("the form cannot be read: {error}"));
     let boundary = multer::parse_boundary(kind).map_err(wrong)?;

@@ -1,8 +1,8 @@
-//! What comes before every route: the path as it was meant, other origins, `OPTIONS`, `HEAD`.
+//! Middleware that runs before routing: path normalization, CORS, `OPTIONS` and `HEAD`.
 //!
-//! A browser lets any page that its user visits send requests to the user's own machine, and to whatever else that machine
-//! reaches. It adds a password that it has stored. The page's origin is the only thing that tells such a request from a wanted one. So
-//! unless `http_cors_origins` names an origin, its pages can read nothing (no CORS headers) and write nothing (403).
+//! Any page that a user visits can make the browser send requests to the user's machine and to hosts reachable from it,
+//! with stored passwords attached. Only the page's origin distinguishes such a request from a legitimate one. Pages
+//! from an origin that is not in `http_cors_origins` can therefore neither read (no CORS headers) nor write (403).
 
 use super::error::{ApiError, Kind};
 use super::target::{LINE_BYTES_MAX, LongQuery, clean};
@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Whether a path changes what is stored, or how.
+/// Returns whether `path` is an endpoint that can modify data or settings.
 fn writes(path: &str) -> bool {
     [
         "/api/v1/write",
@@ -32,13 +32,14 @@ fn writes(path: &str) -> bool {
     .any(|prefix| path.starts_with(prefix))
 }
 
-/// A page cannot remove these headers. PowerShell has the first too, and Node.js the second.
+/// Detects a browser by two headers that a page cannot remove. Both are needed, because PowerShell also sends the
+/// first and Node.js the second.
 fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
         && headers.contains_key(header::ACCEPT_LANGUAGE)
 }
 
-/// Answers, or hands on, and says which origins may read the answer.
+/// Responds directly or passes the request to the router, and then adds the CORS and configured response headers.
 pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: Next) -> Response {
     if let Some(LongQuery(None)) = request.extensions().get() {
         let text =
@@ -48,14 +49,14 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     }
     if let Cow::Owned(path) = clean(request.uri().path(), app.config.http_path_prefix.text()) {
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        // It was one before, and slashes are gone.
+        // Cannot fail: the URI was valid, and `clean` only removes slashes and the prefix.
         *request.uri_mut() = format!("{path}{query}").parse().expect("BUG: a path that is none");
     }
     let cors = Cors::of(request.headers(), &app.config.http_cors_origins);
     let path = request.uri().path();
     let mut response = match *request.method() {
         Method::OPTIONS if path.starts_with("/api/v1/") => StatusCode::NO_CONTENT.into_response(),
-        // Prometheus has it for these two only; elsewhere it would be a whole evaluation thrown away.
+        // Prometheus supports HEAD only for the health probes. Elsewhere it would run a query and discard the result.
         Method::HEAD if !path.starts_with("/-/") => StatusCode::METHOD_NOT_ALLOWED.into_response(),
         Method::GET if path == "/drain" && is_browser(request.headers()) => {
             let text = "a browser must POST /drain: it names no origin for a GET, which any page can cause with an image";
@@ -95,14 +96,14 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     response
 }
 
-/// Whose page sent a request.
+/// Classification of a request's `Origin` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Cors {
-    /// No page, or one that this node itself served.
+    /// No `Origin` header, or the same origin as this node.
     Own,
-    /// One of an origin on the list; the value for `Access-Control-Allow-Origin`.
+    /// An allowed origin. Holds the value for `Access-Control-Allow-Origin`.
     Allowed(HeaderValue),
-    /// One of an origin that is not on it.
+    /// An origin that is not allowed.
     Foreign(HeaderValue),
 }
 

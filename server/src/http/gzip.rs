@@ -1,14 +1,14 @@
-//! Compressed answers for clients that ask for them.
+//! Gzip compression of responses.
 
 use axum::http::{HeaderMap, header};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io::Write;
 
-/// Below this compressing costs more than it saves.
+/// Minimum body size to compress. Below it, compression costs more than it saves.
 const BYTES_MIN: usize = 1024;
 
-/// Whether `Accept-Encoding` names gzip without refusing it (`q=0`).
+/// Returns whether `Accept-Encoding` lists gzip with a non-zero quality value.
 pub fn accepted(headers: &HeaderMap) -> bool {
     headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|v| v.to_str().ok()).any(|v| {
         v.split(',').any(|item| {
@@ -19,7 +19,7 @@ pub fn accepted(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The body, compressed if it is long enough, and whether it is.
+/// Compresses `body` if it is large enough. Returns the bytes and whether they are compressed.
 pub fn compress(body: Vec<u8>) -> (Vec<u8>, bool) {
     if body.len() < BYTES_MIN {
         return (body, false);
@@ -29,7 +29,7 @@ pub fn compress(body: Vec<u8>) -> (Vec<u8>, bool) {
     (encoder.finish().expect("BUG: writing to memory failed"), true)
 }
 
-/// An answer that is compressed as it is made.
+/// Incremental compressor for a streamed response.
 pub struct Stream(GzEncoder<Vec<u8>>);
 
 impl Default for Stream {
@@ -39,7 +39,7 @@ impl Default for Stream {
 }
 
 impl Stream {
-    /// What can be sent once `text` has come, and all at the end.
+    /// Feeds `text` to the compressor and returns the output available so far. `is_end` finishes the stream.
     pub fn compress(&mut self, text: &[u8], is_end: bool) -> Vec<u8> {
         self.0.write_all(text).expect("BUG: writing to memory failed");
         if is_end {

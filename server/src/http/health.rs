@@ -11,15 +11,16 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
-/// The process runs and answers.
+/// Liveness probe. Succeeds whenever the process is serving HTTP.
 pub async fn healthy() -> &'static str {
     "Sarsen is Healthy.\n"
 }
 
-/// 200 when requests are to be sent here; otherwise 503 with what is going on and how far it is.
+/// Readiness probe. Returns 200 if the node should receive requests, and otherwise 503 with its state and progress.
 ///
-/// A node whose disk is nearly full is ready: it answers queries, and it passes writes on to nodes that take them. Kubernetes would send no
-/// queries to it otherwise, and none at all when every disk is full. That it is read-only stands in the answer.
+/// A node with a nearly full disk is still ready: it serves queries and forwards writes to other nodes. Otherwise
+/// Kubernetes would stop routing queries to it, and to the whole cluster once every disk is full. The response body
+/// reports the read-only condition.
 pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let (phase, conditions) = (app.phase(), conditions::now(&app));
     let ready = phase == Phase::Ready;
@@ -34,9 +35,11 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
     (status, json_line(&readiness)).into_response()
 }
 
-/// Prepares the process to end without clients noticing. The node is no longer ready, and other nodes ask it last. Another node leads the control
-/// plane. Data in memory is written to blocks, so that the next start has little to replay. `GET` as well, since that is all that a `preStop` hook of
-/// Kubernetes can send. There is no way back but a restart.
+/// Prepares the node to stop without affecting clients. Only a restart undoes this.
+///
+/// The node reports that it is not ready, becomes the last choice of its peers, and hands over control plane
+/// leadership. It flushes the head to blocks, so that the next start has little to replay. `GET` is accepted because a
+/// Kubernetes `preStop` hook can send nothing else.
 pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let db = app.database()?;
     app.drain();
@@ -49,7 +52,7 @@ pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     Ok(json_line(&api::Drained { drained: true, leader, warning }))
 }
 
-/// An answer without the API's envelope.
+/// Returns a JSON response without the API's envelope.
 fn json_line(value: &impl serde::Serialize) -> Response {
     let mut json = Json::default();
     json.value(value).raw("\n");

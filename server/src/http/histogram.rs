@@ -1,11 +1,10 @@
 //! Native histograms in JSON: `{"count":"…","sum":"…","buckets":[[boundaries,"lower","upper","count"],…]}`.
 //!
-//! `boundaries` says which ends belong to a bucket: 0 the upper, 1 the lower, 2 neither, 3 both.
+//! `boundaries` says which bucket bounds are inclusive: 0 the upper, 1 the lower, 2 neither, 3 both.
 
 use super::json::{Json, put_float};
 use model::histogram::FloatHistogram;
 
-/// Appends `histogram`.
 pub fn write(json: &mut Json, histogram: &FloatHistogram) {
     let quoted = |json: &mut Json, value: f64| {
         json.0.push(b'"');

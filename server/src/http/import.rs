@@ -1,4 +1,4 @@
-//! Files and pushes: text in Prometheus's formats, and series as JSON lines.
+//! Import endpoints for Prometheus's exposition formats and for JSON lines.
 
 use super::body::Incoming;
 use super::write::{Failure, Way, answer, respond, take, text};
@@ -18,17 +18,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Text that is stored at once.
+/// Amount of buffered text at which a JSON lines import stores a batch.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A file is compressed a hundred times at best, so that this much of one is no more than a few pieces.
+/// Maximum input bytes to decompress at once. Files compress by about 100 times at best, so this yields a few pieces.
 const COMPRESSED_BYTES: usize = 16 << 10;
 
-/// How long a node may be too busy before an import gives up.
+/// Maximum time that an import keeps retrying one batch while the node is busy.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// `POST /api/v1/import/prometheus`: text, OpenMetrics or protobuf, plain or gzip; `timestamp` for lines without one,
-/// `timestamp_unit` (`s` or `ms`) and `extra_label=name=value` for all.
+/// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally gzipped. Parameters: `timestamp`
+/// (the default for lines without one), `timestamp_unit` (`s` or `ms`) and `extra_label=name=value` (for every series).
 pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     match text_options(target::query(request.extensions(), request.uri())) {
         Ok(options) => answer(None, exposed(&app, request, options, None).await),
@@ -36,7 +36,8 @@ pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> 
     }
 }
 
-/// Stores a body in one of Prometheus's formats, and behind it the lines of `and`. With these, the body may be empty.
+/// Stores a body in a Prometheus exposition format, followed by the text lines in `and`. The body may be empty if `and`
+/// is given.
 pub(super) async fn exposed(
     app: &Arc<App>,
     request: Request<Body>,
@@ -49,7 +50,7 @@ pub(super) async fn exposed(
     let (limits, stamped) = (app.ingest(), Some(Timestamp(options.default_timestamp)));
     let decode = |body: &[u8], batch: &mut Batch, key| {
         batch.bytes.clear();
-        // No text begins like this: a compressed file was sent without saying so.
+        // Detect gzip by its magic bytes, in case the sender omitted `Content-Encoding`.
         let plain = if gzip || body.starts_with(b"\x1f\x8b") { Some(gunzip(body, &limits)?) } else { None };
         let body = plain.as_deref().unwrap_or(body);
         let decoded = match &and {
@@ -73,7 +74,8 @@ fn text_options(query: &str) -> Result<exposition::Options, Refusal> {
     Ok(options)
 }
 
-/// `POST /api/v1/import`: JSON lines, plain or gzip, stored as they come, so that a body may have any length; `extra_label=name=value` for all.
+/// `POST /api/v1/import`: imports JSON lines, optionally gzipped. Lines are stored as they arrive, so the body size is
+/// unlimited. `extra_label=name=value` adds a label to every series.
 pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     answer(None, import_lines(&app, request).await)
 }
@@ -107,7 +109,7 @@ async fn import_lines(app: &Arc<App>, request: Request<Body>) -> Result<Stored, 
     }
 }
 
-/// Stores lines, and waits while the node is too busy: the sender of a long file would have to begin anew.
+/// Stores `lines`, retrying while the node is busy. Failing instead would force the sender to restart a long upload.
 async fn store(
     way: &Way<'_>,
     batch: &mut Arc<Batch>,
@@ -132,7 +134,7 @@ async fn store(
     }
 }
 
-/// Whether a body is compressed.
+/// Returns whether `Content-Encoding` is gzip. Rejects other compressions with 415.
 fn is_gzip(headers: &HeaderMap) -> Result<bool, Refusal> {
     match text(headers, header::CONTENT_ENCODING).map(str::trim) {
         None | Some("" | "identity") => Ok(false),
@@ -144,7 +146,7 @@ fn is_gzip(headers: &HeaderMap) -> Result<bool, Refusal> {
     }
 }
 
-/// Decompresses, and stops where the limits are: what a bomb announces is never allocated.
+/// Decompresses `body`, stopping at the size or ratio limit so that a decompression bomb cannot exhaust memory.
 fn gunzip(body: &[u8], limits: &ingest::Limits) -> Result<Vec<u8>, Refusal> {
     let by_ratio = body.len().saturating_mul(limits.decoded_ratio_max);
     let (max, key) = if by_ratio < limits.decoded_bytes_max {
@@ -167,9 +169,9 @@ fn not_gzip(error: std::io::Error) -> Refusal {
     Refusal::new(400, format!("the body is not gzip: {error}"))
 }
 
-/// A stream, decompressed if it has to be.
+/// Decoder for a stream that may be gzipped.
 enum Plain {
-    /// Nothing has come that says so.
+    /// No gzip encoding was declared, and no bytes have arrived yet to detect it from.
     Unknown,
     As,
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
@@ -180,14 +182,14 @@ impl Plain {
         if is_gzip { Plain::Gzip(Box::new(MultiGzDecoder::new(Vec::new()))) } else { Plain::Unknown }
     }
 
-    /// Hands on what the next bytes are; none at all are the end.
+    /// Decodes `bytes` and passes the output to `each`. An empty slice marks the end of the stream, for both.
     fn read(
         &mut self,
         bytes: &[u8],
         mut each: impl FnMut(&[u8]) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         if matches!(self, Plain::Unknown) && !bytes.is_empty() {
-            // No text begins like this: a compressed file was sent without saying so.
+            // Detect gzip by its first magic byte, in case the sender omitted `Content-Encoding`.
             *self = if bytes[0] == 0x1f { Plain::new(true) } else { Plain::As };
         }
         match self {

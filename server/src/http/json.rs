@@ -1,25 +1,25 @@
-//! Results as Prometheus writes them.
+//! Writes query results in Prometheus's JSON format.
 //!
-//! Written by hand into one buffer: a matrix can have millions of points, and the numbers have a form of their own
-//! (timestamps in seconds with three decimals or none, values quoted in Go's shortest notation).
+//! The JSON is written directly into one buffer, because a matrix can have millions of points and the numbers need
+//! special formats: timestamps in seconds with three decimals or none, and values quoted in Go's shortest notation.
 
 use super::error::ApiError;
 use super::histogram;
 use model::{Exemplar, Labels, Metadata};
 use query::{Point, Value, number};
 
-/// JSON text under construction, with a limit on its size.
+/// A buffer of JSON text. It does not enforce a size limit itself.
 #[derive(Debug, Default)]
 pub struct Json(pub Vec<u8>);
 
 impl Json {
-    /// Appends text as it is.
+    /// Appends `text` without escaping.
     pub fn raw(&mut self, text: &str) -> &mut Self {
         self.0.extend_from_slice(text.as_bytes());
         self
     }
 
-    /// Appends a string in quotes, escaped.
+    /// Appends a quoted and escaped string.
     pub fn string(&mut self, text: &str) -> &mut Self {
         self.0.push(b'"');
         let bytes = text.as_bytes();
@@ -44,19 +44,18 @@ impl Json {
         self
     }
 
-    /// Appends one of the types of [`api`].
+    /// Appends a serializable value, such as an [`api`] type.
     pub fn value(&mut self, value: &impl serde::Serialize) -> &mut Self {
         serde_json::to_writer(&mut self.0, value).expect("BUG: a type of the API is not JSON");
         self
     }
 
-    /// Appends an integer.
     pub fn int(&mut self, value: i64) -> &mut Self {
         put_int(&mut self.0, value);
         self
     }
 
-    /// Appends a list, items written by `item`.
+    /// Appends an array, calling `item` to write each element.
     pub fn list<T>(
         &mut self,
         items: impl IntoIterator<Item = T>,
@@ -86,13 +85,13 @@ impl Json {
         self
     }
 
-    /// Appends a timestamp in milliseconds as seconds.
+    /// Appends a millisecond timestamp as seconds, with three decimals or none.
     pub fn timestamp(&mut self, millis: i64) -> &mut Self {
         put_timestamp(&mut self.0, millis);
         self
     }
 
-    /// Appends a timestamp in milliseconds as seconds, with as many decimals as it needs.
+    /// Appends a millisecond timestamp as seconds, without trailing zeros in the fraction.
     fn seconds(&mut self, millis: i64) -> &mut Self {
         put_timestamp(&mut self.0, millis);
         if millis % 1000 != 0 {
@@ -125,19 +124,19 @@ impl Json {
     }
 }
 
-/// `{"status":"success","data":…,"warnings":[…],"infos":[…]}`
+/// Annotations in a success envelope: `{"status":"success","data":…,"warnings":[…],"infos":[…]}`.
 #[derive(Debug, Default)]
 pub struct Notes {
-    /// What may make the answer wrong.
+    /// Problems that may make the result wrong.
     pub warnings: Vec<String>,
-    /// What may be a mistake in the query.
+    /// Possible mistakes in the query.
     pub infos: Vec<String>,
 }
 
-/// Most warnings, and most infos, that are spelled out.
+/// Maximum number of warnings, and separately of infos, in a response. The rest are reported as a count.
 const NOTES_MAX: usize = 10;
 
-/// A successful answer with the data that `data` writes.
+/// Builds a success response body. The `data` callback writes the `data` field.
 pub fn success(
     notes: &Notes,
     data: impl FnOnce(&mut Json) -> Result<(), ApiError>,
@@ -160,7 +159,7 @@ pub fn success(
     Ok(json.0)
 }
 
-/// Appends a query's value: `"resultType":…,"result":…`. Stops with an error above `bytes_max`.
+/// Appends a query result as `"resultType":…,"result":…`. Fails once the buffer exceeds `bytes_max`.
 pub fn result(json: &mut Json, value: &Value, bytes_max: u64) -> Result<(), ApiError> {
     let check = |json: &Json| {
         if json.0.len() as u64 <= bytes_max {
@@ -176,7 +175,7 @@ pub fn result(json: &mut Json, value: &Value, bytes_max: u64) -> Result<(), ApiE
     json.raw("\"resultType\":\"");
     match value {
         Value::Scalar(t, v) => {
-            // Alone of all values these two are written by Go's own JSON: no padding, no exponents.
+            // Prometheus encodes only scalars and strings with Go's standard JSON, so no zero padding or exponents.
             json.raw("scalar\",\"result\":[").seconds(*t).raw(",\"");
             match v.is_finite() {
                 true => json.raw(&v.to_string()),
@@ -228,7 +227,7 @@ pub fn result(json: &mut Json, value: &Value, bytes_max: u64) -> Result<(), ApiE
     Ok(())
 }
 
-/// `{"family":[{"type":…,"help":…,"unit":…}],…}` of metadata sorted by family.
+/// Appends `{"family":[{"type":…,"help":…,"unit":…}],…}`. `items` must be sorted by family.
 pub fn metadata(json: &mut Json, items: &[Metadata], families_max: usize, per_family_max: usize) {
     json.raw("{");
     for (i, family) in items.chunk_by(|a, b| a.family == b.family).take(families_max).enumerate() {
@@ -241,7 +240,7 @@ pub fn metadata(json: &mut Json, items: &[Metadata], families_max: usize, per_fa
     json.raw("}");
 }
 
-/// `[{"seriesLabels":…,"exemplars":[{"labels":…,"value":…,"timestamp":…}]}]` of exemplars sorted by series.
+/// Appends `[{"seriesLabels":…,"exemplars":[{"labels":…,"value":…,"timestamp":…}]}]`. `items` must be sorted by series.
 pub fn exemplars(json: &mut Json, items: &[Exemplar]) {
     json.list(items.chunk_by(|a, b| a.series == b.series), |json, of_series| {
         json.raw("{\"seriesLabels\":").labels(&of_series[0].series).raw(",\"exemplars\":");
@@ -258,7 +257,7 @@ fn put_int(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
-/// Seconds, with exactly three decimals if there is a fraction and none otherwise.
+/// Appends a millisecond timestamp as seconds, with exactly three decimals if it has a fraction and none otherwise.
 pub fn put_timestamp(out: &mut Vec<u8>, millis: i64) {
     let (seconds, fraction) = ((millis / 1000).unsigned_abs(), (millis % 1000).unsigned_abs());
     if millis < 0 {
@@ -271,7 +270,7 @@ pub fn put_timestamp(out: &mut Vec<u8>, millis: i64) {
     }
 }
 
-/// The shortest digits that read back to the same float; exponents below 1e-6 and from 1e21, as Go writes them.
+/// Appends the shortest decimal that round-trips. As in Go, magnitudes below 1e-6 or from 1e21 use an exponent.
 pub fn put_float(out: &mut Vec<u8>, value: f64) {
     const EXACT: f64 = 9_007_199_254_740_992.0;
     let magnitude = value.abs();
@@ -280,7 +279,7 @@ pub fn put_float(out: &mut Vec<u8>, value: f64) {
     } else if value.is_infinite() {
         out.extend_from_slice(if value > 0.0 { b"+Inf" } else { b"-Inf" });
     } else if value == value.trunc() && magnitude < EXACT && (value != 0.0 || value.is_sign_positive()) {
-        // Counters, sizes, states: most of what there is, and many times cheaper.
+        // Fast path: most values (counters, sizes, states) are integers, which are many times cheaper to format.
         put_int(out, value as i64);
     } else if magnitude != 0.0 && !(1e-6..1e21).contains(&magnitude) {
         out.extend_from_slice(number::scientific(value).as_bytes());

@@ -1,10 +1,10 @@
-//! Closing a connection so that its last answer arrives.
+//! Lingering close, which ensures that the last response on a connection reaches the client.
 //!
-//! A request may be answered before its body has been read: it is too large, of the wrong type, or the node is starting.
-//! Closing at once would make the kernel answer what is still coming with a reset, and a reset makes the sender's kernel
-//! forget an answer that has not been read yet. The sender then sees a broken connection where it should see "413", and
-//! tries again for ever. So the answer goes out, this side says that nothing more will come, and what still comes in is
-//! read and thrown away, until the sender closes, or within bounds.
+//! The server may respond before reading a request's body, for example if the body is too large or of the wrong type,
+//! or if the node is starting. If it closed at once, the kernel would answer further data with a TCP reset, which makes
+//! the client's kernel discard the unread response. The client would see a broken connection instead of the 413, and
+//! retry forever. So the server sends the response, shuts down its write half, and discards incoming data until the
+//! client closes or a time or size limit is reached.
 
 use super::target::Place;
 use axum::body::HttpBody;
@@ -22,18 +22,18 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// A sender gets this long to finish what it is sending.
+/// Maximum time to wait for the client to finish sending.
 const TIME_MAX: Duration = Duration::from_secs(30);
 
-/// And this many bytes: many times what any limit allows.
+/// Maximum number of bytes to discard. Many times larger than the default body limits.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Whether some of the body of a connection's last request is unread.
+/// Shared flag that is true while part of a connection's latest request body is unread.
 #[derive(Clone, Debug, Default)]
 pub struct Unread(Arc<AtomicBool>);
 
 impl Unread {
-    /// The same body, watched.
+    /// Wraps `body` so that reaching its end clears this flag and notifies `place`.
     pub fn watch(&self, body: Incoming, place: Place) -> Watched {
         let ended = body.is_end_stream();
         self.0.store(!ended, Ordering::Relaxed);
@@ -43,7 +43,7 @@ impl Unread {
         Watched { body, ended, unread: self.clone(), place }
     }
 
-    /// Announces that the connection closes after an early answer. Otherwise the client would send its next request into it.
+    /// Adds `Connection: close` if the body is unread, so that the client does not reuse the connection.
     pub fn announce(&self, mut response: Response) -> Response {
         if self.0.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -52,7 +52,7 @@ impl Unread {
     }
 }
 
-/// A body that tells when it has ended.
+/// A request body that signals when it has been read to the end.
 #[derive(Debug)]
 pub struct Watched {
     body: Incoming,
@@ -70,7 +70,7 @@ impl HttpBody for Watched {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        // After an error nothing more can be read either.
+        // An error also ends the body.
         self.ended = !matches!(frame, Some(Ok(_))) || self.body.is_end_stream();
         if self.ended {
             self.unread.0.store(false, Ordering::Relaxed);
@@ -88,17 +88,16 @@ impl HttpBody for Watched {
     }
 }
 
-/// A stream whose shutdown waits for the other side when a body was left [`Unread`].
+/// A stream whose shutdown drains the peer's remaining data if a body was left [`Unread`].
 #[derive(Debug)]
 pub struct Lingering<S> {
     stream: S,
     unread: Unread,
-    /// Set once this side has said its last word.
+    /// The drain deadline and the bytes discarded so far. Set once the write half is shut down.
     draining: Option<(Pin<Box<Sleep>>, usize)>,
 }
 
 impl<S> Lingering<S> {
-    /// Wraps a stream.
     pub fn new(stream: S, unread: Unread) -> Lingering<S> {
         Lingering { stream, unread, draining: None }
     }
@@ -141,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
             let mut buf = ReadBuf::new(&mut scratch);
             match ready!(Pin::new(&mut this.stream).poll_read(cx, &mut buf)) {
                 Ok(()) if !buf.filled().is_empty() => *drained += buf.filled().len(),
-                // The sender has closed, or is gone: both are what this was waiting for.
+                // EOF or an error: either way, the client has stopped sending.
                 _ => return Poll::Ready(Ok(())),
             }
         }

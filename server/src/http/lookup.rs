@@ -1,4 +1,4 @@
-//! `series`, `labels`, `label/…/values`, `metadata`.
+//! Lookup endpoints: `series`, `labels`, `label/…/values` and `metadata`.
 
 use super::endpoint::Context;
 use super::error::ApiError;
@@ -52,7 +52,7 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
 /// `/api/v1/metadata`
 pub fn metadata(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let count = |name| params.int(name).map_err(|_| ApiError::bad_data(format!("{name} must be a number")));
-    // As in Prometheus: a limit of 0 is 0 families, but any number of entries for each.
+    // As in Prometheus, `limit=0` returns no families, but `limit_per_metric=0` means unlimited.
     let families_max = count("limit")?.and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
     let per_family_max = count("limit_per_metric")?.filter(|n| *n > 0);
     let per_family_max = per_family_max.and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);

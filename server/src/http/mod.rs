@@ -1,9 +1,9 @@
-//! The HTTP API: Prometheus's, exactly.
+//! The HTTP API: Prometheus's API, matched exactly, plus Sarsen's own endpoints.
 //!
 //! ```text
 //! serve ── accept loop ── front ── count ── access ── write      decode and append on this thread, await the fsync
-//!                                                 └── endpoint   parameters, a place in the query gate, then a blocking
-//!                                                                thread: evaluate, write JSON, compress
+//!                                                 └── endpoint   parse parameters, take a query permit, then on a
+//!                                                                blocking thread: evaluate, write JSON, compress
 //! ```
 
 pub mod access;
@@ -63,7 +63,7 @@ use endpoint::Handler;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Every route, with the clients that it serves.
+/// Returns every route with its access rule.
 pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let read = |handler: Handler| {
         get(move |app, request| endpoint::run(app, request, handler))
@@ -77,20 +77,20 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let pushes = || post(push::push).put(push::push).delete(push::forget);
     let probes = vec![
         ("/-/healthy", get(health::healthy)),
-        // Where VictoriaMetrics has it: its tools ask before they import.
+        // VictoriaMetrics's health path, which its tools check before importing.
         ("/health", get(health::healthy)),
         ("/-/ready", get(health::ready)),
     ];
     let writing = vec![
         ("/api/v1/write", post(write::remote_write)),
-        // As senders to Mimir and to M3 have them configured.
+        // The remote write paths of Mimir and M3, for senders already configured for them.
         ("/api/v1/push", post(write::remote_write)),
         ("/api/v1/prom/remote/write", post(write::remote_write)),
         ("/api/v1/import/prometheus", post(import::prometheus)),
         ("/api/v1/import", post(import::lines)),
         ("/metrics/job/{*group}", pushes()),
         ("/metrics/job@base64/{*group}", pushes()),
-        // Where pushes go at VictoriaMetrics.
+        // VictoriaMetrics's paths for Pushgateway-style pushes.
         ("/api/v1/import/prometheus/metrics/job/{*group}", pushes()),
         ("/api/v1/import/prometheus/metrics/job@base64/{*group}", pushes()),
     ];
@@ -172,7 +172,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     groups.into_iter().flat_map(each).collect()
 }
 
-/// Serves all routes.
+/// Builds the router with all routes and middleware.
 pub fn router(app: Arc<App>) -> Router {
     let routes = routes().into_iter().fold(Router::new(), |router, (path, access, methods)| {
         let guarded = move |State(app): State<Arc<App>>, request, next| async move {
@@ -182,22 +182,23 @@ pub fn router(app: Arc<App>) -> Router {
     });
     let routes =
         routes.fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") }).with_state(app.clone());
-    // Within another router, so that the path may still change.
+    // Nest the routes in an outer router, so that `front` can rewrite the path before routing.
     Router::new().fallback_service(routes).layer(middleware::from_fn_with_state(app, front::run))
 }
 
-/// On the answer to a request that was turned away as a whole: the limit, without its group, or the state of the node.
+/// Response extension with the reason why a whole request was rejected: a limit's name without its group prefix, or
+/// the node's state. Used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected(pub &'static str);
 
 impl Rejected {
-    /// By the limit with this key.
+    /// Returns the reason for the limit with this configuration key.
     pub fn by(key: &'static str) -> Rejected {
         Rejected(key.split_once('.').map_or(key, |(_, name)| name))
     }
 }
 
-/// Counts a request and its time under the route's name.
+/// Awaits `answer` and records the request's metrics under its route.
 async fn count(app: &App, path: &'static str, answer: impl Future<Output = Response>) -> Response {
     let started = Instant::now();
     let response = answer.await;
@@ -214,7 +215,7 @@ async fn count(app: &App, path: &'static str, answer: impl Future<Output = Respo
     response
 }
 
-/// A JSON answer that is already written.
+/// Wraps serialized JSON in a response.
 fn json_response(body: Vec<u8>) -> Response {
     ([(axum::http::header::CONTENT_TYPE, "application/json")], body).into_response()
 }

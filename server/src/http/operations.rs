@@ -1,6 +1,7 @@
-//! Operations on the cluster: what an administrator, or an operator, asks for, and how far that is.
+//! Endpoints that start cluster operations and report their progress.
 //!
-//! Every operation is a job ([`cluster::jobs`]): it is agreed on before it is answered, and goes on without its client.
+//! Every operation is a job ([`cluster::jobs`]). The job is committed before the response is sent, and then runs
+//! independently of the client.
 
 use super::body::{self, Bounds};
 use super::cluster::{BODY_BYTES_MAX, propose, try_to_catch_up};
@@ -20,9 +21,9 @@ use cluster::state::{Command, Outcome};
 use cluster::view::{Health, View};
 use std::sync::Arc;
 
-/// Jobs that are over and are told with the status.
+/// Maximum number of finished jobs in the cluster status.
 const OVER_SHOWN: usize = 8;
-/// The longest requester's name that is kept.
+/// Maximum length of a requester's name, in characters. Longer names are truncated.
 const BY_CHARS_MAX: usize = 60;
 
 /// `POST /api/v1/admin/cluster/{operation}`
@@ -35,7 +36,7 @@ pub async fn start(
     let db = app.database()?;
     let ask: OperationRequest = read_json(&app, request, form(operation)).await?;
     if !ask.dry_run {
-        // What this node does not know yet must not make a difference.
+        // Catch up first, so that the request is not validated against a stale view.
         db.cluster.catch_up().await.map_err(super::cluster::failed)?;
     }
     let view = db.cluster.view();
@@ -58,7 +59,7 @@ pub async fn start(
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
-/// The body of a request; nothing is `{}`.
+/// Reads a JSON request body, treating an empty body as `{}`. `form` shows the expected shape in the error message.
 pub(super) async fn read_json<T: serde::de::DeserializeOwned>(
     app: &App,
     request: Request<Body>,
@@ -131,11 +132,11 @@ fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operatio
     }
 }
 
-/// A node by its id, or by as much of its beginning as no other has.
+/// Resolves a node id or a unique prefix of one.
 fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
     let starts = |id: &&NodeId| !given.is_empty() && id.to_string().starts_with(given);
     let mut ids: Vec<&NodeId> = view.nodes.keys().filter(starts).collect();
-    // A repeated request may name a node that is gone by now.
+    // A retried request may name a node that has been removed since.
     if ids.is_empty() {
         ids = view.gone.keys().filter(starts).collect();
     }
@@ -158,7 +159,7 @@ fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
     }
 }
 
-/// A node that answers is not lost: its copies are taken from it before it goes.
+/// Refuses to declare the leaving node lost unless it is down. A reachable node should hand over its replicas first.
 fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
     let Some(node) = kind.leaving() else { return Ok(()) };
     match view.nodes.get(&node) {
@@ -219,7 +220,7 @@ pub async fn step(
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
-/// The status after catching up. A node that knows of no leader answers at once.
+/// Returns the cluster status after trying to catch up. Does not wait if no leader is known.
 async fn newest_status(app: &App) -> Result<Status, ApiError> {
     let db = app.database()?;
     if db.cluster.view().leader.is_some() {
@@ -237,12 +238,12 @@ fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), ApiError> {
     })
 }
 
-/// The job that a change was about.
+/// Returns the job that `outcome` refers to, if any.
 fn changed(db: &Database, outcome: Outcome) -> Option<api::Job> {
     let status = db.cluster.status();
     match outcome {
         Outcome::Record { id, .. } => {
-            // It may be over and forgotten already, if very many are.
+            // If many jobs have finished, this job may already have been pruned.
             let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.outlook));
             Some(job.unwrap_or(api::Job { id, ..api::Job::default() }))
         }
@@ -250,20 +251,20 @@ fn changed(db: &Database, outcome: Outcome) -> Option<api::Job> {
     }
 }
 
-/// Runs work that waits for the disk.
+/// Runs blocking storage work on the blocking thread pool.
 pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> storage::Result<T> + Send + 'static,
 ) -> Result<T, ApiError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| ApiError::from(model::Error::from(error))),
-        // The panic hook has logged where and why.
+        // The panic hook has already logged the details.
         Err(_) => {
             Err(ApiError::new(Kind::Internal, "a bug stopped this; the log of the node has the details"))
         }
     }
 }
 
-/// A successful answer with this `data`.
+/// Returns a success response with `value` as its `data`.
 pub(super) fn answer(value: &impl serde::Serialize) -> Response {
     data(|json| {
         json.value(value);
@@ -274,7 +275,7 @@ fn all(status: &Status) -> Vec<api::Job> {
     status.view.jobs.iter().map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
 }
 
-/// For the status of the cluster: the jobs at work, and the last ones that are over.
+/// Returns the active jobs and the most recent finished jobs, for the cluster status.
 pub fn recent(status: &Status) -> Vec<api::Job> {
     let over = status.view.jobs.values().filter(|job| !job.is_active()).count();
     let mut skip = over.saturating_sub(OVER_SHOWN);
@@ -286,7 +287,7 @@ pub fn recent(status: &Status) -> Vec<api::Job> {
     shown.map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
 }
 
-/// For the status of the cluster: what is left to be copied in all.
+/// Returns the total amount of copying that remains, for the cluster status.
 pub fn remaining(status: &Status) -> api::Moves {
     let Outlook { copies, bytes, bytes_per_s, .. } = *status.outlook;
     let limit = status.view.move_bytes_per_second;
@@ -295,12 +296,12 @@ pub fn remaining(status: &Status) -> api::Moves {
     api::Moves { copies, bytes, bytes_per_second: pace, eta_s, limit_bytes_per_second: limit }
 }
 
-/// 0 is not known.
+/// Maps 0, which means unknown, to `None`.
 fn known(number: u64) -> Option<u64> {
     (number > 0).then_some(number)
 }
 
-/// A job as the API tells it.
+/// Converts a job and its progress to the API type.
 fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
     let active = job.is_active();
     let progress = outlook.of(id).filter(|_| active);
@@ -348,7 +349,7 @@ fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
     }
 }
 
-/// A plan as the API tells it.
+/// Converts an operation's preview to the API type, and estimates its duration.
 fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Preview) -> api::Plan {
     let node = |node: Option<NodeId>| node.map(|node| node.to_string());
     let moves = preview
@@ -400,7 +401,7 @@ mod tests {
     use serde_json::{Value, json};
     use std::num::NonZeroU32;
 
-    /// A cluster of nodes with these ids, which all answer.
+    /// Returns a view of three healthy nodes with the given ids.
     fn view(ids: [u128; 3]) -> View {
         let (capacity, state) = (NonZeroU32::MIN, NodeState::Up);
         let nodes = ids.map(|id| Node { id: NodeId(id), domain: Domain::default(), capacity, state });

@@ -1,4 +1,4 @@
-//! The cluster's status and placement, in the types of the API.
+//! Converts the cluster's status and placement to API types.
 
 use super::{autopilot, operations};
 use cluster::node::Status;
@@ -8,7 +8,7 @@ use cluster::view::{Health, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
-/// The data of `/api/v1/status/cluster`.
+/// Builds the `data` of `/api/v1/status/cluster`.
 pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
     let (safety, summary) = safety::assess(view);
     let mut copies = count_copies(view);
@@ -109,7 +109,7 @@ fn count_copies(view: &View) -> BTreeMap<NodeId, api::CopyCounts> {
         let copies = held.entry(replica.node).or_default();
         match replica.state {
             ReplicaState::Initializing { .. } => copies.initializing += 1,
-            // It answers reads.
+            // An arrived replica already serves reads, so it counts as available.
             ReplicaState::Available | ReplicaState::Arrived => copies.available += 1,
             ReplicaState::Leaving => copies.leaving += 1,
         }
@@ -147,7 +147,7 @@ fn hints(Status { hints, .. }: &Status) -> api::Hints {
     }
 }
 
-/// The data of `/api/v1/status/placement`.
+/// Builds the `data` of `/api/v1/status/placement`.
 pub fn placement(view: &View) -> api::Placement {
     let shards = (0..=u16::MAX).zip(view.placement.shards()).zip(safety::copies(view));
     let shards = shards.map(|((shard, replicas), copies)| api::PlacedShard {

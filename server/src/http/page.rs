@@ -1,4 +1,4 @@
-//! The web page. Its files are built by `cargo xtask ui`, checked in compressed, and part of the binary.
+//! Serves the web UI. Its files are built by `cargo xtask ui`, checked in compressed, and embedded in the binary.
 
 use super::gzip;
 use axum::extract::Path;
@@ -17,17 +17,17 @@ static FILES: [(&str, &str, &[u8]); 4] = [
 ];
 
 const HEADERS: [(HeaderName, &str); 3] = [
-    // No frames: another site could lay the page's buttons under its own.
+    // Forbid framing, to prevent clickjacking.
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    // The browser checks its copy each time, so an upgrade shows at the next load.
+    // Browsers revalidate on every load, so an upgrade takes effect immediately.
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
-/// Whether the client asks for HTML by name, as browsers do.
+/// Returns whether the `Accept` header explicitly lists HTML, as it does for browsers.
 pub fn is_accepted(headers: &HeaderMap) -> bool {
     headers
         .get(header::ACCEPT)
@@ -35,8 +35,8 @@ pub fn is_accepted(headers: &HeaderMap) -> bool {
         .is_some_and(|accept| accept.contains("text/html"))
 }
 
-/// The document. Its links are relative, for proxies that remove their path. With `http_path_prefix` they are absolute, since relative links
-/// would miss when the address has no slash at its end.
+/// Returns the HTML page. Links are relative by default, for proxies that strip their own prefix. With
+/// `http_path_prefix` they are absolute, because relative links break if the URL has no trailing slash.
 pub fn html(prefix: &str) -> Response {
     let base = match prefix {
         "" => "./".to_owned(),
@@ -50,7 +50,7 @@ pub async fn file(Path(name): Path<String>, request: HeaderMap) -> Response {
     let Some(&(_, content_type, compressed)) = FILES.iter().find(|file| file.0 == name) else {
         return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
     };
-    // A gzip file ends with the checksum and the length of its content.
+    // Use the gzip trailer, which holds the content's checksum and length, as the ETag.
     let trailer = compressed.last_chunk().expect("BUG: a file of the page is not gzip");
     let tag = format!("W/\"{:x}\"", u64::from_le_bytes(*trailer));
     let body = if request.get(header::IF_NONE_MATCH).is_some_and(|known| *known == tag) {

@@ -1,4 +1,4 @@
-//! Parameters of the API: from the URL, or from the form in the body of a POST.
+//! Parses API parameters from the URL or a form body.
 
 use super::error::ApiError;
 use crate::time;
@@ -8,37 +8,36 @@ use model::{Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
 use std::num::IntErrorKind;
 
-/// The header that says how many copies must take part in a read or a write.
+/// Name of the header that selects the consistency level of a read or write.
 pub const CONSISTENCY: &str = "x-sarsen-consistency";
 
-/// Names and values in the order of Go's `FormValue`: the body's before the URL's, the first of a name counts.
+/// Request parameters with the precedence of Go's `FormValue`: the body before the URL, and the first value wins.
 #[derive(Debug, Default)]
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// From the query of the URL and the form in the body.
+    /// Parses the URL's query string and the URL-encoded form body.
     pub fn new(url_query: &str, form: &[u8]) -> Params {
         let pairs = form_urlencoded::parse(form).chain(form_urlencoded::parse(url_query.as_bytes()));
         Params(pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect())
     }
 
-    /// The first value of `name`, unless it is empty.
+    /// Returns the first value of `name`, or `None` if it is absent or empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str()).filter(|v| !v.is_empty())
     }
 
-    /// All values of `name`.
+    /// Returns all values of `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
-    /// A moment.
     fn time(&self, name: &str) -> Result<Option<Timestamp>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
         time::parse_time(text).map(Some).ok_or_else(|| cannot_parse(name, text, "timestamp"))
     }
 
-    /// A moment where Prometheus has a default for a missing one; it says so in other words than elsewhere.
+    /// Parses an optional timestamp. Prometheus words this error differently from that of a required timestamp.
     pub fn optional_time(&self, name: &str) -> Result<Option<Timestamp>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let problem = || {
@@ -48,12 +47,11 @@ impl Params {
         time::parse_time(text).map(Some).ok_or_else(problem)
     }
 
-    /// A moment that must be there.
     pub fn required_time(&self, name: &str) -> Result<Timestamp, ApiError> {
         self.time(name)?.ok_or_else(|| cannot_parse(name, "", "timestamp"))
     }
 
-    /// A span in milliseconds.
+    /// Parses an optional duration into milliseconds.
     pub fn span(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
         time::parse_span_ms(text).map(Some).ok_or_else(|| {
@@ -63,12 +61,12 @@ impl Params {
         })
     }
 
-    /// A span that must be there.
+    /// Parses a required duration into milliseconds.
     pub fn required_span(&self, name: &str) -> Result<i64, ApiError> {
         self.span(name)?.ok_or_else(|| cannot_parse(name, "", "duration"))
     }
 
-    /// A whole number, in Prometheus's words (which are Go's) when it is none.
+    /// Parses an optional integer. The error text is that of Go's `strconv.Atoi`, as in Prometheus.
     pub fn int(&self, name: &str) -> Result<Option<i64>, String> {
         let Some(text) = self.get(name) else { return Ok(None) };
         text.parse::<i64>().map(Some).map_err(|error| {
@@ -80,7 +78,7 @@ impl Params {
         })
     }
 
-    /// `limit`: absent and 0 mean none.
+    /// Parses `limit`. Returns `None` (unlimited) if it is absent or 0.
     pub fn limit(&self) -> Result<Option<usize>, ApiError> {
         match self.int("limit").map_err(|text| ApiError::parameter("limit", text))? {
             None | Some(0) => Ok(None),
@@ -89,14 +87,14 @@ impl Params {
         }
     }
 
-    /// `start` and `end` of a lookup; all of time where they are missing. An end before the start is an empty range.
+    /// Parses a lookup's `start` and `end`, which default to unbounded. An end before the start gives an empty range.
     pub fn lookup_range(&self) -> Result<TimeRange, ApiError> {
         let min = self.optional_time("start")?.unwrap_or(Timestamp::MIN);
         let max = self.optional_time("end")?.unwrap_or(Timestamp::MAX);
         Ok(TimeRange { min, max })
     }
 
-    /// Yes or no, in Go's words; missing is no.
+    /// Parses a boolean in any spelling that Go accepts. Defaults to false.
     pub fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.get(name) {
             None | Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
@@ -107,12 +105,12 @@ impl Params {
         }
     }
 
-    /// Whether an answer may lack what cannot be reached.
+    /// Returns whether the client accepts partial results when some data is unavailable.
     pub fn partial(&self) -> Result<bool, ApiError> {
         Ok(self.flag("partial")? || self.flag("partial_response")?)
     }
 
-    /// How many copies must take part: the parameter `consistency`, or else the header.
+    /// Returns the requested consistency level. The `consistency` parameter takes precedence over the header.
     pub fn consistency(&self, headers: &HeaderMap) -> Result<Option<Consistency>, ApiError> {
         let header = || headers.get(CONSISTENCY).map(|value| String::from_utf8_lossy(value.as_bytes()));
         let text = self.get("consistency").map(Into::into).or_else(header);
@@ -120,7 +118,7 @@ impl Params {
         text.map(parse).transpose().map_err(|why| ApiError::parameter("consistency", why))
     }
 
-    /// Every `match[]`.
+    /// Parses every `match[]` parameter.
     pub fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
         self.all("match[]").map(selector).collect()
     }
@@ -130,11 +128,11 @@ fn cannot_parse(name: &str, text: &str, what: &str) -> ApiError {
     ApiError::parameter(name, format_args!("cannot parse {text:?} to a valid {what}"))
 }
 
-/// The matchers of one `match[]`. `series` names the parameter in front of the problem, the other lookups do not.
+/// Parses one `match[]` value. The error has no "invalid parameter" prefix; callers such as `series` add it.
 pub fn selector(text: &str) -> Result<Vec<Matcher>, ApiError> {
     let empty = || ApiError::bad_data("match[] must contain at least one non-empty matcher");
     let expr = query::parser::parse(text).map_err(|e| {
-        // What the parser says of a selector in a query, Prometheus says of one here in its own words.
+        // Prometheus words these errors differently for `match[]` than for a query.
         if e.message.ends_with("at least one non-empty matcher") {
             empty()
         } else {
@@ -154,7 +152,8 @@ pub fn selector(text: &str) -> Result<Vec<Matcher>, ApiError> {
     Ok(selector.matchers)
 }
 
-/// A label's name in a path: `U__` and `_2e_` give names outside the classic alphabet.
+/// Decodes a label name from a URL path. Names outside the legacy character set start with `U__` and use escapes such
+/// as `_2e_`.
 pub fn unescape_label_name(name: &str) -> String {
     let Some(escaped) = name.strip_prefix("U__") else { return name.to_string() };
     let mut out = String::with_capacity(escaped.len());
@@ -168,7 +167,7 @@ pub fn unescape_label_name(name: &str) -> String {
             continue;
         }
         let Some((hex, after)) = rest.split_once('_') else { return name.to_string() };
-        // As Prometheus: what does not decode is taken as it was written.
+        // As in Prometheus, a name with an invalid escape is taken literally.
         let decoded = (hex.len() <= 6).then(|| u32::from_str_radix(hex, 16).ok().and_then(char::from_u32));
         let Some(Some(c)) = decoded else { return name.to_string() };
         out.push(c);

@@ -1,7 +1,7 @@
-//! Answers that are made and sent piece by piece, however long they are.
+//! Streams responses of any length by producing them one piece at a time.
 //!
-//! A piece is made in a place among the queries, which is free again while the client takes it. So a long answer, or a slow client, leaves the
-//! others their turn, and the node holds two pieces at most.
+//! Producing a piece takes a query permit, which is released while the client reads. A long response or a slow client
+//! therefore does not block other queries, and at most two pieces are buffered per response.
 
 use super::error::ApiError;
 use super::gzip;
@@ -17,23 +17,23 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// About as much is handed on at once.
+/// Target size of a piece.
 pub const PIECE_BYTES: usize = 1 << 20;
 
-/// What is still to be sent.
+/// A producer of response pieces.
 pub trait Pieces: Send + 'static {
-    /// What it is, for the log.
+    /// Description of the response, for log messages.
     const NAME: &str;
 
-    /// Makes the next piece. Blocking.
+    /// Produces the next piece. May block.
     fn next(&mut self, source: &dyn Source) -> Result<Vec<u8>, Error>;
 
-    /// Whether there is no more.
+    /// Returns whether all pieces have been produced.
     fn is_done(&self) -> bool;
 }
 
-/// Sends all pieces. What is wrong with the first one can still be said in the status. Later, the answer breaks off, so that a part is never taken
-/// for all. When the client has gone, no more pieces are made.
+/// Streams all pieces as a response. An error in the first piece is returned, so it can set the HTTP status. A later
+/// error aborts the body, so that the client cannot mistake it for complete. Stops when the client disconnects.
 pub async fn respond<P: Pieces>(
     app: Arc<App>,
     db: Arc<Database>,
@@ -72,7 +72,7 @@ pub async fn respond<P: Pieces>(
     Ok(Body::from_stream(all).into_response())
 }
 
-/// The next piece, in a place among the queries.
+/// Produces the next piece on a blocking thread while holding a query permit.
 async fn next<P: Pieces>(
     app: &App,
     db: &Database,

@@ -1,7 +1,7 @@
-//! `/metrics/job/…`: what jobs push that are gone before anything could scrape them, as Prometheus's Pushgateway takes it.
+//! `/metrics/job/…`: Pushgateway-compatible endpoints for jobs that finish before they can be scraped.
 //!
-//! The Pushgateway repeats what was pushed at every scrape, for ever. Here a push is a sample of each series at its moment, and stays as long as
-//! any other sample: queries look back for it (`last_over_time`).
+//! The Pushgateway repeats pushed values on every scrape, forever. Here a push stores one ordinary sample per series,
+//! so queries must look back for it, for example with `last_over_time`.
 
 use super::import::exposed;
 use super::params::Params;
@@ -17,7 +17,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use ingest::{Refusal, Reply, exposition};
 use std::sync::Arc;
 
-/// `PUT` or `POST /metrics/job/<job>/<label>/<value>…`: the labels in the path are set on every series.
+/// `PUT` or `POST /metrics/job/<job>/<label>/<value>…`: stores the samples, adding the path's labels to every series.
 pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let group = match group(request.uri().path()) {
         Ok(group) => group,
@@ -30,16 +30,16 @@ pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Respon
     if let Err(refusal) = params.all("extra_label").try_for_each(|label| options.extra_label(label)) {
         return respond(Reply::refused(None, &refusal));
     }
-    // Alerts ask for it to find jobs that no longer run.
+    // Alerts use this metric to detect jobs that have stopped running.
     let pushed = format!("# TYPE push_time_seconds gauge\npush_time_seconds {}\n", now as f64 / 1000.0);
     match exposed(&app, request, options, Some(pushed)).await {
-        // Go's client takes 200 and 202 for success, and nothing else.
+        // The Go client treats only 200 and 202 as success.
         Ok(stored) if stored.problems.is_empty() => StatusCode::OK.into_response(),
         outcome => answer(None, outcome),
     }
 }
 
-/// `DELETE /metrics/job/…`: there is no group to forget, and the samples are history.
+/// `DELETE /metrics/job/…`: succeeds without deleting anything. There is no group state, and stored samples are kept.
 pub async fn forget(request: Request<Body>) -> Response {
     match group(request.uri().path()) {
         Ok(_) => StatusCode::ACCEPTED.into_response(),
@@ -47,7 +47,8 @@ pub async fn forget(request: Request<Body>) -> Response {
     }
 }
 
-/// The labels in a path such as `/metrics/job/backup/instance/db%2F1` or `/metrics/job@base64/YmFja3Vw`.
+/// Parses the grouping labels from a path such as `/metrics/job/backup/instance/db%2F1` or
+/// `/metrics/job@base64/YmFja3Vw`.
 fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
     let refused = |text: String| Refusal::new(400, text);
     let (_, group) = path.split_once("/metrics/").unwrap_or_default();
@@ -89,7 +90,7 @@ fn decoded(part: &str) -> Result<String, Refusal> {
     text.map(Into::into).map_err(|_| Refusal::new(400, format!("{part:?} in the path is not UTF-8")))
 }
 
-/// In the alphabet of URLs, padded or not.
+/// Decodes URL-safe base64, with or without padding.
 fn from_base64(text: &str) -> Option<String> {
     let any = GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
     let engine = GeneralPurpose::new(&base64::alphabet::URL_SAFE, any);

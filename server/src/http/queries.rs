@@ -1,4 +1,4 @@
-//! Listing and stopping the queries of this node.
+//! Endpoints that list and stop this node's queries.
 
 use super::error::{ApiError, Kind};
 use super::operations::answer;
@@ -12,7 +12,7 @@ use axum::response::Response;
 use model::Timestamp;
 use std::sync::Arc;
 
-/// `GET /api/v1/status/queries`. It takes no place among the queries, so it answers when all places are taken.
+/// `GET /api/v1/status/queries`. Needs no query permit, so it works even when the query gate is full.
 pub async fn list(State(app): State<Arc<App>>) -> Response {
     answer(&app.query_log.list())
 }
@@ -26,7 +26,7 @@ pub async fn stop(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result
     Err(ApiError::new(Kind::NotFound, format!("query {id:?} is not running on this node; it may have ended")))
 }
 
-/// How a request is listed. Requests with neither an expression nor a selector are not.
+/// Builds the query log entry for a request. Returns `None` if it has neither an expression nor a selector.
 pub fn record(request: &Parts, params: &Params, now: Timestamp) -> Option<api::QueryRecord> {
     let query = match params.get("query") {
         Some(expression) => shorten(expression),

@@ -1,4 +1,4 @@
-//! `query` and `query_range`.
+//! PromQL endpoints: instant and range queries, exemplars, formatting and parsing.
 
 use super::Rejected;
 use super::endpoint::Context;
@@ -12,7 +12,7 @@ use model::Limited;
 use query::{Answer, Value};
 use std::time::Instant;
 
-/// What cut results say, as Prometheus words it.
+/// Prometheus's warning for truncated results.
 pub const TRUNCATED: &str = "results truncated due to limit";
 
 /// `/api/v1/query`
@@ -55,12 +55,13 @@ pub fn range(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     respond(context, params, answer, limit, started)
 }
 
-/// With the limits of now.
+/// Creates a query engine with the current limits, which a reload may change.
 fn engine(context: &Context) -> query::Engine {
     query::Engine::new(crate::node::query_options(&context.app.config))
 }
 
-/// Own bytes that turn out to be damaged while they are read are known to be from then on: the second time, other copies answer for them.
+/// Runs `once`, and retries once on corruption. The first attempt marks the local data as damaged, so the retry reads
+/// it from other replicas.
 fn evaluate(mut once: impl FnMut() -> Result<Answer, query::Error>) -> Result<Answer, query::Error> {
     match once() {
         Err(query::Error::Source(model::Error::Corrupt { .. })) => once(),
@@ -68,7 +69,7 @@ fn evaluate(mut once: impl FnMut() -> Result<Answer, query::Error>) -> Result<An
     }
 }
 
-/// `/api/v1/query_exemplars`: those of the series that any selector of the query picks.
+/// `/api/v1/query_exemplars`: the exemplars of the series that match any selector in the query.
 pub fn exemplars(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let range = params.lookup_range()?;
     if range.max < range.min {
@@ -126,7 +127,7 @@ fn settings(context: &Context, params: &Params) -> Result<query::Params, ApiErro
             ))
         })?),
     };
-    // Nothing and less than nothing stand for the default, as in Prometheus.
+    // As in Prometheus, zero and negative values select the default.
     let lookback_ms = lookback_ms.filter(|ms| *ms > 0);
     let explain = params.get("explain").is_some_and(|value| !matches!(value, "" | "0" | "false"));
     let by_step = params.get("stats") == Some("all");
@@ -151,7 +152,7 @@ fn respond(
     json::success(&notes, |json| {
         json.raw("{");
         json::result(json, &answer.value, bytes_max)?;
-        // As in Prometheus, a parameter without a value asks for nothing.
+        // As in Prometheus, an empty `stats` parameter is ignored.
         if params.get("stats").is_some_and(|stats| !stats.is_empty()) {
             stats(json, context.queued.as_secs_f64(), seconds, &answer);
         }
@@ -163,7 +164,7 @@ fn respond(
     })
 }
 
-/// Keeps the first `limit` series; whether there were more.
+/// Truncates `value` to `limit` series. Returns whether any were removed.
 fn cut(value: &mut Value, limit: Option<usize>) -> bool {
     let Some(limit) = limit else { return false };
     fn truncate<T>(items: &mut Vec<T>, limit: usize) -> bool {
@@ -194,7 +195,7 @@ fn stats(json: &mut Json, queued: f64, evaluated: f64, answer: &Answer) {
     json.raw("}}");
 }
 
-/// `11000` as `11,000`.
+/// Formats `n` with thousands separators, such as `11,000`.
 fn thousands(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();

@@ -1,7 +1,7 @@
-//! `POST /api/v1/read`: Prometheus remote read, for a Prometheus or a Thanos that evaluates queries over what is stored here.
+//! `POST /api/v1/read`: Prometheus remote read, for Prometheus or Thanos to evaluate queries over Sarsen's data.
 //!
-//! A reader that takes the stream gets series as they are read, one after the other; the others get one message, which has to be held as a whole and so
-//! is bounded like the answer to a query.
+//! Clients that accept streamed responses get each series as it is read. Other clients get a single message, which must
+//! be held in memory and so has the same limits as a query response.
 
 use super::Rejected;
 use super::body::{self, Bounds};
@@ -24,15 +24,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// The key that bounds a request, which stands for the text of a query.
+/// Configuration key that limits the request size. A read request is the equivalent of a query's text.
 const REQUEST_BYTES_MAX: &str = "limits.query_text_bytes_max";
 
 const STREAM: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 
-/// Answers with the series of each query.
+/// Responds with the series that match each query in the request.
 pub async fn remote_read(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     begin(app, request).await.unwrap_or_else(|mut error| {
-        // Readers know no 422, and show the text as it comes.
+        // Remote read clients do not know 422 and show the body verbatim, so send 400 and plain text.
         if error.kind == Kind::Execution {
             error.status = Some(StatusCode::BAD_REQUEST);
         }
@@ -83,14 +83,14 @@ fn refused(refusal: ingest::Refusal) -> ApiError {
     ApiError { rejected: refusal.limit.map(Rejected::by), ..ApiError::bad_data(refusal.message) }
 }
 
-/// The series of one query.
+/// The series selected by one query.
 struct Found {
-    /// Its place in the request.
+    /// Index of the query in the request.
     query: usize,
     range: TimeRange,
     labels_only: bool,
     set: Box<dyn SeriesSet>,
-    /// What was not read yet, the next one last: readers merge, and rely on series sorted by labels.
+    /// Unread series in descending label order. They are popped in ascending order, which clients need for merging.
     left: Vec<(Labels, usize)>,
 }
 
@@ -107,7 +107,7 @@ impl Found {
         Ok(Found { query: place, range: *range, labels_only: *labels_only, set, left })
     }
 
-    /// Reads the next series into `samples`, and gives its labels.
+    /// Reads the next series into `samples` and returns its labels, or `None` at the end.
     fn read_next(&mut self, samples: &mut Samples) -> Result<Option<Labels>, Error> {
         while let Some((labels, index)) = self.left.pop() {
             samples.clear();
@@ -123,7 +123,7 @@ impl Found {
     }
 }
 
-/// Counts samples that are held at one time, histograms by their size.
+/// Adds `samples` to `held` and fails if the total exceeds `max`. Histograms are weighted by their memory size.
 fn check(held: &mut u64, samples: &Samples, max: u64) -> Result<(), Error> {
     let histograms: usize = samples.histograms.iter().map(|(.., histogram)| histogram.memory()).sum();
     *held += samples.timestamps.len() as u64 + histograms as u64 / SAMPLE_BYTES;
@@ -134,7 +134,7 @@ fn check(held: &mut u64, samples: &Samples, max: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// All results in one message.
+/// Encodes the results of all queries as a single message.
 fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
     let options = query_options(&context.app.config);
     let once = || {
@@ -155,15 +155,15 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
         Ok(results.finish())
     };
     match once() {
-        // From now on the damage is known, and other copies answer for it.
+        // The damage is now recorded, so a retry reads from other replicas.
         Err(Error::Corrupt { .. }) => Ok(once()?),
         done => Ok(done?),
     }
 }
 
-/// Series in frames, as they are read.
+/// State of a streamed remote read response.
 struct Stream {
-    /// With their places in the request, the next one last.
+    /// Stack of the remaining queries, each with its index in the request.
     queries: Vec<(usize, Query)>,
     open: Option<Found>,
     samples: Samples,

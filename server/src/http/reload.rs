@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
-/// Reads the configuration again. Says what has changed, and what only a restart changes.
+/// Reloads the configuration. The response lists the settings that changed and those that need a restart.
 pub async fn reload(State(app): State<Arc<App>>) -> Response {
     match reload::run(&app) {
         Ok(reloaded) => {
@@ -19,7 +19,7 @@ pub async fn reload(State(app): State<Arc<App>>) -> Response {
             }
             text.into_response()
         }
-        // Prometheus's words.
+        // Same wording as Prometheus.
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error:#}\n"))
             .into_response(),
     }

@@ -1,4 +1,5 @@
-//! What the retention hides, until when that can be taken back, and `POST /api/v1/admin/purge`, which does not wait for it.
+//! Reports on samples hidden by the retention, and `POST /api/v1/admin/purge`, which deletes them without waiting for
+//! the grace period.
 
 use super::error::{ApiError, Kind};
 use super::operations::{answer, read_json, run_blocking};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::{Amount, Engine, Shortened};
 
-/// `POST /api/v1/admin/purge`: removes from this node at once what is past the retention.
+/// `POST /api/v1/admin/purge`: immediately deletes this node's expired samples.
 pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
     let db = app.database()?;
     let api::PurgeRequest { dry_run, trust_clock } =
@@ -48,20 +49,20 @@ fn describe_amount(Amount { samples, bytes, oldest }: Amount) -> api::Amount {
     api::Amount { samples, bytes, oldest: oldest.map(print_rfc3339) }
 }
 
-/// What a shorter retention would hide of this node's data, and for how long it can be taken back.
+/// Returns how much of this node's data the retention of `namespace` would hide, and the grace period before deletion.
 pub(super) async fn hidden_by(app: &App, db: &Database, namespace: &Namespace) -> api::Hidden {
     let (engine, retention_ms) = (db.engine.clone(), i64::try_from(namespace.retention_ms).ok());
     let hidden = tokio::task::spawn_blocking(move || engine.hidden_by(retention_ms)).await;
     api::Hidden { amount: describe_amount(hidden.unwrap_or_default()), removed_after: grace(app) }
 }
 
-/// `retention_grace` as people write it.
+/// Formats `retention_grace` as a duration string.
 fn grace(app: &App) -> String {
     let grace: Duration = app.config.retention_grace;
     print_duration_ms(i64::try_from(grace.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The clock as the status tells it.
+/// Converts the clock's state to the API type.
 pub fn describe_clock(machine: &Clock) -> api::Clock {
     let (standing, doubt) = match machine.standing() {
         Standing::Confirmed => ("confirmed", None),
@@ -81,7 +82,7 @@ pub fn describe_clock(machine: &Clock) -> api::Clock {
     }
 }
 
-/// What a retention that was shortened hides, and how to get it back; `None` if there is nothing to take back.
+/// Describes the samples hidden by a shortened retention and how to restore them. Returns `None` if there are none.
 pub fn shortened_sentence(engine: &Engine) -> Option<String> {
     let Shortened { was_ms, left_ms } = engine.shortened()?;
     let Amount { samples, oldest, .. } = engine.hidden();

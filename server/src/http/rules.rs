@@ -1,4 +1,4 @@
-//! Rules and alerts. This node evaluates none, so the lists are empty; parameters are checked as where there are some.
+//! Rule and alert endpoints. Sarsen evaluates no rules, so the lists are empty, but parameters are still validated.
 
 use super::error::ApiError;
 use super::params::Params;

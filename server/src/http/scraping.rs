@@ -1,4 +1,4 @@
-//! What a Prometheus says of its scrapes. A database has no targets, so the lists are empty; clients find them in the form that they know.
+//! Prometheus's scrape status endpoints. Sarsen has no targets, so they return empty lists in the usual format.
 
 use super::error::ApiError;
 use super::params::{Params, selector};

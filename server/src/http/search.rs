@@ -1,7 +1,7 @@
-//! `search/…`: metrics, labels and their values by parts of their names, for completion while the user types.
+//! `search/…`: substring and fuzzy search over metric names, label names and label values, for autocompletion.
 //!
 //! ```text
-//! {"results":[{"name":"up"},…]}              as many lines as there are batches
+//! {"results":[{"name":"up"},…]}              one line per batch
 //! {"status":"success","has_more":false}      the last line
 //! ```
 
@@ -14,10 +14,10 @@ use model::{LabelQuery, Limited, Metadata};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-/// One JSON object a line.
+/// Content type of newline-delimited JSON.
 pub const LINES: &str = "application/x-ndjson; charset=utf-8";
 
-/// Results, and results of one line, where the request does not say.
+/// Default for both the result limit and the batch size.
 const RESULTS: usize = 100;
 
 /// `/api/v1/search/metric_names`
@@ -41,18 +41,18 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
     Search::new(params)?.write(context.source.label_values(label, &query(context, params)?)?, &HashMap::new())
 }
 
-/// All names among which is searched.
+/// Builds the lookup that fetches the candidate names.
 fn query(context: &Context, params: &Params) -> Result<LabelQuery, ApiError> {
     let limit = usize::try_from(context.app.config.limits.lookup_names_max).unwrap_or(usize::MAX);
     let (selectors, range) = (params.selectors()?, params.lookup_range()?);
     Ok(LabelQuery { selectors, range, limit: Some(limit), shards: None })
 }
 
-/// How alike a word and a name are, from 0 to 1.
+/// Returns the similarity of a search word and a name, from 0 to 1.
 type Likeness = fn(&str, &str) -> f64;
 
 struct Search {
-    /// A name that is like any of them is found; without any, all are.
+    /// Search words. A name must match at least one; if there are none, every name matches.
     words: Vec<String>,
     likeness: Likeness,
     likeness_min: f64,
@@ -92,7 +92,7 @@ impl Search {
             likeness_min: threshold as f64 / 100.0,
             case_sensitive,
             by_score,
-            // The best ones come first.
+            // When sorting by score, the default is best match first.
             is_descending: if direction == 0 { by_score } else { direction > 1 },
             with_score: params.flag("include_score")?,
             limit: match count("limit")? {
@@ -103,7 +103,7 @@ impl Search {
         })
     }
 
-    /// How well a name fits: 1 if it has one of the words in it.
+    /// Returns the match score of `name`, or `None` if it does not match. A substring match scores 1.
     fn score(&self, name: &str) -> Option<f64> {
         let lower = (!self.case_sensitive).then(|| name.to_lowercase());
         let name = lower.as_deref().unwrap_or(name);
@@ -118,7 +118,7 @@ impl Search {
         let mut found: Vec<(f64, String)> =
             names.items.into_iter().filter_map(|name| Some((self.score(&name)?, name))).collect();
         if self.by_score {
-            // Of equal ones the shorter has less in it that was not searched for.
+            // Among equal scores, rank the shorter name higher, because less of it is unmatched.
             found.sort_by(|(a, x), (b, y)| {
                 a.total_cmp(b).then_with(|| (Reverse(x.len()), y).cmp(&(Reverse(y.len()), x)))
             });
@@ -154,7 +154,7 @@ impl Search {
     }
 }
 
-/// Whether all letters of a word come in a name, in their order, and how close together they are.
+/// Returns the length of `word` divided by the length of its first match as a subsequence of `name`, or 0 if none.
 fn subsequence(word: &str, name: &str) -> f64 {
     let mut letters = word.chars();
     let mut next = letters.next();

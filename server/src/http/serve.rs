@@ -1,6 +1,7 @@
-//! The accept loop: connections counted, slow and silent ones closed, and a stop that lets requests finish.
+//! The accept loop: connection limit, timeouts for slow and idle clients, and graceful shutdown.
 //!
-//! When all places are taken, the oldest connection closes after its request: clients that keep theirs open for ever do not keep others out.
+//! At the connection limit, the oldest connection is closed after its current request, so that long-lived connections
+//! cannot lock out new clients.
 
 use super::linger::{Lingering, Unread};
 use super::socket::{Client, Socket};
@@ -27,28 +28,28 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// When no place has become free for so long, another connection is asked to close.
+/// Time to wait for a free connection slot before asking another connection to close.
 const CROWDED: Duration = Duration::from_millis(100);
 
-/// How the accept loop treats connections.
+/// Options of the accept loop.
 #[derive(Clone)]
 pub struct Options {
-    /// Has the certificate, if the port speaks TLS.
+    /// Provides the TLS configuration, if TLS is enabled.
     pub security: Arc<Security>,
-    /// Open connections; more wait in the kernel's queue until an older one closes.
+    /// Maximum number of open connections. Further clients wait in the listen backlog until one closes.
     pub connections_max: u64,
-    /// Time until the first byte, or the end of the TLS handshake.
+    /// Timeout for the first byte of a connection, including the TLS handshake if there is one.
     pub header_timeout: Duration,
-    /// Time without a complete request head, at the beginning and between requests.
+    /// Timeout for receiving a complete request head, on a new connection and between requests.
     pub idle_timeout: Duration,
-    /// Slowest reading of an answer, in bytes a second.
+    /// Minimum rate at which a client must read a response, in bytes per second.
     pub response_rate_min: u64,
-    /// Time that requests under way get once `stop` has resolved.
+    /// Time that in-flight requests have to finish after `stop` resolves.
     pub shutdown_timeout: Duration,
 }
 
 impl Options {
-    /// What the configuration says, as far as the process may open so many files.
+    /// Builds the options from `config`, capping the connections by the open file limit.
     pub fn of(config: &Config) -> Options {
         Options {
             security: Arc::default(),
@@ -61,8 +62,8 @@ impl Options {
     }
 }
 
-/// Serves until `stop` resolves, then takes no more connections and waits for the requests under way.
-/// Returns how many connections were cut because they did not finish in time.
+/// Serves until `stop` resolves, then stops accepting connections and waits for in-flight requests. Returns the number
+/// of connections still open at the shutdown timeout.
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -72,7 +73,7 @@ pub async fn serve(
     let places_max = options.connections_max.clamp(1, 1 << 20) as u32;
     let places = Places { free: Arc::new(Semaphore::new(places_max as usize)), crowded: Arc::default() };
     let mut builder = Builder::new();
-    // A client that has closed its half still gets its answer: see [`super::socket`].
+    // Half-close: a client that has shut down its write half still gets its response. See [`super::socket`].
     builder.timer(TokioTimer::new()).header_read_timeout(options.idle_timeout).half_close(true);
     let (stopping, stopped) = watch::channel(false);
     let mut stop = std::pin::pin!(stop);
@@ -85,13 +86,13 @@ pub async fn serve(
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of file descriptors, mostly. They come back when connections close.
+                // Usually the process is out of file descriptors. Back off until some connections close.
                 tracing::warn!(%error, "a connection could not be accepted");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
         };
-        // Answers are written in one piece; waiting for more only adds latency.
+        // Responses are written in one piece, so Nagle's algorithm would only add latency.
         let _ = stream.set_nodelay(true);
         let router = TowerToHyperService::new(router.clone());
         let (builder, options) = (builder.clone(), options.clone());
@@ -133,7 +134,7 @@ pub async fn serve(
                     connection.await
                 }
             };
-            // Errors are the peer's: resets, timeouts, nonsense instead of HTTP.
+            // These errors are caused by the client: resets, timeouts or malformed HTTP.
             if let Err(error) = ended {
                 tracing::debug!(%error, "a connection ended early");
             }
@@ -147,7 +148,8 @@ pub async fn serve(
     }
 }
 
-/// Waits for the first byte, and makes the TLS handshake if it begins one. [`super::access`] decides what a client without TLS gets.
+/// Waits for the first byte, and performs the TLS handshake if the client starts one. [`super::access`] decides whether
+/// plaintext requests are allowed.
 async fn open(
     stream: TcpStream,
     address: IpAddr,
@@ -165,10 +167,10 @@ async fn open(
     Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))
 }
 
-/// Places for connections.
+/// Connection slots.
 struct Places {
     free: Arc<Semaphore>,
-    /// Wakes the connection that has waited for this longest: it is to close.
+    /// Tells the oldest connection to close. `Notify` wakes waiters in FIFO order.
     crowded: Arc<Notify>,
 }
 
@@ -194,10 +196,10 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// More than the kernel holds between two processes.
+    /// Response size that exceeds the kernel's socket buffers.
     const BYTES: usize = 32 << 20;
 
-    /// A body, counted as long as it is in memory.
+    /// A body that decrements a counter when dropped.
     struct Large(Vec<u8>, Arc<AtomicUsize>);
 
     impl AsRef<[u8]> for Large {
@@ -219,7 +221,7 @@ mod tests {
         address
     }
 
-    /// A client that has sent a request and does not close.
+    /// Sends a request, waits for the response to start, and returns the open connection.
     async fn ask(address: std::net::SocketAddr) -> TcpStream {
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
@@ -266,7 +268,8 @@ mod tests {
         }
     }
 
-    /// How many requests are under way that end with their client, once the client has closed its half.
+    /// Returns the number of requests still running after the client half-closes. `is_needed` says whether the handler
+    /// holds a `Client::needed` guard.
     async fn left_after_the_client(is_needed: bool) -> usize {
         let count = Arc::new(AtomicUsize::new(0));
         let counted = count.clone();
@@ -294,7 +297,7 @@ mod tests {
         assert_eq!(left_after_the_client(false).await, 1);
     }
 
-    /// A client that gets a large answer, and how many such answers are in memory.
+    /// Requests a large response. Returns the connection and the count of such responses still in memory.
     async fn ask_for_large_answer() -> (TcpStream, Arc<AtomicUsize>) {
         let count = Arc::new(AtomicUsize::new(0));
         let counted = count.clone();

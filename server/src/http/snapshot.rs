@@ -1,4 +1,4 @@
-//! `POST /api/v1/admin/tsdb/snapshot`, as Prometheus has it: a copy of this node's data below `snapshots/` in its data directory.
+//! `POST /api/v1/admin/tsdb/snapshot`: as in Prometheus, copies this node's data to `snapshots/` in its data directory.
 
 use super::error::{ApiError, Kind};
 use super::operations::{answer, run_blocking};
@@ -12,10 +12,10 @@ use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
-/// The folder of snapshots in the data directory.
+/// Subdirectory of the data directory that holds snapshots.
 const FOLDER: &str = "snapshots";
 
-/// With `skip_head=true` only what is in blocks already.
+/// Takes a snapshot. With `skip_head=true` it contains only the data that is already in blocks.
 pub async fn snapshot(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     taken(&app, target::query(request.extensions(), request.uri()))
         .await
@@ -41,7 +41,7 @@ async fn taken(app: &App, query: &str) -> Result<Response, ApiError> {
     Ok(answer(&api::Snapshot { name, path: path.display().to_string(), blocks, bytes }))
 }
 
-/// The second it was taken in, and a few random digits.
+/// Returns a snapshot name: the current time to the second, plus a random suffix.
 fn name() -> String {
     let second = time::print_rfc3339(time::now());
     let second: String = second.chars().take(19).filter(|c| !matches!(c, '-' | ':')).collect();

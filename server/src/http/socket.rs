@@ -1,9 +1,11 @@
-//! A client's connection, as hyper sees it: with clients that stop reading, and clients that have gone.
+//! A TCP stream wrapper for hyper that detects slow readers and disconnected clients.
 //!
-//! An answer that the client does not read stays in memory. So a client that has let the connection fill up must go on reading at some rate, like one that sends a body.
+//! An unread response stays in memory. Once the socket buffer is full, the client must therefore keep reading at a
+//! minimum rate, just as it must when sending a body.
 //!
-//! A client may also close its own half behind a request and wait for the answer (`nc -N` does). From here that looks the same as a client that has
-//! gone. Most requests are finished either way; only an evaluation is given up, since nothing is left of it when no client waits.
+//! A client may shut down its write half after a request and wait for the response, as `nc -N` does. The server cannot
+//! tell this from a disconnect. Most requests are completed either way. Only queries are cancelled, because they are
+//! useless without a waiting client.
 
 use std::future::Future;
 use std::io;
@@ -16,22 +18,23 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-/// A client may be arbitrarily slow for this long.
+/// Grace period before the minimum read rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The client of a connection. Every request has it as an extension.
+/// Per-connection flag that says whether a client half-close aborts the current request. Added to every request as an
+/// extension.
 #[derive(Clone, Debug, Default)]
 pub struct Client(Arc<AtomicBool>);
 
 impl Client {
-    /// As long as the result exists, the request ends when the client closes its half of the connection.
+    /// Returns a guard. While it exists, the request is aborted if the client shuts down its write half.
     pub fn needed(&self) -> Needed {
         self.0.store(true, Ordering::Relaxed);
         Needed(self.clone())
     }
 }
 
-/// See [`Client::needed`].
+/// Guard returned by [`Client::needed`].
 #[derive(Debug)]
 pub struct Needed(Client);
 
@@ -41,16 +44,16 @@ impl Drop for Needed {
     }
 }
 
-/// An answer that the connection has not taken at once.
+/// Progress of a response whose write has blocked on a full socket buffer.
 #[derive(Debug)]
 struct Held {
     since: Instant,
-    /// Taken since then.
+    /// Bytes written since the first blocked write.
     bytes: u64,
     deadline: Pin<Box<Sleep>>,
 }
 
-/// A connection that fails when its client does not read.
+/// A TCP stream whose writes fail if the client reads too slowly.
 #[derive(Debug)]
 pub struct Socket {
     stream: TcpStream,
@@ -60,7 +63,7 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Of a client that has to read at least `rate_min` bytes a second, averaged over an answer after some grace.
+    /// Wraps `stream`. After a grace period, the client must read each response at `rate_min` bytes/s on average.
     pub fn new(stream: TcpStream, client: Client, rate_min: u64) -> Socket {
         Socket { stream, client, rate_min: rate_min.max(1), held: None }
     }
@@ -87,7 +90,8 @@ impl Socket {
     }
 }
 
-/// Whether these next bytes end the client's half: none, or the head of a TLS alert. TLS 1.3 hides the type of a record, but not that it has two bytes.
+/// Returns whether the peeked bytes show that the client is closing: EOF or the header of a TLS alert. TLS 1.3 hides
+/// the record type, so an alert is recognized by its record length, which corresponds to a two-byte payload.
 fn is_goodbye(next: &[u8]) -> bool {
     matches!(next, [] | [21, 3, 3, ..] | [23, 3, 3, 0, 19])
 }
@@ -121,7 +125,7 @@ impl AsyncWrite for Socket {
         self.stream.is_write_vectored()
     }
 
-    /// hyper calls this whenever it has nothing to write at the moment: when all of an answer is out, and while one is being made.
+    /// hyper calls this whenever it has nothing to write: after a response is sent, and while one is being computed.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.held = None;
@@ -150,7 +154,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_is_not_read_is_given_up_and_one_that_is_read_arrives() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        // More than the buffers of a connection hold.
+        // Larger than the socket buffers.
         let answer = vec![7; 32 << 20];
         for reads in [false, true] {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -1,4 +1,4 @@
-//! What the node says about itself.
+//! Node status endpoints, `/` and `/metrics`.
 
 use super::endpoint::Context;
 use super::error::ApiError;
@@ -18,10 +18,10 @@ use axum::response::{IntoResponse, Response};
 use cluster::safety;
 use std::sync::Arc;
 
-/// The Prometheus whose API and PromQL this is. Clients choose what they ask by it.
+/// The Prometheus version whose API and PromQL Sarsen implements. Clients use it to decide which features to use.
 pub const PROMETHEUS: &str = "3.14.0";
 
-/// A successful answer whose `data` is what `write` writes.
+/// Returns a success response. The `write` callback writes its `data` field.
 pub fn data(write: impl FnOnce(&mut Json)) -> Response {
     let body = json::success(&Notes::default(), |json| {
         write(json);
@@ -33,7 +33,7 @@ pub fn data(write: impl FnOnce(&mut Json)) -> Response {
     }
 }
 
-/// `/api/v1/status/buildinfo`. There must be no `features`: Grafana takes a server that has them for Mimir.
+/// `/api/v1/status/buildinfo`. Must not include `features`, or Grafana would detect the server as Mimir.
 pub async fn buildinfo() -> Response {
     data(|json| {
         json.raw("{\"version\":")
@@ -55,7 +55,7 @@ pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
     })
 }
 
-/// A setting of the namespace `default`; while the node starts, what its configuration says.
+/// Returns a setting of the `default` namespace, or the node's configured value while the node is starting.
 fn in_force(app: &App, setting: &str) -> String {
     match app.opened() {
         Some(db) => {
@@ -68,14 +68,14 @@ fn in_force(app: &App, setting: &str) -> String {
     }
 }
 
-/// `/api/v1/status/config`: the configuration in force, as a file that says the same.
+/// `/api/v1/status/config`: the current configuration as YAML.
 pub async fn config(State(app): State<Arc<App>>) -> Response {
     data(|json| {
         json.raw("{\"yaml\":").string(&app.config.to_yaml()).raw("}");
     })
 }
 
-/// `/api/v1/status/flags`: every setting by its key.
+/// `/api/v1/status/flags`: a map of all configuration keys to their values.
 pub async fn flags(State(app): State<Arc<App>>) -> Response {
     data(|json| {
         json.raw("{");
@@ -102,7 +102,7 @@ pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     })
 }
 
-/// The data of `/api/v1/status/tsdb`.
+/// Appends the `data` of `/api/v1/status/tsdb`.
 pub fn write_tsdb(json: &mut Json, engine: &storage::Engine, limit: usize) {
     let (stats, top) = (engine.stats(), engine.cardinality(limit));
     let (min, max) = stats.head_range.unwrap_or((i64::MAX, i64::MIN));
@@ -123,14 +123,14 @@ pub fn write_tsdb(json: &mut Json, engine: &storage::Engine, limit: usize) {
     json.raw("}");
 }
 
-/// `/api/v1/status/tsdb/blocks`: those of this node.
+/// `/api/v1/status/tsdb/blocks`: the blocks on this node.
 pub fn blocks(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
     let mut blocks = context.db.engine.blocks();
     blocks.sort_unstable_by_key(|block| (block.span.min, block.span.max, block.id));
     json::success(&Notes::default(), |json| {
         json.raw("{\"blocks\":").list(&blocks, |json, block| {
             let id = ulid(block.id);
-            // The end is no part of a block there, and levels begin at 1.
+            // In Prometheus, `maxTime` is exclusive and compaction levels start at 1.
             json.raw(&format!(
                 "{{\"ulid\":\"{id}\",\"minTime\":{},\"maxTime\":{},\"stats\":{{\"numSamples\":{},\"numFloatSamples\":{},\
                  \"numHistogramSamples\":{},\"numSeries\":{},\"numChunks\":{}}},\
@@ -150,13 +150,13 @@ pub fn blocks(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
     })
 }
 
-/// 26 letters and digits, five bits each.
+/// Formats `id` as a ULID: 26 base-32 characters.
 fn ulid(id: u128) -> String {
     const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     (0..26).rev().map(|place| char::from(DIGITS[(id >> (5 * place)) as usize % 32])).collect()
 }
 
-/// `/api/v1/status/walreplay`: how far the start is with the step that it is at, in bytes.
+/// `/api/v1/status/walreplay`: progress of the current startup step, in bytes.
 pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
     let (done, total, state) = match app.phase() {
         Phase::Starting { total_bytes: 0, .. } | Phase::Waiting { .. } => (0, 0, "waiting"),
@@ -168,9 +168,10 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
     })
 }
 
-/// `/api/v1/status/node`: Sarsen's own, for `sarsen status`.
+/// `/api/v1/status/node`: Sarsen's own node status, used by `sarsen status`.
 ///
-/// `brief=true` leaves out `storage`, which visits every series under the lock of its shard. The web page asks every second.
+/// `brief=true` omits `storage`, whose statistics visit every series under its shard's lock. This matters for the web
+/// UI, which polls every second.
 pub async fn node(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let is_brief = Params::new(uri.query().unwrap_or_default(), b"").flag("brief")?;
     let stats = app.opened().filter(|_| !is_brief).map(|db| db.engine.stats());
@@ -208,7 +209,7 @@ pub async fn node(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Api
     }))
 }
 
-/// The conditions that are so, as a list.
+/// Converts the active conditions to API types.
 pub fn list_conditions(conditions: &Conditions) -> Vec<api::Condition> {
     conditions
         .iter()
@@ -219,13 +220,13 @@ pub fn list_conditions(conditions: &Conditions) -> Vec<api::Condition> {
         .collect()
 }
 
-/// How far the start is; `None` in every other phase.
+/// Returns the startup progress, or `None` outside the `Starting` phase.
 pub fn start_progress(phase: &Phase) -> Option<api::StartProgress> {
     let Phase::Starting { step, done_bytes, total_bytes } = phase.clone() else { return None };
     Some(api::StartProgress { step, done_bytes, total_bytes })
 }
 
-/// `/`: the web page for a browser, and a summary in plain text for every other client.
+/// `/`: the web UI for browsers, and a plain-text summary for other clients.
 pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     let body = match page::is_accepted(&headers) {
         true => page::html(app.config.http_path_prefix.text()),
@@ -256,7 +257,7 @@ fn summary(app: &App) -> String {
     )
 }
 
-/// `/metrics`, in OpenMetrics for those who ask for it.
+/// `/metrics`: OpenMetrics if the client accepts it, and otherwise the classic text format.
 pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     let accepted =
         headers.get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();

@@ -1,8 +1,8 @@
-//! The targets of requests, as Go's HTTP server takes them.
+//! Rewrites request targets, so that the server accepts the same URLs as Go's HTTP server.
 //!
-//! Prometheus's server takes every byte in a URL but control characters, and URLs of a megabyte; dashboards send both. The library behind this
-//! server refuses bytes such as `"` and `<`, and whatever is longer than 64 KiB. So the first line of a request is rewritten before the library sees
-//! it: odd bytes are escaped, and a long query goes with the request as [`LongQuery`].
+//! Prometheus accepts any byte except control characters in a URL, and URLs of up to a megabyte. Dashboards rely on
+//! both. hyper rejects bytes such as `"` and `<`, and targets over 64 KiB. The request line is therefore rewritten
+//! before hyper sees it: such bytes are percent-encoded, and a long query string moves to a [`LongQuery`] extension.
 
 use axum::http::{Extensions, Uri};
 use parking_lot::Mutex;
@@ -13,17 +13,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// Longest first line. What is longer goes into a form.
+/// Maximum length of a request line. Longer parameters must be sent in a form body.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// Longest target that the library takes, escaped.
+/// Maximum length of a percent-encoded target that is passed to hyper unshortened.
 const TARGET_BYTES_MAX: usize = 60_000;
 
-/// A query that does not fit into the URL of a request; `None` if it was over [`LINE_BYTES_MAX`].
+/// A query string that is too long for hyper. Holds `None` if the request line exceeded [`LINE_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongQuery(pub Option<String>);
 
-/// The query of a request's URL.
+/// Returns a request's query string, from its [`LongQuery`] if it has one.
 pub fn query<'a>(extensions: &'a Extensions, uri: &'a Uri) -> &'a str {
     match extensions.get() {
         Some(LongQuery(Some(query))) => query,
@@ -31,53 +31,53 @@ pub fn query<'a>(extensions: &'a Extensions, uri: &'a Uri) -> &'a str {
     }
 }
 
-/// Whether a connection is at the beginning of a request, and what its first line had too much. Shared with the readers of the bodies.
+/// A connection's parsing state: whether a request line comes next, and any long query taken from the last one. Shared
+/// with the body reader, which reports the end of each request.
 #[derive(Clone, Debug, Default)]
 pub struct Place(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Behind its first line.
+    /// Whether the current request's first line has been read, so that further bytes pass through unchanged.
     within: bool,
     query: Option<LongQuery>,
 }
 
 impl Place {
-    /// The request has been read to its end.
+    /// Records that the current request has been read completely, so that a request line comes next.
     pub fn behind_request(&self) {
         self.0.lock().within = false;
     }
 
-    /// What goes with the request that has just been read.
+    /// Takes the long query of the request that was just read, if it had one.
     pub fn take_query(&self) -> Option<LongQuery> {
         self.0.lock().query.take()
     }
 }
 
-/// What comes over a connection, with requests that begin with a line that the library takes.
+/// A stream adapter that rewrites each request line into a form that hyper accepts.
 #[derive(Debug)]
 pub struct Targets<S> {
     stream: S,
     place: Place,
-    /// The beginning of a line.
+    /// The part of the request line received so far.
     line: Vec<u8>,
-    /// How much of a line that is too long was thrown away.
+    /// Number of bytes discarded from an overlong request line.
     dropped: usize,
-    /// What was read and is still to be handed on.
+    /// Processed bytes that hyper has not read yet.
     ready: io::Cursor<Vec<u8>>,
 }
 
 impl<S> Targets<S> {
-    /// Around a new connection.
     pub fn new(stream: S, place: Place) -> Targets<S> {
         Targets { stream, place, line: Vec::new(), dropped: 0, ready: io::Cursor::default() }
     }
 
-    /// Takes the next bytes of a request's beginning.
+    /// Buffers `bytes` until the request line is complete, and then rewrites it into `ready`. An empty slice means EOF.
     fn take(&mut self, mut bytes: &[u8]) {
         let is_end = bytes.is_empty();
         if self.line.is_empty() {
-            // Some senders end a body with a line of its own.
+            // Skip the extra line break that some clients send after a body.
             while let [b'\r' | b'\n', rest @ ..] = bytes {
                 bytes = rest;
             }
@@ -89,7 +89,7 @@ impl<S> Targets<S> {
             self.dropped += self.line.len() - LINE_BYTES_MAX;
             self.line.truncate(LINE_BYTES_MAX);
         }
-        // What is no request, and a connection that ends, is for the library to judge.
+        // Wait for the rest of the line. On EOF or input that is not HTTP, pass it on for hyper to handle.
         if end.is_none() && !is_end && may_be_request(&self.line) {
             return;
         }
@@ -102,14 +102,15 @@ impl<S> Targets<S> {
     }
 }
 
-/// Whether this begins like `GET /`, as far as it goes.
+/// Returns whether `line`, which may be incomplete, could be the start of a request line such as `GET /`.
 fn may_be_request(line: &[u8]) -> bool {
     let end = line.iter().position(|&b| b == b' ').unwrap_or(line.len());
     let is_method = end <= 16 && line[..end].iter().all(u8::is_ascii_uppercase);
     is_method && line.get(end + 1).is_none_or(|&b| b == b'/')
 }
 
-/// A first line such as `GET /api/v1/query?query=up HTTP/1.1`, and the query if it is too long for it.
+/// Rewrites a request line such as `GET /api/v1/query?query=up HTTP/1.1`. Also returns its query string if that had to
+/// be removed for length.
 fn rewritten(line: Vec<u8>, is_too_long: bool) -> (Vec<u8>, Option<LongQuery>) {
     let mut parts = line.splitn(3, |&b| b == b' ');
     let (Some(method), Some(target), protocol) = (parts.next(), parts.next(), parts.next()) else {
@@ -119,7 +120,7 @@ fn rewritten(line: Vec<u8>, is_too_long: bool) -> (Vec<u8>, Option<LongQuery>) {
     let is_odd = |&b: &u8| !(b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%[]".contains(&b));
     let odd = target.iter().filter(|byte| is_odd(byte)).count();
     let is_long = is_too_long || target.len() + 2 * odd > TARGET_BYTES_MAX;
-    // Go refuses control characters, and so does the library.
+    // Leave control characters for hyper to reject, as Go does.
     if !may_be_request(&line)
         || !protocol.starts_with(b"HTTP/1.")
         || target.iter().any(u8::is_ascii_control)
@@ -145,7 +146,7 @@ fn rewritten(line: Vec<u8>, is_too_long: bool) -> (Vec<u8>, Option<LongQuery>) {
     (new, query)
 }
 
-/// A path without doubled slashes, without one at its end, and without the prefix under which a proxy shows this node.
+/// Normalizes a path by removing repeated slashes, a trailing slash and the proxy's `prefix`.
 pub fn clean<'a>(path: &'a str, prefix: &str) -> Cow<'a, str> {
     let is_clean = !path.contains("//") && (path == "/" || !path.ends_with('/'));
     if is_clean && (prefix.is_empty() || !path.get(1..).is_some_and(|path| path.starts_with(prefix))) {
@@ -172,7 +173,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
                 buf.put_slice(&self.ready.get_ref()[read..read + count]);
                 self.ready.set_position((read + count) as u64);
                 if read + count == all {
-                    // Connections wait long between requests, and there are many.
+                    // Free the buffer, because there may be many idle connections.
                     self.ready = io::Cursor::default();
                 }
                 return Poll::Ready(Ok(()));

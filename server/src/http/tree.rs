@@ -1,10 +1,10 @@
-//! `parse_query`: the syntax tree of a query as Prometheus's web pages take it.
+//! Converts a query's syntax tree to the JSON of `parse_query`, which Prometheus's web UI uses.
 
 use query::ast::{At, Binary, Cardinality, Duration, Expr, Extension, Kind, VectorSelector};
 use query::{Argument, Function};
 use serde_json::{Value, json};
 
-/// An expression with all that is below it.
+/// Converts `expr` and its subexpressions to JSON.
 pub fn json(expr: &Expr) -> Value {
     match &expr.kind {
         Kind::Number(value, _) => json!({"type": "numberLiteral", "val": number(*value)}),
@@ -46,7 +46,7 @@ pub fn json(expr: &Expr) -> Value {
     }
 }
 
-/// Both objects as one.
+/// Merges the fields of `more` into `object`.
 fn with(mut object: Value, more: Value) -> Value {
     if let (Value::Object(object), Value::Object(more)) = (&mut object, more) {
         object.extend(more);
@@ -62,7 +62,7 @@ fn number(value: f64) -> String {
     }
 }
 
-/// What is computed from the query's step or range is not known here, and 0.
+/// Returns `duration` in milliseconds, or 0 for an expression that depends on the query's step or range.
 fn millis(duration: &Duration) -> i64 {
     match duration {
         Duration::Millis(millis) => *millis,
@@ -124,7 +124,7 @@ fn function(function: &Function) -> Value {
         Argument::Range => "matrix",
         Argument::String => "string",
     };
-    // How often the last argument may come more often than at least; -1 for any number of times.
+    // Number of optional arguments, or -1 for unlimited.
     let variadic = match function.arity() {
         (least, most) if least == most => 0,
         (_, usize::MAX) => -1,

@@ -1,7 +1,7 @@
-//! Writes: receive, decode, append, wait for the fsync, answer.
+//! The write path: receive, decode, append, wait for the fsync, respond.
 //!
-//! Decoding and appending run on the thread of the runtime that received the body: a request is well under a
-//! millisecond of work without a lock held for long, and a hand-over to another thread would cost as much as it saves.
+//! Decoding and appending run on the runtime thread that received the body. A request takes well under a millisecond
+//! and holds no lock for long, so handing it to another thread would cost as much as it saves.
 
 use super::Rejected;
 use super::body::{self, Bounds};
@@ -38,7 +38,7 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
     answer(Some(protocol), take(&app, request, None, decode).await)
 }
 
-/// What the sender is told.
+/// Converts the outcome of a write to a response.
 pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure>) -> Response {
     let (reply, rejected) = match outcome {
         Ok(stored) => (Reply::stored(protocol, &stored), None),
@@ -60,13 +60,13 @@ pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure
     response
 }
 
-/// Why a write did not come through.
+/// The reason why a write failed.
 pub(super) enum Failure {
-    /// The request is at fault.
+    /// The request is invalid.
     Refused(Refusal),
-    /// The node is at fault.
+    /// The database could not store the data.
     Sink(model::Error),
-    /// It was not received.
+    /// An error in the HTTP layer, such as a full gate or a body that could not be received.
     Api(ApiError),
 }
 
@@ -76,7 +76,8 @@ impl From<ApiError> for Failure {
     }
 }
 
-/// Receives a body, decodes it into a batch, and stores that. What came without a time has been `stamped` with that.
+/// Receives a body, decodes it into a batch and stores the batch. `stamped` is the timestamp that this node assigns to
+/// samples without one; the clock check ignores those samples.
 pub(super) async fn take(
     app: &Arc<App>,
     request: Request<Body>,
@@ -100,14 +101,14 @@ pub(super) async fn take(
     stored
 }
 
-/// The way into the database for the rows of one request.
+/// Writes one request's batches to the database at the requested consistency level.
 pub(super) struct Way<'a> {
     app: &'a Arc<App>,
     sink: Arc<dyn Sink>,
 }
 
 impl Way<'_> {
-    /// Unless the node takes no writes at the moment.
+    /// Creates the writer. Fails if the database is not open or series are being created too fast.
     pub fn open<'a>(app: &'a Arc<App>, request: &Parts) -> Result<Way<'a>, ApiError> {
         let db = app.database()?;
         app.check_creation()?;
@@ -116,7 +117,7 @@ impl Way<'_> {
         Ok(Way { app, sink: db.cluster.sink(consistency) })
     }
 
-    /// Decodes into a batch, stores that, and waits until it is durable.
+    /// Decodes into `batch`, stores it, and waits until it is durable.
     pub async fn store(
         &self,
         batch: &mut Arc<Batch>,
@@ -127,12 +128,12 @@ impl Way<'_> {
         let began = Instant::now();
         let turn = app.writes.enter(1).await?;
         let worked = catch_unwind(AssertUnwindSafe(|| {
-            // A batch that the storage still holds is left to it.
+            // If the sink still holds a reference to the batch, allocate a new one.
             if Arc::get_mut(batch).is_none() {
                 *batch = Arc::default();
             }
             let rows = Arc::get_mut(batch).expect("BUG: the batch is shared");
-            // Decompression overwrites the old bytes. If they were cleared, it would have to zero as many again.
+            // Keep `bytes`: decompression overwrites it, and would have to zero-fill it again if it were cleared.
             rows.clear_rows();
             let decoded = decode(rows, sink.key()).map_err(Failure::Refused)?;
             app.clock.compare(rows, stamped).map_err(Failure::Sink)?;
@@ -140,7 +141,7 @@ impl Way<'_> {
         }));
         drop(turn);
         let mut stored = worked.unwrap_or_else(|_| {
-            // The panic hook has logged where and why. Unknown is unknown: the sender may try again.
+            // The panic hook has already logged the details. The outcome is unknown, so let the sender retry.
             let text = "a bug stopped this write; the log of the node has the details";
             Err(Failure::Api(ApiError::new(Kind::Internal, text)))
         })?;
