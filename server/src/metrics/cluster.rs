@@ -1,4 +1,4 @@
-//! The node's part in its cluster, read at each scrape.
+//! Cluster metrics, read from the node's status on each scrape.
 
 use crate::app::Database;
 use crate::process;
@@ -16,7 +16,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// One family: its name, its help, and its values by label.
+/// A metric family with one value per label set.
 #[derive(Debug)]
 struct Family {
     name: &'static str,
@@ -25,15 +25,14 @@ struct Family {
     values: Vec<(Vec<(&'static str, String)>, f64)>,
 }
 
-/// All of them at one moment.
+/// A snapshot of all cluster metrics.
 #[derive(Debug)]
 pub struct Cluster(Vec<Family>);
 
-/// The states of nodes, from well to worst.
+/// Node states, from healthiest to worst.
 const STATES: [&str; 7] = ["up", "joining", "draining", "suspect", "down", "lost", "gone"];
 
 impl Cluster {
-    /// Reads them.
     pub fn read(db: &Database) -> Cluster {
         let status = db.cluster.status();
         let mut all = Cluster(Vec::new());
@@ -103,7 +102,8 @@ impl Cluster {
         );
     }
 
-    /// Heartbeats do not carry memory. The web page finds that of other nodes among their stored metrics, by the label `node`.
+    /// Adds memory and disk metrics. Heartbeats do not carry memory usage, so the web UI finds other nodes' usage in
+    /// their stored metrics, by the `node` label.
     fn machine(&mut self, status: &Status) {
         let me = status.view.me;
         let report = status.health.iter().find(|(node, _)| *node == me).map(|(_, seen)| seen.beat.report);

@@ -1,4 +1,4 @@
-//! The node's own metrics: counted as things happen, or read on request.
+//! The node's own metrics. Some are updated as events happen; the rest are read on each scrape.
 
 mod cluster;
 pub(crate) mod plain;
@@ -19,7 +19,7 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// Counters that requests touch.
+/// Metrics that are updated as events happen.
 pub struct Metrics {
     registry: Registry,
     requests: Family<Request, Counter>,
@@ -32,9 +32,9 @@ pub struct Metrics {
     exemplars_dropped: Counter,
     query_samples: Counter,
     query_queue_seconds: Counter<f64, AtomicU64>,
-    /// Panics that were caught in queries.
+    /// Number of panics caught in queries.
     pub query_panics: Counter,
-    /// Own metrics that could not be stored.
+    /// Number of self-scrapes that could not be stored.
     pub self_scrape_failures: Counter,
 }
 
@@ -66,7 +66,6 @@ struct Rejected {
 }
 
 impl Metrics {
-    /// All at zero.
     pub fn new() -> Metrics {
         fn seconds() -> Histogram {
             Histogram::new([
@@ -131,7 +130,7 @@ impl Metrics {
             "Times that the node's own metrics could not be stored",
             metrics.self_scrape_failures.clone(),
         );
-        // Every label value from the start, so that a rate over its first increment is not lost.
+        // Initialize every label value to zero, so that `rate` sees the first increment.
         for kind in ["float", "histogram"] {
             drop(metrics.samples.get_or_create(&Kind { r#type: kind }));
         }
@@ -143,18 +142,18 @@ impl Metrics {
         Metrics { registry, ..metrics }
     }
 
-    /// Counts one request.
+    /// Records a request's status and duration.
     pub fn request(&self, handler: &'static str, code: u16, took: Duration) {
         self.requests.get_or_create(&Request { handler, code }).inc();
         self.request_seconds.get_or_create(&Route { handler }).observe(took.as_secs_f64());
     }
 
-    /// Counts one request that was turned away as a whole.
+    /// Counts a request that was rejected as a whole.
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
         self.requests_rejected.get_or_create(&Turned { handler, reason }).inc();
     }
 
-    /// Counts what a write brought.
+    /// Counts the samples and exemplars that a write stored or rejected.
     pub fn stored(&self, stored: &Stored) {
         self.samples.get_or_create(&Kind { r#type: "float" }).inc_by(stored.written.samples);
         self.samples.get_or_create(&Kind { r#type: "histogram" }).inc_by(stored.written.histograms);
@@ -167,17 +166,17 @@ impl Metrics {
         }
     }
 
-    /// Counts one evaluated query.
+    /// Records a query's samples read and queue time.
     pub fn query(&self, samples_read: u64, queued: Duration) {
         self.query_samples.inc_by(samples_read);
         self.query_queue_seconds.inc_by(queued.as_secs_f64());
     }
 
-    /// Everything as OpenMetrics text.
+    /// Returns all metrics as OpenMetrics text.
     pub fn text(&self, app: &App) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("BUG: writing to memory failed");
-        // What is read only now stands in a registry of its own, made for this answer.
+        // Values that are read at scrape time go in a temporary registry.
         let mut now = Registry::default();
         now.register_collector(Box::new(Now::read(app)));
         if let Some(db) = app.opened() {
@@ -197,7 +196,7 @@ impl Default for Metrics {
     }
 }
 
-/// Values read at one moment.
+/// A snapshot of the metrics that are read at scrape time.
 #[derive(Debug)]
 struct Now {
     counters: Vec<(&'static str, &'static str, f64)>,
@@ -276,7 +275,7 @@ impl Now {
         }
     }
 
-    /// The `process_…` metrics that every Prometheus client library has.
+    /// Adds the standard `process_…` metrics of Prometheus client libraries.
     fn process(&mut self) {
         let Some(p) = crate::process::Usage::read() else { return };
         self.counter("process_cpu_seconds", "User and system CPU time", p.cpu_seconds);

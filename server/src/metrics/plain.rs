@@ -1,8 +1,9 @@
-//! OpenMetrics as the text format before it, version 0.0.4, which all scrapers read.
+//! Converts OpenMetrics to the classic text format (version 0.0.4), which every scraper can read.
 
 use std::fmt::Write;
 
-/// The same samples. A counter's family is named like its samples here, and units have no line.
+/// Converts OpenMetrics text. Samples are unchanged, counter and info families take the suffix of their samples, and
+/// `UNIT` and `EOF` lines are dropped.
 pub fn plain(open_metrics: &str) -> String {
     let mut out = String::with_capacity(open_metrics.len());
     let mut help = None;
