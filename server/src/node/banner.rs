@@ -1,4 +1,4 @@
-//! What a person at a terminal wants to know first.
+//! The startup banner, which shows the node's URLs and the first commands to try.
 
 use super::open::reached_at;
 use super::token::Token;
@@ -8,10 +8,10 @@ use cluster::view::View;
 use std::io::Write;
 use std::net::SocketAddr;
 
-/// Prints it on standard output.
+/// Prints the banner to standard output.
 pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) {
     let text = text(config, scheme, address, view, token);
-    // Standard output may be closed; that is no reason to stop.
+    // Ignore errors: a closed standard output must not stop the node.
     let _ = std::io::stdout().write_all(text.as_bytes()).and_then(|()| std::io::stdout().flush());
 }
 
@@ -48,7 +48,8 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     text
 }
 
-/// The same host with a port that the next node on it can have: ten further, so that cluster and HTTP ports do not meet.
+/// Suggests an address for another node on the same host. The port differs by ten, so that the new node's cluster and
+/// HTTP ports do not collide with this node's.
 fn other_port(address: &str) -> String {
     let Some((host, port)) = address.rsplit_once(':') else { return address.to_string() };
     let port: u16 = port.parse().unwrap_or(0);

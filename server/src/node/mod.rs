@@ -1,16 +1,17 @@
-//! One node: open the data, take part in the cluster, serve, maintain, stop.
+//! A node's lifecycle: open the database, join the cluster, serve, run maintenance and shut down.
 //!
 //! ```text
-//! threads   runtime   connections, decoding and appending of writes, other nodes, signals
-//!           blocking  evaluations and lookups, as many as the query gate lets in
-//!           commit    fsyncs what is waiting, all of it with one call
-//!           maintain  flushes, retention
-//!           compact   merges blocks, and gives way to everything else
-//!           scrub     reads every byte of every block once a period
+//! threads   runtime   connections, decoding and appending writes, peer traffic, signals
+//!           blocking  queries and lookups, limited by the query gate
+//!           commit    fsyncs all pending writes with one call
+//!           maintain  flushes and retention
+//!           compact   merges blocks, at low priority
+//!           scrub     verifies every block once per scrub period
 //! ```
 //!
-//! The listener is up before the data is, so that `/-/ready` can say how far opening is. Stopping goes the other way:
-//! not ready any more, no new connections, requests under way finish, other nodes are left, the log is committed and closed.
+//! The listener starts before the database opens, so that `/-/ready` can report progress. On shutdown the node reports
+//! that it is not ready, stops accepting connections, finishes in-flight requests, disconnects from its peers, and
+//! commits and closes the WAL.
 
 mod banner;
 mod open;
@@ -37,13 +38,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use workers::{MAINTENANCE_INTERVAL, Workers};
 
-/// Between two looks at how long writes take.
+/// Interval between write latency reports.
 const LATENCY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A sample that a query holds: timestamp and value.
+/// Memory per sample held by a query: a timestamp and a value.
 pub const SAMPLE_BYTES: u64 = 16;
 
-/// Runs a node until it is told to stop. Everything acknowledged is durable when this returns.
+/// Runs a node until it receives a stop signal or fails. All acknowledged writes are durable when this returns.
 pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let (listener, address) = listen(&config.http_listen).await?;
@@ -64,7 +65,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let Open { cluster, engine, token, http_address } = tokio::select! {
         opened = open(&app, address) => opened?,
         () = signals.next() => {
-            // Nothing has been acknowledged yet; what replay was reading is still on the disk.
+            // Exiting is safe: nothing has been acknowledged yet, and the WAL being replayed is still on disk.
             tracing::info!("stopped before the data was open");
             return Ok(());
         }
@@ -123,20 +124,20 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     });
     let closed = closing.await.context("closing the data was stopped by a bug")?.context("closing the data");
     match failure {
-        // Whatever does not close then may follow from it.
+        // Report the original failure, because an error while closing may only be a consequence of it.
         Some(stop) => Err(stop.into()),
         None => closed.inspect(|()| tracing::info!("stopped")),
     }
 }
 
-/// Writes what is in memory to blocks. A failure only makes the next start slower; it is logged and returned.
+/// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
 pub fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
     let error = engine.flush_all().err()?;
     tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
     Some(error)
 }
 
-/// Resolves when the channel says so.
+/// Resolves when `stopped` becomes true or its sender is dropped.
 async fn until(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
@@ -157,20 +158,20 @@ async fn listen(listen: &Listen) -> anyhow::Result<(TcpListener, SocketAddr)> {
     Ok((listener, address))
 }
 
-/// 128 random bits.
+/// Returns 128 random bits from the operating system.
 pub fn random() -> u128 {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("the operating system has no randomness");
     u128::from_le_bytes(bytes)
 }
 
-/// What the configuration means for queries.
+/// Builds the query engine's options from the configuration.
 pub fn query_options(config: &Config) -> query::Options {
     let limits = &config.limits;
     query::Options {
         samples_max: limits.query_samples_max.min(crate::app::memory_share(4) / SAMPLE_BYTES),
         series_max: usize::try_from(limits.query_series_max).unwrap_or(usize::MAX),
-        // Prometheus counts the steps between points, the engine the points.
+        // Prometheus limits the intervals between points, but the engine counts the points.
         steps_max: limits.query_steps_max.saturating_add(1),
         subquery_steps_max: limits.query_subquery_steps_max,
         threads: crate::app::cpus() as usize,
@@ -181,8 +182,8 @@ pub fn query_options(config: &Config) -> query::Options {
     }
 }
 
-/// Watches how fast series are created. A leaky bucket: bursts fill it, time empties it; while it is over the brim, writes
-/// are put off with 503. It looks every few seconds, so the burst is exceeded by what comes in between.
+/// Limits the series creation rate with a leaky bucket. While the bucket overflows, writes get 503. The level is only
+/// updated every few seconds, so the burst limit can be exceeded by the series created in between.
 async fn watch_creation(app: Arc<App>, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
     let (mut level, mut created, mut last) = (0.0, 0, Instant::now());
@@ -201,7 +202,7 @@ async fn watch_creation(app: Arc<App>, stopped: impl Future<Output = ()>) {
     }
 }
 
-/// Tells once a second how long writes take, so that copies yield to them.
+/// Reports write latency to the cluster node once a second, so that shard copying can back off.
 async fn watch_latency(app: Arc<App>, cluster: Arc<cluster::node::Node>, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
     let mut foreground = Foreground::default();
@@ -210,7 +211,7 @@ async fn watch_latency(app: Arc<App>, cluster: Arc<cluster::node::Node>, stopped
             () = tokio::time::sleep(LATENCY_INTERVAL) => {}
             () = &mut stopped => return,
         }
-        // Also those of others: this node may be where they come from.
+        // Count moves to other nodes too, because this node may be their source.
         let is_copying = cluster.view().placement.moving().next().is_some();
         if let Some((latency, usual)) = foreground.look(&app.latency, is_copying) {
             cluster.tell_latency(latency, usual).await;
@@ -218,7 +219,7 @@ async fn watch_latency(app: Arc<App>, cluster: Arc<cluster::node::Node>, stopped
     }
 }
 
-/// SIGTERM and SIGINT.
+/// Listeners for SIGTERM and SIGINT.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,

@@ -1,10 +1,10 @@
-//! From a folder to a node of a cluster with its data open.
+//! Node startup: from a data directory to a cluster member with an open database.
 //!
 //! ```text
-//! identity ─► token ─► boot: create, join or come back ─► engine ─► serve other nodes
+//! identity ─► token ─► boot: create, join or resume ─► engine ─► serve other nodes
 //! ```
 //!
-//! From the boot on the directory is locked.
+//! The data directory is locked from the boot step onwards.
 
 use super::random;
 use super::token::{self, Token};
@@ -22,25 +22,23 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a long opening is logged.
+/// Interval between progress log lines while the engine opens.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a node that has joined waits for its share of the shards, before it serves without.
+/// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that takes part in its cluster.
+/// A started node: a cluster member with an open engine.
 pub struct Open {
-    /// Its part in the cluster.
     pub cluster: Arc<cluster::node::Node>,
-    /// Its data.
     pub engine: Arc<storage::Engine>,
-    /// What other nodes need to know to talk to it.
+    /// The cluster's join token.
     pub token: Token,
-    /// `host:port` at which clients reach it.
+    /// The `host:port` at which clients reach this node.
     pub http_address: String,
 }
 
-/// Opens the data and takes part in the cluster. `address` is where the HTTP API listens.
+/// Creates, joins or resumes the cluster, and opens the engine. `address` is the HTTP API's listen address.
 pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let config = &app.config;
@@ -79,7 +77,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let namespace = boot.view().namespace();
     let opening = {
         let app = app.clone();
-        // With one copy of each shard no other node has what is here.
+        // With one node or a replication factor of 1, no other node has a copy of this data.
         let alone = boot.view().nodes.len() == 1 || boot.view().replication_factor == 1;
         tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &namespace, alone))
     };
@@ -95,8 +93,9 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     Ok(Open { cluster, engine, token, http_address })
 }
 
-/// Keeps a token that is not in the data directory yet. A node that has just joined or founded a cluster has the right one. A member that comes back may
-/// have been given a wrong one: it replaces the kept one only after another node has accepted it.
+/// Saves a new token in the data directory. A node that has just created or joined a cluster has the right token and
+/// saves it at once. A restarting member may have been given a wrong token, so it replaces the saved token only after
+/// a peer has accepted it.
 fn keep_token(
     dir: &Path,
     token: &Secret,
@@ -119,7 +118,8 @@ fn keep_token(
     Ok(())
 }
 
-/// Waits for this node's share of the shards, as long as it can still get one. A write that came before would settle that it has none. A standby node gets none.
+/// Waits until this node is assigned shards, the cluster has data, or the timeout expires. Serving earlier could let
+/// the cluster's first write fix a placement that excludes this node. A standby node gets no shards and does not wait.
 async fn await_share(app: &App, cluster: &cluster::node::Node) {
     if app.config.standby {
         return;
@@ -135,7 +135,7 @@ async fn await_share(app: &App, cluster: &cluster::node::Node) {
     }
 }
 
-/// What a node tells the leader of itself, once its data is open.
+/// Returns the callback that builds this node's report to the leader. Series and bytes are 0 until the engine is open.
 fn report(engine: Arc<OnceLock<Weak<storage::Engine>>>) -> Arc<dyn Fn() -> NodeReport + Send + Sync> {
     let before = Mutex::new((Instant::now(), 0.0));
     Arc::new(move || {
@@ -158,7 +158,7 @@ fn explained(error: cluster::node::Error) -> anyhow::Error {
     }
 }
 
-/// What the configuration means for this node's part in the cluster.
+/// Builds the cluster node's options from the configuration.
 fn cluster_options(
     app: &Arc<App>,
     address: SocketAddr,
@@ -216,7 +216,7 @@ fn is_unspecified(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 
-/// Where people reach the HTTP API: if it listens everywhere, on the host that other nodes use.
+/// Returns the HTTP address to advertise. A wildcard IP is replaced by `host`, the host that peers use.
 fn http_address(address: SocketAddr, host: &str) -> String {
     match address.ip().is_unspecified() {
         true => format!("{host}:{}", address.port()),
@@ -246,8 +246,8 @@ fn open_engine(
     Ok(storage::Engine::open(vfs, options, app.clock.clone(), &progress)?)
 }
 
-/// What the configuration means for the engine. What is kept for how long is the namespace's from the first moment: a copy that keeps less
-/// than others would drop, in silence, what it is sent.
+/// Builds the engine's options. Retention and durability come from the namespace from the start, because a replica with
+/// a shorter retention than its peers would silently drop samples sent to it.
 pub fn storage_options(
     config: &Config,
     namespace: &Namespace,
@@ -277,7 +277,7 @@ pub fn storage_options(
     Ok(options)
 }
 
-/// A retention as the engine takes it.
+/// Converts a retention to the engine's form, in which `None` means forever.
 pub fn retention_ms(retention: Retention) -> Option<i64> {
     match retention {
         Retention::Forever => None,
@@ -285,7 +285,7 @@ pub fn retention_ms(retention: Retention) -> Option<i64> {
     }
 }
 
-/// A durability as the engine takes it.
+/// Converts a durability setting to the engine's type.
 pub fn durability(durability: Durability) -> storage::Durability {
     match durability {
         Durability::Fsync => storage::Durability::Fsync,
@@ -293,7 +293,7 @@ pub fn durability(durability: Durability) -> storage::Durability {
     }
 }
 
-/// The address for other nodes that a person gives them.
+/// Returns the address that other nodes should use to reach this node.
 pub fn reached_at(listen: &Listen, advertise: &Auto<Listen>) -> String {
     match advertise {
         Auto::Set(advertise) => advertise.0.clone(),

@@ -1,7 +1,7 @@
-//! The settings of the namespace `default`, in force on this node.
+//! Applies the settings of the `default` namespace to this node.
 //!
-//! They are the cluster's, and every node follows them. What this node's configuration says of them counts only while it is alone in
-//! its cluster: then it tells the namespace. With more nodes there is one truth, and a configuration that says otherwise is warned of.
+//! Namespace settings are cluster-wide. In a single-node cluster, the node's configuration is copied to the namespace
+//! at startup. With more nodes the namespace is authoritative, and a conflicting configuration only logs a warning.
 
 use super::open;
 use crate::config::{Auto, Config, Durability};
@@ -13,10 +13,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the cluster's settings are looked at. A change is in force everywhere within this time and what Raft needs.
+/// Polling interval for namespace settings. A change reaches every node within this time plus Raft's replication delay.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The namespace as this node's configuration wants it, if that is another.
+/// Returns the namespace with this node's configured values applied, or `None` if that changes nothing.
 fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
     let mut wanted = *now;
     if let Auto::Set(retention) = config.retention {
@@ -28,7 +28,7 @@ fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
     (wanted != *now).then_some(wanted)
 }
 
-/// Brings the configuration and the namespace together, or says that they differ.
+/// Copies the configured values to the namespace on a single node. In a larger cluster, warns if they differ.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
     if config.retention_bytes.0 > 0 && view.nodes.len() > 1 {
@@ -63,7 +63,7 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
     }
 }
 
-/// Keeps the engine as the namespace says.
+/// Keeps the engine's retention and durability in sync with the namespace.
 pub struct Follower {
     cluster: Arc<Node>,
     engine: Arc<storage::Engine>,
@@ -72,7 +72,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// The engine is as the namespace says when this returns.
+    /// Creates a follower and applies the current settings to the engine.
     pub fn new(config: &Config, cluster: &Arc<Node>, engine: &Arc<storage::Engine>) -> Follower {
         let in_force = cluster.view().namespace();
         let retention_bytes = config.retention_bytes.0;
@@ -94,7 +94,7 @@ impl Follower {
         self.engine.keep_bytes((is_alone && self.retention_bytes > 0).then_some(self.retention_bytes));
     }
 
-    /// Follows until `stopped` resolves.
+    /// Applies changes to the settings until `stopped` resolves.
     pub async fn run(&mut self, stopped: impl Future<Output = ()>) {
         let mut stopped = std::pin::pin!(stopped);
         loop {

@@ -1,4 +1,4 @@
-//! The secret that the nodes of a cluster share: given, or kept in the data directory, or drawn for a new cluster.
+//! The cluster's shared join token: taken from the configuration or the data directory, or generated for a new cluster.
 //!
 //! ```text
 //! <data>/join-token    one line, readable by its owner only
@@ -11,41 +11,41 @@ use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Where a data directory keeps it.
+/// Returns the path of the token file in the data directory `dir`.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join("join-token")
 }
 
-/// A token and where it is from.
+/// A join token and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token {
-    /// The configuration gives it.
+    /// From the configuration.
     Given(Secret),
-    /// The data directory keeps it.
+    /// From the data directory.
     Kept(Secret),
-    /// It is new.
+    /// Newly generated.
     Drawn(Secret),
 }
 
 impl Token {
-    /// The token itself.
     pub fn secret(&self) -> &Secret {
         match self {
             Token::Given(secret) | Token::Kept(secret) | Token::Drawn(secret) => secret,
         }
     }
 
-    /// How to write it on the command line of another node. It is shown once, when the user cannot know it yet.
+    /// Returns the token as a shell argument for starting another node. Only a newly generated token is shown
+    /// literally, because the user cannot know it yet.
     pub fn argument(&self, dir: &Path) -> String {
         match self {
-            // The directory keeps a given one, too, and another terminal knows no variable of this one.
+            // A configured token is saved to the file too, and another shell would not have this one's variables.
             Token::Given(_) | Token::Kept(_) => format!("\"$(cat '{}')\"", path(dir).display()),
             Token::Drawn(secret) => secret.reveal().to_string(),
         }
     }
 }
 
-/// The token that this node is to use. `member`: whether the directory belongs to a cluster already.
+/// Chooses this node's token. `member` says whether the data directory already belongs to a cluster.
 pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyhow::Result<Token> {
     if let Auto::Set(token) = &config.join_token {
         return Ok(Token::Given(token.clone()));
@@ -61,7 +61,7 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("reading {}", path.display()))
         }
-        // A member had one; a wrong new one would only be refused by the others.
+        // Do not generate a token for a node that joins: the other nodes would reject it.
         Err(_) if !config.join.0.is_empty() && config.trusts_token() => bail!(
             "joining {} needs its token: give it with --join-token or SARSEN_JOIN_TOKEN; the first node printed it and keeps it \
              in its data directory as `join-token`",
@@ -77,18 +77,18 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
     }
 }
 
-/// Whether the data directory keeps this one.
+/// Returns whether the token file in `dir` contains `token`.
 pub fn is_kept(dir: &Path, token: &Secret) -> bool {
     fs::read_to_string(path(dir)).is_ok_and(|text| text.trim_end() == token.reveal())
 }
 
-/// Keeps it for the next start, and for the user to add nodes with.
+/// Saves the token for the next start, and for the user to add more nodes with.
 pub fn keep(dir: &Path, token: &Secret) -> anyhow::Result<()> {
     let path = path(dir);
     let write = || {
         let mut file =
             fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&path)?;
-        // One that was there may have had other rights.
+        // `mode` applies only on creation, and an existing file may have other permissions.
         file.set_permissions(fs::Permissions::from_mode(0o600))?;
         file.write_all(format!("{}\n", token.reveal()).as_bytes())?;
         file.sync_all()

@@ -1,6 +1,7 @@
-//! The engine's own threads: one fsyncs what is waiting, one flushes and lets go, one merges blocks, one reads everything now and then.
+//! The engine's background threads: WAL commit, maintenance (flushes and retention), compaction and scrubbing.
 //!
-//! None ends before the node does. A panic in the middle of a commit or a flush ends the process ([`storage::critical`]); after any other the work begins again.
+//! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
+//! any other panic, the work is retried.
 
 use crate::app::App;
 use crate::conditions::Condition;
@@ -9,26 +10,25 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// How often the background work looks for something to do.
+/// Interval between runs of each background task.
 pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After panics in a row the work pauses for up to so many times as long.
+/// Maximum factor by which the interval grows after consecutive panics.
 const PAUSES_MAX: u32 = 120;
 
-/// All of them.
+/// Handles to the background threads.
 pub struct Workers {
     commit: std::thread::JoinHandle<()>,
-    /// Maintenance, compaction and scrub, and what is dropped to end them.
+    /// The maintenance, compaction and scrub threads. Dropping a sender stops its thread.
     background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 3],
-    /// A merge that is under way ends at the next series.
+    /// Tells a running compaction to stop at the next series.
     is_ending: Arc<AtomicBool>,
 }
 
-/// How much compaction gives way to everything else that wants to run: it gets a tenth of a busy core.
+/// Nice value of the compaction thread, which gives it about a tenth of a contended core.
 const NICE: i32 = 10;
 
 impl Workers {
-    /// Starts them.
     pub fn start(app: &Arc<App>, engine: &Arc<storage::Engine>) -> Workers {
         let committing = engine.clone();
         let commit = spawn("commit", move || {
@@ -47,7 +47,7 @@ impl Workers {
         let (compacting, is_ending) = (engine.clone(), Arc::new(AtomicBool::new(false)));
         let ends = is_ending.clone();
         let compact = every(app, MAINTENANCE_INTERVAL, "compact", move || {
-            // Of this thread alone. Where it is not allowed, merging takes its equal share.
+            // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
             let _ = rustix::process::setpriority_process(None, NICE);
             let done = compacting.compact(&mut || !ends.load(Relaxed))?;
             if done != storage::Compacted::default() {
@@ -70,7 +70,7 @@ impl Workers {
         Workers { commit, background: [maintain, compact, scrub], is_ending }
     }
 
-    /// Commits and closes the log once maintenance has ended.
+    /// Stops the background threads, and then commits and closes the WAL.
     pub fn stop(self, engine: &storage::Engine) -> storage::Result<()> {
         self.is_ending.store(true, Relaxed);
         for (thread, keep) in self.background {
@@ -83,7 +83,8 @@ impl Workers {
     }
 }
 
-/// A thread that works again and again until the sender is dropped. The same failure again and again is logged once.
+/// Spawns a thread that runs `work` every `interval` until the returned sender is dropped. Consecutive identical errors
+/// are logged only once.
 fn every(
     app: &Arc<App>,
     interval: Duration,
@@ -102,7 +103,7 @@ fn every(
                     seconds,
                     "a bug stopped background work; it begins again after a pause"
                 );
-                // Until the node starts anew: a bug that has passed is still one to report.
+                // The condition stays until restart, because even a transient bug should be reported.
                 let sentence = format!(
                     "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
                 );
