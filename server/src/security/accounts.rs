@@ -1,4 +1,4 @@
-//! Users, tokens and client certificates, and the roles of each.
+//! Roles, and verification of passwords and tokens.
 
 use anyhow::{Result, ensure};
 use base64::Engine;
@@ -8,23 +8,22 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 
-/// What a client may do.
+/// A permission that a client can hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Query, and look at the status.
+    /// May run queries and read the status.
     Read,
-    /// Send samples.
+    /// May write samples.
     Write,
-    /// Everything.
+    /// May do everything.
     Admin,
 }
 
 impl Role {
-    /// All of them.
     pub const ALL: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
 
-    /// As it is written.
+    /// Returns the role's name in configuration files and messages.
     pub fn word(self) -> &'static str {
         match self {
             Role::Read => "read",
@@ -40,7 +39,7 @@ impl Role {
 pub struct Roles(u8);
 
 impl Roles {
-    /// Whether they allow what needs this role.
+    /// Returns whether the set contains `role` or `admin`.
     pub fn allow(self, role: Role) -> bool {
         self.0 & (Roles::from(role) | Role::Admin.into()).0 != 0
     }
@@ -66,17 +65,17 @@ impl BitOr for Roles {
     }
 }
 
-/// The SHA-256 of a secret. Comparing these tells nothing of the secret by its time.
+/// SHA-256 hash of a secret. Comparing hashes does not leak the secret through timing.
 pub(super) type Fingerprint = [u8; 32];
 
 pub(super) fn fingerprint(secret: &[u8]) -> Fingerprint {
     digest(&SHA256, secret).as_ref().try_into().expect("BUG: SHA-256 has 32 bytes")
 }
 
-/// What can stand in an `Authorization` header.
+/// The users and tokens that an `Authorization` header can identify.
 #[derive(Default)]
 pub(super) struct Accounts {
-    /// By name: the bcrypt hash of the password.
+    /// The bcrypt password hash and roles of each user, by name.
     users: BTreeMap<String, (String, Roles)>,
     tokens: BTreeMap<Fingerprint, Roles>,
 }
@@ -102,7 +101,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// The roles of an `Authorization` header, if it is right. With a password this takes as long as bcrypt does.
+    /// Returns the roles for a valid `Authorization` header. Checking a password runs bcrypt, which is slow.
     pub fn verify(&self, header: &[u8]) -> Option<Roles> {
         let (scheme, value) = str::from_utf8(header).ok()?.split_once(' ')?;
         let token = |token: &[u8]| self.tokens.get(&fingerprint(token)).copied();
@@ -113,10 +112,10 @@ impl Accounts {
             BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
         let colon = pair.iter().position(|byte| *byte == b':')?;
         let (name, password) = (str::from_utf8(&pair[..colon]).ok()?, &pair[colon + 1..]);
-        // A browser can send a token only as a password.
+        // Try the password as a token first, because a browser can only send a token that way.
         token(password).or_else(|| {
             let user = self.users.get(name);
-            // An unknown name takes as long as a known one.
+            // Run bcrypt for unknown users too, so that timing does not reveal which names exist.
             let (hash, _) = user.or(self.users.values().next())?;
             let is_right = bcrypt::verify(password, hash).unwrap_or(false);
             user.filter(|_| is_right).map(|(_, roles)| *roles)

@@ -1,4 +1,4 @@
-//! Reads certificates, keys and secrets, and keeps a digest of them to notice a change by.
+//! Reads certificates, keys and secrets, and hashes their contents to detect changes.
 
 use crate::config;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -10,19 +10,19 @@ use rustls::sign::CertifiedKey;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The end of a certificate is a condition this long before it, but only in the last quarter of its life: short ones are renewed at a third.
+/// Time before a certificate's expiry at which the warning starts. It is capped at a quarter of the certificate's
+/// lifetime, because short-lived certificates are renewed with a third remaining.
 const WARNING_S: i64 = 14 * 86_400;
 
-/// Text in PEM.
+/// PEM text and its source.
 pub struct Pem {
-    /// The file or the key that it is from, for messages.
+    /// The file or configuration key that the text came from, for error messages.
     pub origin: String,
-    /// The text.
     pub text: String,
 }
 
 impl Pem {
-    /// Its certificates, at least one.
+    /// Parses the certificates. Fails if there are none.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.text.as_bytes()).collect();
         let all = all.with_context(|| format!("{} is damaged", self.origin))?;
@@ -34,7 +34,7 @@ impl Pem {
         Ok(all)
     }
 
-    /// Its certificates as authorities.
+    /// Parses the certificates as trusted CAs.
     pub fn roots(&self) -> Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
@@ -44,17 +44,17 @@ impl Pem {
     }
 }
 
-/// When a certificate ends.
+/// A certificate's expiry, ordered by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Expiry {
-    /// Seconds since the epoch.
+    /// Expiry time, in Unix seconds.
     pub at_s: i64,
     life_s: i64,
     origin: String,
 }
 
 impl Expiry {
-    /// A sentence, if it is time to renew the certificate.
+    /// Returns a warning if the certificate expires soon or has expired.
     pub fn warning(&self, now_s: i64) -> Option<String> {
         let at = jiff::Timestamp::from_second(self.at_s).ok()?;
         let verb = if now_s > self.at_s { "expired" } else { "expires" };
@@ -64,7 +64,7 @@ impl Expiry {
     }
 }
 
-/// One reading of several files.
+/// Reads files, and accumulates a digest of their contents and the expiry times of their certificates.
 pub struct Files {
     digest: digest::Context,
     expiries: Vec<Expiry>,
@@ -77,7 +77,7 @@ impl Default for Files {
 }
 
 impl Files {
-    /// The text of a file.
+    /// Reads a text file and adds its path and content to the digest.
     pub fn text(&mut self, path: &Path) -> Result<String> {
         let text = config::read(path)?;
         self.digest.update(path.as_os_str().as_encoded_bytes());
@@ -85,12 +85,11 @@ impl Files {
         Ok(text)
     }
 
-    /// A file in PEM.
     pub fn pem(&mut self, path: &Path) -> Result<Pem> {
         Ok(Pem { origin: path.display().to_string(), text: self.text(path)? })
     }
 
-    /// A chain and its key, which must belong together.
+    /// Loads a certificate chain and its private key, checks that they match, and records the expiry.
     pub fn certified_key(&mut self, chain: &Pem, key: &Pem) -> Result<Arc<CertifiedKey>> {
         let certificates = chain.certificates()?;
         let (_, leaf) = x509_parser::parse_x509_certificate(&certificates[0])
@@ -107,7 +106,7 @@ impl Files {
         })
     }
 
-    /// The digest of all that was read, and the certificate that ends first.
+    /// Returns the digest of all files read, and the earliest certificate expiry.
     pub(super) fn finish(self) -> (Vec<u8>, Option<Expiry>) {
         (self.digest.finish().as_ref().to_vec(), self.expiries.into_iter().min())
     }

@@ -1,4 +1,4 @@
-//! `tls_server_config` of the web configuration, with the keys and values that Prometheus has.
+//! The `tls_server_config` section of the web configuration, with the same keys and values as in Prometheus.
 
 use super::files::{Files, Pem};
 use crate::config;
@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 use x509_parser::extensions::GeneralName;
 
-/// As it is written. An empty text is as good as none.
+/// The section as deserialized from YAML. An empty string means unset.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Section {
@@ -59,27 +59,25 @@ enum Version {
     Tls13,
 }
 
-/// TLS of the HTTP port.
+/// TLS settings of the HTTP port.
 pub struct Https {
-    /// For handshakes.
     pub config: Arc<ServerConfig>,
     client_auth: ClientAuth,
     allowed_names: Vec<String>,
 }
 
-/// What a connection says of its client. Every request has it as an extension.
+/// Connection-level information about a client. Added to every request as an extension.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Where it comes from.
     pub address: IpAddr,
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub is_encrypted: bool,
-    /// The alternative names in its certificate, if that was verified.
+    /// Subject alternative names of the client's certificate, if it was verified.
     pub names: Option<Arc<[String]>>,
 }
 
 impl Section {
-    /// `None`: the section asks for no TLS. Paths are relative to `dir`.
+    /// Builds the TLS settings, or returns `None` if the section does not enable TLS. Paths are relative to `dir`.
     pub(super) fn build(self, dir: &Path, files: &mut Files) -> Result<Option<Https>> {
         let mut pem = |key: &str, text: &str, path: &str| match (text, path) {
             ("", "") => Ok(None),
@@ -116,7 +114,7 @@ impl Section {
         Ok(Some(https))
     }
 
-    /// Ciphers and curves that are listed and not implemented are left out. As in Go, those of TLS 1.3 cannot be chosen.
+    /// Builds the crypto provider, ignoring unsupported ciphers and curves. As in Go, TLS 1.3 ciphers are always on.
     fn provider(&self) -> Result<CryptoProvider> {
         let mut provider = rustls::crypto::ring::default_provider();
         if !self.cipher_suites.is_empty() {
@@ -172,12 +170,12 @@ impl Https {
         )
     }
 
-    /// Whether only clients with a verified certificate are served.
+    /// Returns whether clients must present a verified certificate.
     pub(super) fn requires_certificate(&self) -> bool {
         self.client_auth == ClientAuth::RequireAndVerifyClientCert || !self.allowed_names.is_empty()
     }
 
-    /// Whether a client has the certificate that is asked for now. Its connection may be older than that rule.
+    /// Returns whether `caller` meets the current client certificate rules, which may be newer than its connection.
     pub(super) fn allows(&self, caller: &Caller) -> bool {
         match &caller.names {
             None => !self.requires_certificate(),
@@ -187,7 +185,7 @@ impl Https {
         }
     }
 
-    /// [`Caller::names`] of a connection that was made with this configuration.
+    /// Returns [`Caller::names`] for a connection that was established with this configuration.
     pub fn verified_names(&self, connection: &ServerConnection) -> Option<Arc<[String]>> {
         let leaf = connection.peer_certificates().filter(|_| self.verifies_clients())?.first()?;
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;

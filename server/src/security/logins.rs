@@ -1,7 +1,8 @@
-//! Verifies credentials once, and slows down guessing.
+//! Caches credential checks and throttles password guessing.
 //!
-//! Credentials that are new from an address take turns, and a wrong one pauses the next, right or wrong: a quick answer to the right guess would
-//! make the pause useless. Credentials that the address has sent before need no turn, so a guesser holds up no working client beside it.
+//! Uncached credentials from one address are verified one at a time. A failure delays the next attempt even if that
+//! attempt is correct, because a fast response to a correct guess would defeat the delay. Cached credentials skip the
+//! queue, so an attacker does not slow down a legitimate client at the same address.
 
 use super::accounts::{Accounts, Fingerprint, Roles, fingerprint};
 use quick_cache::sync::Cache;
@@ -12,31 +13,31 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// After wrong credentials.
+/// Delay after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The longest wait for a turn.
+/// Maximum time to wait in a verification queue.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Addresses share so many queues.
+/// Number of verification queues. Addresses are hashed onto them.
 const QUEUES: usize = 256;
-/// Pairs of address and credentials whose outcome is kept.
+/// Maximum number of cached results, each keyed by address and credentials.
 const KNOWN_MAX: usize = 16_384;
 
-/// Why credentials were not accepted.
+/// The reason why credentials were rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     Wrong,
-    /// They got no turn, and were not looked at.
+    /// The credentials were not checked, because the wait in the queue timed out.
     Crowded,
 }
 
-/// Accounts, and what was tried on them. Changed accounts get a new one.
+/// Accounts with their result cache and throttling state. Rebuilt whenever the accounts change.
 pub(super) struct Logins {
     accounts: Arc<Accounts>,
     known: Cache<(IpAddr, Fingerprint), Option<Roles>>,
-    /// When the next turn of each queue may begin.
+    /// Earliest time of the next attempt in each queue.
     queues: Vec<Mutex<Instant>>,
     spread: RandomState,
-    /// bcrypt gets one core.
+    /// Limits bcrypt to one core.
     core: Arc<Semaphore>,
 }
 
@@ -52,7 +53,7 @@ impl Logins {
         }
     }
 
-    /// The roles of an `Authorization` header.
+    /// Returns the roles granted by an `Authorization` header sent from the address `from`.
     pub async fn check(&self, from: IpAddr, header: &[u8]) -> Result<Roles, Failure> {
         let key = (network(from), fingerprint(header));
         let roles = match self.known.get(&key) {
@@ -73,7 +74,7 @@ impl Logins {
         }
         sleep_until(*next).await;
         let core = self.core.clone().acquire_owned().await.expect("BUG: never closed");
-        // Before the outcome is known: a client that hangs up pauses the queue, too.
+        // Set the delay before verifying, so that a client cannot avoid it by disconnecting.
         *next = Instant::now() + PAUSE;
         let (accounts, header) = (self.accounts.clone(), header.to_vec());
         let verifying = tokio::task::spawn_blocking(move || {
@@ -90,7 +91,7 @@ impl Logins {
     }
 }
 
-/// One machine can have a whole /64 of IPv6.
+/// Returns the address to throttle by. IPv6 addresses are reduced to their /64, because one machine can own all of it.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -1,6 +1,6 @@
-//! Certificates and credentials of a node: read from files, and read again when these change.
+//! Loads a node's certificates and credentials from files, and reloads them when the files change.
 //!
-//! Files with a mistake never replace those in force. `docs/security.md` says what is protected by what.
+//! Invalid files never replace the active credentials. `docs/security.md` describes the security model.
 
 pub mod accounts;
 pub mod files;
@@ -21,21 +21,21 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use web::Web;
 
-/// Between two looks at the files.
+/// Polling interval for the files.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What the files say.
+/// Certificates and credentials parsed from the files.
 #[derive(Default)]
 pub struct Loaded {
     web: Arc<Web>,
     provided: Provided,
     expiry: Option<Expiry>,
-    /// Of all that was read.
+    /// Digest of all files read, to detect changes.
     digest: Vec<u8>,
 }
 
 impl Loaded {
-    /// Reads the files that the configuration names.
+    /// Reads the files named in the configuration.
     pub fn read(config: &Config) -> anyhow::Result<Loaded> {
         let mut files = Files::default();
         let web = config.web_config_file.0.as_ref().map(|path| Web::read(path, &mut files)).transpose()?;
@@ -45,33 +45,33 @@ impl Loaded {
     }
 }
 
-/// The certificates and credentials in force.
+/// The active certificates and credentials.
 #[derive(Default)]
 pub struct Security {
     loaded: RwLock<Loaded>,
     peers: OnceLock<Option<Arc<Tls>>>,
-    /// Why the files are not in force as they are now.
+    /// The error that keeps the current files from being applied, if any.
     mistake: Mutex<Option<String>>,
 }
 
 impl Security {
-    /// The rules of the HTTP port.
+    /// Returns the TLS and access rules of the HTTP port.
     pub fn web(&self) -> Arc<Web> {
         self.loaded.read().web.clone()
     }
 
-    /// The certificate from a file that ends first.
+    /// Returns the earliest expiry among the certificates loaded from files.
     pub fn expiry(&self) -> Option<Expiry> {
         self.loaded.read().expiry.clone()
     }
 
-    /// TLS between nodes, which follows the files from now on.
+    /// Returns the TLS state for peer connections, created on first use. [`Security::apply`] keeps it up to date.
     pub fn between_nodes(&self, config: &Config, token: &Secret, clock: &model::Clock) -> Option<Arc<Tls>> {
         let loaded = self.loaded.read();
         self.peers.get_or_init(|| peers::tls(config, token, clock, loaded.provided.clone())).clone()
     }
 
-    /// Puts files in force, for later connections and requests.
+    /// Activates `next` for subsequent connections and requests.
     pub fn apply(&self, next: Loaded) {
         let mut loaded = self.loaded.write();
         if let Some(Some(tls)) = self.peers.get() {
@@ -80,7 +80,8 @@ impl Security {
         *loaded = next;
     }
 
-    /// Puts changed files in force once two looks have found the same: a file that is being written may lack its users or their roles.
+    /// Applies changed files once two consecutive polls read the same content, because a partly written file may lack
+    /// users or roles. Refuses a change that would turn off TLS, authentication or user roles.
     fn follow(&self, config: &Config, last_look: &mut Vec<u8>) -> anyhow::Result<()> {
         let next = Loaded::read(config)?;
         let is_settled = std::mem::replace(last_look, next.digest.clone()) == next.digest;
@@ -96,7 +97,7 @@ impl Security {
     }
 }
 
-/// Follows the files, and logs each condition of this module when it begins.
+/// Polls the files for changes, and logs each security condition when it appears or its message changes.
 pub async fn watch(app: Arc<App>) {
     let config = &app.config;
     let has_files = config.web_config_file.0.is_some() || config.cluster_tls_ca_file.0.is_some();
@@ -120,7 +121,7 @@ pub async fn watch(app: Arc<App>) {
     }
 }
 
-/// What is unprotected, or soon will not work.
+/// Returns the active security conditions: missing protection, expiring certificates and invalid files.
 pub fn conditions(app: &App) -> Conditions {
     let (config, security) = (&app.config, &app.security);
     let is_open = !config.http_listen.is_loopback() && security.web().is_open();

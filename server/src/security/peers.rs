@@ -1,4 +1,4 @@
-//! What the settings `cluster_tls*` mean for the connections between nodes.
+//! Builds the TLS configuration for peer connections from the `cluster_tls*` settings.
 
 use super::files::Files;
 use crate::config::{ClusterTls, Config, Secret};
@@ -7,10 +7,10 @@ use cluster::transport::Token;
 use cluster::transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
 use std::sync::Arc;
 
-/// A shorter token may be found by trying, with nothing but a certificate of its cluster.
+/// Minimum safe token length. A shorter token could be brute-forced from just one of the cluster's certificates.
 const TOKEN_BYTES_SAFE: usize = 16;
 
-/// The certificates that the user provides.
+/// Loads the user-provided certificates and checks that the related settings are consistent.
 pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
     let own = match (&config.cluster_tls_cert_file.0, &config.cluster_tls_key_file.0) {
         (Some(chain), Some(key)) => {
@@ -37,7 +37,7 @@ pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
     Ok(Provided { own, trust, is_exclusive: !config.trusts_token() })
 }
 
-/// `None`: it is turned off.
+/// Builds the TLS state for peer connections. Returns `None` if TLS between nodes is off.
 pub fn tls(config: &Config, token: &Secret, clock: &model::Clock, provided: Provided) -> Option<Arc<Tls>> {
     let fallback = match config.cluster_tls {
         ClusterTls::Off => return None,

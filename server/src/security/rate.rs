@@ -1,4 +1,4 @@
-//! `rate_limit` of the web configuration.
+//! The `rate_limit` section of the web configuration.
 
 use crate::config::Setting;
 use anyhow::{Context, Result};
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// As it is written.
+/// The section as deserialized from YAML.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Section {
@@ -16,11 +16,11 @@ pub(super) struct Section {
     burst: u32,
 }
 
-/// One request an interval, of all clients together, after a burst.
+/// A token bucket shared by all clients. It holds `burst` requests and refills by one per `interval`.
 pub(super) struct Rate {
     interval: Duration,
     burst: u32,
-    /// When the whole burst is there again.
+    /// Time at which the bucket will be full again.
     full_at: Mutex<Instant>,
 }
 
@@ -33,7 +33,7 @@ impl Section {
 }
 
 impl Rate {
-    /// Counts a request, unless it is one too many.
+    /// Takes one token. Returns false if the bucket is empty.
     pub fn admits(&self) -> bool {
         let (mut full_at, now) = (self.full_at.lock(), Instant::now());
         let next = now.max(*full_at) + self.interval;

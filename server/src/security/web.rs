@@ -1,4 +1,4 @@
-//! The web configuration: Prometheus's `web.config.file`, with more keys for tokens and roles.
+//! The web configuration: Prometheus's `web.config.file`, extended with tokens and roles.
 
 use super::accounts::{Accounts, Role, Roles};
 use super::files::Files;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// As it is written.
+/// The file as deserialized from YAML.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
@@ -21,7 +21,7 @@ struct File {
     #[serde(deserialize_with = "config::or_default")]
     basic_auth_users: BTreeMap<String, String>,
     rate_limit: Option<rate::Section>,
-    // Prometheus does not have the following.
+    // The remaining keys are Sarsen extensions.
     user_roles: Option<BTreeMap<String, Roles>>,
     #[serde(deserialize_with = "config::or_default")]
     bearer_tokens: BTreeMap<String, TokenSection>,
@@ -35,7 +35,7 @@ struct File {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct HttpSection {
-    /// The port speaks HTTP/1.1 either way.
+    /// Accepted for compatibility and ignored. The server speaks only HTTP/1.1.
     #[serde(rename = "http2")]
     _http2: bool,
     #[serde(deserialize_with = "config::or_default")]
@@ -50,18 +50,18 @@ struct TokenSection {
     roles: Roles,
 }
 
-/// The rules of the HTTP port. The default has none.
+/// TLS and access rules of the HTTP port. The default allows everything.
 #[derive(Default)]
 pub struct Web {
-    /// `None`: no TLS.
+    /// `None` if TLS is disabled.
     pub https: Option<Https>,
-    /// Added to every answer.
+    /// Headers added to every response.
     pub headers: HeaderMap,
     allows_plain: bool,
-    /// Whether there are users without `user_roles`.
+    /// Whether there are users but no `user_roles`, which makes every user an admin.
     has_only_admins: bool,
     rate: Option<Rate>,
-    /// `None`: every client may do everything.
+    /// `None` if authentication is disabled, so that every client has all roles.
     authentication: Option<Authentication>,
 }
 
@@ -71,45 +71,45 @@ struct Authentication {
     logins: Logins,
 }
 
-/// Why a request is not served.
+/// The reason why a request was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
-    /// It came without TLS.
+    /// The request did not use TLS.
     Plain,
-    /// The client's certificate is missing, or not on the list.
+    /// The client certificate is missing or not on the allow list.
     Certificate,
-    /// It has no credentials.
+    /// The request has no credentials.
     Anonymous,
-    /// Its credentials are wrong.
+    /// The credentials are invalid.
     Wrong,
-    /// Its credentials lack the role.
+    /// The credentials lack the required role.
     Role,
-    /// Too many wrong credentials came from its address.
+    /// Too many failed logins came from the client's address.
     Crowded,
-    /// It is over `rate_limit`.
+    /// The request exceeds `rate_limit`.
     Rate,
 }
 
 impl Web {
-    /// Reads the file and those that it names.
+    /// Reads the web configuration and the files that it refers to.
     pub fn read(path: &Path, files: &mut Files) -> Result<Web> {
         let name = path.display().to_string();
         let file: Option<File> = config::parse(&name, &files.text(path)?)?;
         file.unwrap_or_default().build(path.parent().unwrap_or(path), files).context(name)
     }
 
-    /// `http` or `https`.
+    /// Returns `http` or `https`.
     pub fn scheme(&self) -> &'static str {
         if self.https.is_some() { "https" } else { "http" }
     }
 
-    /// Whether a client may do everything without any credentials.
+    /// Returns whether a client without credentials has full access.
     pub fn is_open(&self) -> bool {
         !self.https.as_ref().is_some_and(Https::requires_certificate)
             && self.authentication.as_ref().is_none_or(|rules| rules.anonymous.allow(Role::Admin))
     }
 
-    /// Whether TLS, authentication or the roles of users end when these rules replace those `before`.
+    /// Returns whether replacing `before` with these rules would disable TLS, authentication or user roles.
     pub(super) fn turns_off(&self, before: &Web) -> bool {
         self.https.is_none() && before.https.is_some()
             || self.is_open() && !before.is_open()
@@ -117,7 +117,7 @@ impl Web {
                 && (self.authentication.is_none() || self.has_only_admins && !before.has_only_admins)
     }
 
-    /// Whether a request that needs `role` is served.
+    /// Checks TLS, the credentials and the rate limit for a request that requires `role`.
     pub async fn admit(
         &self,
         caller: &Caller,
@@ -190,7 +190,7 @@ impl File {
     fn accounts(&self, dir: &Path, files: &mut Files) -> Result<Accounts> {
         let mut accounts = Accounts::default();
         for (name, hash) in &self.basic_auth_users {
-            // A file of Prometheus has no roles: its users may do everything.
+            // A plain Prometheus file assigns no roles, so every user is an admin.
             let roles =
                 self.user_roles.as_ref().map_or(Some(Role::Admin.into()), |all| all.get(name).copied());
             let roles = roles.with_context(|| {
@@ -225,7 +225,7 @@ impl File {
     }
 }
 
-/// Sorted. Kubernetes keeps the versions of a Secret in hidden entries beside its keys.
+/// Returns the sorted names in `folder`, skipping hidden entries, where Kubernetes keeps the versions of a Secret.
 fn visible_names(folder: &Path) -> std::io::Result<Vec<String>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
