@@ -1,10 +1,10 @@
-//! The shapes of answers and errors.
+//! Response and error formats of the HTTP API.
 
 use crate::node::{Node, request};
 use ingest::remote_write::encode::Series;
 use serde_json::json;
 
-/// A whole minute that is long past, in milliseconds and seconds.
+/// A timestamp on a minute boundary in the past: `T` in milliseconds and `S` in seconds.
 const T: i64 = 1_700_000_040_000;
 const S: i64 = T / 1000;
 
@@ -135,7 +135,7 @@ fn parameter_errors_are_400_in_prometheus_words() {
         assert_eq!(body["errorType"], "bad_data");
         let error = body["error"].as_str().unwrap();
         if path.contains("(1") {
-            // The parser's own words and column are its own tests' business.
+            // The parser's own tests cover the exact message and column.
             assert!(error.starts_with("invalid parameter \"query\": 1:"), "{error}");
             assert!(error.contains("parse error: unclosed left parenthesis"), "{error}");
         } else {
@@ -166,7 +166,7 @@ fn what_prometheus_takes_without_a_word_is_taken() {
     assert_eq!(node.get("/api/v1/metadata?limit=0").json()["data"], json!({}));
     let late = node.get("/api/v1/query?query=1&timeout=0");
     assert_eq!((late.status, late.json()["errorType"].as_str()), (503, Some("timeout")));
-    // Parameters come in a form or in the URL, not in a body of another type.
+    // A body that is not a form is ignored, so the URL's parameters apply.
     let post = node.post("/api/v1/query?query=2&time=1", &[("Content-Type", "text/plain")], b"query=1");
     assert_eq!(post.json()["data"]["result"], json!([1, "2"]));
 }
@@ -382,7 +382,7 @@ fn long_answers_are_compressed_for_those_who_ask() {
     let series: Vec<Series> =
         (0..200).map(|i| Series::new(&[("__name__", "m"), ("n", &i.to_string())], &[(T, 1.0)])).collect();
     assert_eq!(node.write(&series).status, 204);
-    // ureq without its gzip feature gives the bytes as they came.
+    // ureq is built without its gzip feature, so it returns the compressed bytes.
     let zipped = request(&node.url, "GET", "/api/v1/series?match[]=m", &[("Accept-Encoding", "gzip")], &[]);
     assert_eq!(zipped.header("content-encoding"), Some("gzip"));
     let mut plain = Vec::new();

@@ -1,4 +1,4 @@
-//! The command line.
+//! Output and exit codes of the command-line interface.
 
 use crate::node::{Node, sarsen};
 use ingest::remote_write::encode::Series;

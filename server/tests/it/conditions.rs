@@ -1,17 +1,17 @@
-//! What a node says when something is not as it should be, wherever it is asked.
+//! Abnormal conditions are reported consistently by every status endpoint and command.
 
 use crate::node::{Node, sarsen, until};
 use ingest::remote_write::encode::Series;
 
 #[test]
 fn a_node_whose_disk_is_nearly_full_says_everywhere_that_it_is_read_only() {
-    // No disk has so much room.
+    // Require more free space than any disk has.
     let node =
         Node::with(&[("SARSEN_SELF_SCRAPE_INTERVAL", "0"), ("SARSEN_LIMITS_DISK_FREE_MIN", "8000000TiB")]);
     let write = || node.write(&[Series::new(&[("__name__", "up")], &[(1_700_000_040_000, 1.0)])]);
     until("writes are refused", || (write().status == 503).then_some(()));
 
-    // It answers queries, so that they are to be sent there.
+    // The node still serves queries, so it stays ready.
     assert_eq!(node.get("/api/v1/query?query=1").status, 200);
     let ready = node.get("/-/ready");
     assert_eq!((ready.status, &ready.json()["ready"]), (200, &true.into()));

@@ -1,4 +1,4 @@
-//! Requests that are answered before their body was read: a sender that first writes everything gets its answer.
+//! Responses sent before the body is read must reach a client that writes its whole request before reading.
 
 use crate::node::{Node, PATIENCE};
 use server::app::App;
@@ -8,7 +8,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-/// Writes a whole request, and only then reads. Every error is one that a sender would see.
+/// Writes a whole request and only then reads the response. Panics on any I/O error that a real client would see.
 fn write_then_read(address: &str, head: &str, bytes: usize) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -33,7 +33,7 @@ fn a_sender_that_writes_everything_first_gets_the_answer() {
     let node = Node::start();
     let address = node.url.strip_prefix("http://").unwrap();
     for (head, status) in [
-        // The form's type is none of remote write's.
+        // Remote write does not accept the form content type.
         ("POST /api/v1/write", "415"),
         ("POST /api/v1/import/prometheus", "413"),
         ("POST /api/v1/query", "413"),

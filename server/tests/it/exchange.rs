@@ -1,4 +1,4 @@
-//! Series as JSON lines, out of one node and into another, and what jobs push.
+//! JSON lines export and import between nodes, and Pushgateway-style pushes.
 
 use crate::node::Node;
 use flate2::Compression;
@@ -11,7 +11,7 @@ const DAY: i64 = 24 * 3600 * 1000;
 
 const T: i64 = 1_700_000_040_000;
 
-/// Every sample of an export, by series and time.
+/// Parses an export into values keyed by series and timestamp.
 fn samples(text: &str) -> BTreeMap<(String, i64), String> {
     let mut all = BTreeMap::new();
     for line in text.lines() {
@@ -27,7 +27,7 @@ fn samples(text: &str) -> BTreeMap<(String, i64), String> {
     all
 }
 
-/// A file of several megabytes: two days with a gap of weeks between them.
+/// Builds a JSON lines file of several megabytes, with samples on two days that are weeks apart.
 fn file() -> String {
     let mut text = String::new();
     for series in 0..60 {
@@ -64,7 +64,7 @@ fn what_is_exported_from_one_node_is_whole_in_another() {
     let two = Node::start();
     let mut zipped = GzEncoder::new(Vec::new(), Compression::fast());
     zipped.write_all(exported.as_bytes()).unwrap();
-    // Whether it says so or not.
+    // Gzip is accepted with and without `Content-Encoding`.
     let zipped = zipped.finish().unwrap();
     for headers in [&[("Content-Encoding", "gzip")][..], &[]] {
         assert_eq!(two.post("/api/v1/import?extra_label=site=b", headers, &zipped).status, 204);
@@ -112,7 +112,7 @@ fn jobs_push_as_they_push_to_the_pushgateway() {
     let push = |method: &str, path: &str, body: &str| {
         crate::node::request(&node.url, method, path, &[], body.as_bytes())
     };
-    // Go's client takes nothing but 200 and 202 for success.
+    // The Go client treats only 200 and 202 as success.
     assert_eq!(push("PUT", "/metrics/job/backup/instance/db%2F1", text).status, 200);
     assert_eq!(push("POST", "/metrics/job@base64/ZW1wdHk", "").status, 200);
     assert_eq!(push("POST", "/api/v1/import/prometheus/metrics/job/other", "done 1\n").status, 200);
@@ -125,7 +125,7 @@ fn jobs_push_as_they_push_to_the_pushgateway() {
     let bad = push("PUT", "/metrics/job/backup", "a 1\nnonsense line\n");
     assert!(bad.status == 400 && bad.text().contains("line 2"), "{}", bad.text());
     assert_eq!(push("PUT", "/metrics/job/backup/instance", "a 1\n").status, 400);
-    // As `curl -d` sends a file: without its line ends.
+    // `curl -d` strips the line breaks from a file, producing a body like this.
     let joined = push("PUT", "/metrics/job/backup", "# HELP a The a.# TYPE a gaugea 1");
     assert!(joined.status == 400 && joined.text().contains("no samples in"), "{}", joined.text());
     assert_eq!(node.get("/metrics/job/backup").status, 405);

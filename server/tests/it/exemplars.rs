@@ -1,4 +1,4 @@
-//! Exemplars, from every format that has them to `query_exemplars`.
+//! Exemplars written in each format that supports them are returned by `query_exemplars`.
 
 use crate::node::Node;
 use ingest::remote_write::encode::{self, Exemplar, Series};

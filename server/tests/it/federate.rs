@@ -1,4 +1,4 @@
-//! `/federate`: what a Prometheus scrapes of the newest samples.
+//! `/federate`: the latest samples in the text exposition format.
 
 use crate::node::{Node, request};
 use ingest::remote_write::encode::{self, Series};
@@ -73,7 +73,7 @@ fn the_newest_samples_are_text_with_types_and_times() {
         format!("# TYPE \"http.size\" untyped\n{{\"http.size\",instance=\"a\",\"my.label\"=\"a\"}} 1 {t}\n");
     assert_eq!(answer.text(), expected);
 
-    // What is federated can be stored again.
+    // The output can be imported into another node.
     let text = node.get(path).body;
     assert_eq!(Node::start().post("/api/v1/import/prometheus", &[], &text).status, 204);
     assert_eq!(node.get("/federate").text(), "");

@@ -1,4 +1,4 @@
-//! What senders and dashboards send, byte by byte, where Go's HTTP server takes it.
+//! Unusual raw requests that real senders and dashboards produce, and that Go's HTTP server accepts.
 
 use crate::node::Node;
 use ingest::remote_write::encode::{self, Series};
@@ -7,7 +7,7 @@ use std::net::TcpStream;
 
 const T: i64 = 1_700_000_040_000;
 
-/// A connection that stays open between requests.
+/// A keep-alive connection.
 struct Connection(TcpStream);
 
 impl Connection {
@@ -17,7 +17,7 @@ impl Connection {
         Connection(stream)
     }
 
-    /// Sends a request whose target no HTTP library would write like this. The status and the body.
+    /// Sends a request with an unescaped target, which an HTTP library would not allow. Returns the status and body.
     fn ask(&mut self, method: &str, target: &[u8], headers: &str, body: &[u8]) -> (u16, String) {
         let length = body.len();
         let mut request = [method.as_bytes(), b" ", target].concat();
@@ -61,7 +61,7 @@ fn a_url_takes_every_byte_that_go_takes() {
     let node = with_data(&[]);
     let mut connection = Connection::to(&node);
     let time = T / 1000;
-    // Writes between queries, whose bodies must stay as they are.
+    // Interleave writes with the queries, to check that request line rewriting leaves bodies unchanged.
     let body = encode::compress(&encode::v1(&[Series::new(&[("__name__", "up")], &[(T, 1.0)])], &[]));
     for query in [
         r#"up{job="prom"}"#,
@@ -88,7 +88,7 @@ fn urls_and_forms_are_as_long_as_dashboards_write_them() {
         let names: Vec<String> = (0..count).map(|pod| format!("pod-{pod:010}")).collect();
         format!("up{{job=~\"prom|{}\"}}", names.join("|"))
     };
-    // A list of 6,000 pods in a form; in a URL one of 60,000, and one that is too long for the library only when it is escaped.
+    // Send 6,000 pods in a form and 60,000 in a URL. The URL with 3,900 is too long for hyper only after escaping.
     let kind = "Content-Type: application/x-www-form-urlencoded\r\n";
     let form = format!("time={time}&query={}", pods(6_000));
     let (status, text) = connection.ask("POST", b"/api/v1/query", kind, form.as_bytes());
@@ -97,7 +97,7 @@ fn urls_and_forms_are_as_long_as_dashboards_write_them() {
         let (status, text) = connection.get(format!("/api/v1/query?time={time}&query={}", pods(count)));
         assert!(status == 200 && text.contains("\"value\":"), "{status} {text}");
     }
-    // A parameter in a long URL counts wherever it is sent.
+    // Endpoints other than queries also see the parameters of a long URL.
     let long = "x".repeat(61_000);
     for path in ["write?consistency=all-of-them", "admin/tsdb/snapshot?skip_head=maybe"] {
         let (status, text) = connection.ask("POST", format!("/api/v1/{path}&{long}").as_bytes(), "", b"");

@@ -1,4 +1,4 @@
-//! Start, stop, and what stands in the way.
+//! Startup, shutdown and startup failures.
 
 use crate::node::{Node, PATIENCE, request, sarsen, until};
 use ingest::remote_write::encode::{self, Series};
@@ -84,7 +84,7 @@ fn a_stop_lets_writers_finish_and_loses_nothing_acknowledged() {
                     let body = encode::compress(&encode::v1(&[series], &[]));
                     let agent: ureq::Agent =
                         ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into();
-                    // Whatever is not a 204 is unknown, and unknown is the end of this writer.
+                    // Anything but a 204 leaves the outcome unknown, so this writer stops.
                     match agent.post(format!("{url}/api/v1/write")).send(&body[..]) {
                         Ok(answer) if answer.status() == 204 => acknowledged.store(n, Ordering::Relaxed),
                         _ => return,
@@ -111,7 +111,7 @@ fn a_stop_lets_writers_finish_and_loses_nothing_acknowledged() {
     }
 }
 
-/// A write whose body is only half sent.
+/// A write request with only half of its body sent.
 struct HalfWrite {
     stream: TcpStream,
     rest: Vec<u8>,
@@ -122,7 +122,7 @@ impl HalfWrite {
         let body = encode::compress(&encode::v1(&[Series::new(&[("__name__", "late")], &[(T, 1.0)])], &[]));
         let mut stream = TcpStream::connect(node.url.strip_prefix("http://").unwrap()).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        // `100 Continue` is sent when the handler asks for the body: then the request is under way for sure.
+        // The server sends `100 Continue` when the handler reads the body, which proves that the request is in flight.
         let head = format!(
             "POST /api/v1/write HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
             body.len()

@@ -1,4 +1,4 @@
-//! Limits: over them the answer names the limit and its key, and the node lives.
+//! Exceeding a limit gives an error that names the limit's configuration key, and the node keeps running.
 
 use crate::node::{Node, PATIENCE};
 use ingest::remote_write::encode::Series;
@@ -83,7 +83,7 @@ fn queries_over_their_limits_name_the_key() {
 #[test]
 fn a_query_over_its_time_is_stopped_with_503() {
     let node = Node::start();
-    // A node that has no data asks the others whether there is any, which may take longer, and is told in other words.
+    // Write first. An empty node checks with the control plane before a read, which can time out with another error.
     assert_eq!(node.write(&[Series::new(&[("__name__", "m")], &[(T, 1.0)])]).status, 204);
     let heavy = "sum_over_time((vector(1)%2Bvector(2))[80000s:1s])";
     let path = format!("/api/v1/query_range?query={heavy}&start=0&end=10000&step=1&timeout=5ms");
@@ -108,7 +108,7 @@ fn a_connection_that_says_nothing_is_closed() {
     let mut half = connect();
     half.write_all(b"GET /-/healthy HTTP/1.1\r\nHost: x\r\n").unwrap();
     let mut rest = Vec::new();
-    // Closed, perhaps with a word about why; never an answer to what was not asked.
+    // The server closes the connection, possibly with an error response, but never serves the incomplete request.
     let _ = half.read_to_end(&mut rest);
     assert!(!String::from_utf8_lossy(&rest).contains("200 OK"));
     assert_eq!(node.get("/-/healthy").status, 200);

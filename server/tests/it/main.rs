@@ -1,4 +1,4 @@
-//! The real binary, started on a random port, spoken to over HTTP and on the command line.
+//! Integration tests that run the real binary on a random port and use it over HTTP and the command line.
 
 mod api;
 mod cli;

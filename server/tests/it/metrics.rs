@@ -1,4 +1,4 @@
-//! `/metrics`, read by a parser that is not ours, and the same numbers through PromQL.
+//! Checks `/metrics` with a third-party parser, and the self-scraped metrics through PromQL.
 
 use crate::node::{Node, request, until};
 use ingest::remote_write::encode::Series;
@@ -6,7 +6,7 @@ use prometheus_parse::{Sample, Scrape, Value};
 
 const T: i64 = 1_700_000_040_000;
 
-/// As Prometheus asks.
+/// The `Accept` header that Prometheus sends.
 const OPEN_METRICS: &str =
     "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
 
@@ -121,7 +121,7 @@ fn the_first_query_has_an_answer() {
     assert_eq!(found["value"][1], "1");
     assert_eq!(found["metric"]["job"], "sarsen");
     assert_eq!(found["metric"]["instance"], instance);
-    // It comes a moment after the samples.
+    // Metadata is stored shortly after the samples.
     let kind = until("the node has stored what its metrics mean", || {
         let metadata = node.get("/api/v1/metadata?metric=sarsen_ready").json();
         metadata["data"]["sarsen_ready"][0]["type"].as_str().map(str::to_owned)

@@ -1,4 +1,4 @@
-//! The dashboards and alert rules of `docs/monitoring`, on the metrics of real nodes.
+//! Runs the dashboards and alert rules in `docs/monitoring` against the metrics of real nodes.
 
 use crate::node::{Node, until};
 use serde_json::Value;
@@ -8,7 +8,7 @@ const DASHBOARDS: [&str; 2] = [
     include_str!("../../../docs/monitoring/cluster.json"),
 ];
 
-/// Name and expression of each alert.
+/// Returns the name and expression of each alert.
 fn alerts() -> Vec<(String, String)> {
     let file: Value = serde_saphyr::from_str(include_str!("../../../docs/monitoring/alerts.yaml")).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -16,7 +16,7 @@ fn alerts() -> Vec<(String, String)> {
     rules.iter().map(|rule| (text(&rule["alert"]), text(&rule["expr"]))).collect()
 }
 
-/// `None` while the cluster cannot answer.
+/// Returns whether `expr` has a non-empty result, or `None` while the cluster is unavailable.
 fn has_result(node: &Node, expr: &str) -> Option<bool> {
     let encoded: String = form_urlencoded::byte_serialize(expr.as_bytes()).collect();
     let answer = node.get(&format!("/api/v1/query?query={encoded}"));

@@ -1,6 +1,7 @@
-//! A panic in the middle of the engine's work, with the server's panic hook.
+//! Panics inside the engine, with the server's panic hook installed.
 //!
-//! It ends a process, so each test starts itself once more as the one that ends. What that one calls durable was acknowledged.
+//! Such a panic aborts the process, so the test re-runs itself as a child process. Every write that the child prints as
+//! durable counts as acknowledged.
 
 use model::{Batch, BatchSeries, Labels, Samples, Selection, Sink, Source, TimeRange, Timestamp};
 use server::config::{LogFormat, LogLevel};
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage::Engine;
 
-/// Set for the process that is to end; the folder of its data.
+/// Environment variable that marks the child process and holds its data directory.
 const FOLDER: &str = "TEST_PANICS_FOLDER";
 
 fn open(dir: &Path) -> Arc<Engine> {
@@ -21,7 +22,7 @@ fn open(dir: &Path) -> Arc<Engine> {
     Engine::open(Arc::new(disk::RealVfs), options, Arc::new(|| Timestamp(1_000_000)), &|_| ()).unwrap()
 }
 
-/// One sample for each name. The columns have one less than the last series says if it is `torn`: reading its rows panics.
+/// Builds a batch with one sample per name. If `torn`, the columns lack the last sample, so that reading it panics.
 fn batch(engine: &Engine, names: &[&str], torn: bool) -> Arc<Batch> {
     let mut batch = Batch::default();
     for (i, name) in names.iter().enumerate() {
@@ -47,7 +48,7 @@ fn batch(engine: &Engine, names: &[&str], torn: bool) -> Arc<Batch> {
     Arc::new(batch)
 }
 
-/// As the server does it: appends, and what is durable then is acknowledged.
+/// Appends and commits as the server does, and then prints each name as acknowledged.
 fn write(engine: &Engine, names: &[&str]) {
     let appended = engine.append(&batch(engine, names, false), None).unwrap();
     assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
@@ -63,7 +64,7 @@ fn a_panic_in_the_middle_of_an_append_ends_the_process_and_loses_nothing_acknowl
         write(&engine, &["before"]);
         let torn = batch(&engine, &["half", "bug"], true);
         catch_unwind(AssertUnwindSafe(|| engine.append(&torn, None).is_ok())).unwrap_err();
-        // The sender was told to try again, and reaches another thread.
+        // Simulate the sender's retry, which is handled by another thread.
         let again = std::thread::spawn(move || write(&engine, &["half", "later"]));
         return again.join().unwrap();
     }

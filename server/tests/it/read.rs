@@ -1,4 +1,4 @@
-//! Remote read: what a Prometheus or a Thanos gets.
+//! The remote read endpoint, as used by Prometheus and Thanos.
 
 use crate::node::{Answer, Node};
 use ingest::remote_read::{Frames, Query, Request, ResponseType, Results};
@@ -40,7 +40,7 @@ fn filled() -> Node {
     node
 }
 
-/// What there is of a series in the range, its end included.
+/// Returns the expected samples of a series in the query range, including the stale marker at its inclusive end.
 fn stored(value: f64) -> Samples {
     samples(&[(T, value), (T + 1000, model::value::stale())])
 }

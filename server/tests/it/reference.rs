@@ -1,4 +1,4 @@
-//! The reference pages of the command line and of the metrics say what the program says.
+//! Checks that the CLI and metrics reference pages match the program.
 
 use crate::node::Node;
 use clap::{Command, CommandFactory};
@@ -8,7 +8,7 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(format!("{}/../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
-/// A row for each command below this one.
+/// Returns a table row for each leaf subcommand of `command`.
 fn rows(command: &Command, name: &str) -> String {
     if command.has_subcommands() {
         return command

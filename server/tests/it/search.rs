@@ -1,4 +1,4 @@
-//! `search/…`: names by parts of them.
+//! `search/…`: substring and fuzzy search for names.
 
 use crate::node::Node;
 use ingest::remote_write::encode::{self, Series};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 const T: i64 = 1_700_000_040_000;
 
-/// The names that were found, and the last line.
+/// Runs a search, and returns the names found and the final status line.
 fn search(node: &Node, path: &str) -> (Vec<String>, Value) {
     let answer = node.get(&format!("/api/v1/search/{path}"));
     assert_eq!(answer.status, 200, "{path}: {}", answer.text());

@@ -1,4 +1,4 @@
-//! Writes: what is acknowledged, and what hostile bodies get.
+//! Write endpoints: acknowledged writes, and responses to invalid or malicious bodies.
 
 use crate::node::Node;
 use ingest::remote_write::encode::{self, Sample, Series};
@@ -56,7 +56,7 @@ fn a_decompression_bomb_costs_no_memory() {
     let node = Node::start();
     assert_eq!(node.write(&[Series::new(&[("__name__", "m")], &[(T, 1.0)])]).status, 204);
     let before = node.resident_bytes();
-    // Declares 2.5 GB, and would repeat one byte that often.
+    // A Snappy body that declares 2.5 GB of output, made by repeating one byte.
     let mut bomb = Vec::new();
     let mut declared = 2_500_000_000u64;
     while declared >= 0x80 {
@@ -78,7 +78,7 @@ fn a_decompression_bomb_costs_no_memory() {
         }
     }
     let grown = node.resident_bytes().saturating_sub(before);
-    // The gzip one may expand up to the limit of 32 MiB before it is known for what it is.
+    // The gzip bomb may expand up to the 32 MiB limit before it is rejected.
     assert!(grown < 100 << 20, "grew by {grown} bytes");
 }
 
@@ -102,7 +102,7 @@ fn text_is_imported_with_labels_and_a_time_of_its_own() {
     );
     let query = node.get(&format!("/api/v1/query?query=a&time={}", T / 1000)).json();
     assert_eq!(query["data"]["result"][0]["value"], json!([T / 1000, "5"]));
-    // A compressed file that is not announced as one, and Unix seconds.
+    // A gzipped body without `Content-Encoding`, with its timestamp in Unix seconds.
     let mut zipped = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     zipped.write_all(format!("seconds 7 {}\n", T / 1000).as_bytes()).unwrap();
     assert_eq!(node.post("/api/v1/import/prometheus", &[], &zipped.finish().unwrap()).status, 204);
