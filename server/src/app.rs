@@ -95,7 +95,6 @@ impl Phase {
 pub struct App {
     /// The current configuration, which a reload may replace.
     pub config: InForce,
-    /// Certificates and credentials.
     pub security: Arc<Security>,
     pub clock: model::Clock,
     /// Limits concurrent queries and lookups.

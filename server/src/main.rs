@@ -1,4 +1,4 @@
-//! The `sarsen` binary.
+//! Entry point of the `sarsen` binary: parses the arguments and runs the server or a client subcommand.
 
 #[path = "../../packaging/resolver.rs"]
 mod resolver;

@@ -16,7 +16,6 @@ const SLOW: Duration = Duration::from_secs(1);
 /// Maximum number of slow queries to keep.
 const SLOW_COUNT_MAX: usize = 100;
 
-/// Running and slow queries.
 pub struct QueryLog(Mutex<State>);
 
 struct State {

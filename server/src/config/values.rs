@@ -22,7 +22,6 @@ pub trait Setting: Sized {
     fn print(&self) -> String;
 }
 
-/// A number of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
 
@@ -117,7 +116,7 @@ impl Setting for Duration {
     }
 }
 
-/// How long data is kept.
+/// Retention period of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
     /// Until the user deletes it.
@@ -278,7 +277,7 @@ impl Setting for Listen {
     }
 }
 
-/// Addresses of other nodes.
+/// Cluster addresses of other nodes, each as `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(pub Vec<String>);
 
@@ -478,7 +477,7 @@ words! {
 }
 
 words! {
-    /// When a write is acknowledged.
+    /// The point at which a write is acknowledged.
     Durability {
         /// After the write has been fsynced to the write-ahead log.
         Fsync = "fsync",
