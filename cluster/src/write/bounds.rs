@@ -1,27 +1,26 @@
-//! Which times are let in: decided once, by the node that takes the request, so that replicas do not judge by their clocks.
+//! Timestamp limits for writes. Only the coordinating node applies them, so replicas with different clocks agree.
 
 use model::{Batch, RejectReason, Rejection};
 use std::sync::Arc;
 
-/// The times that are let in; both ends included.
+/// The inclusive range of accepted timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Older than this is older than the retention.
+    /// Earlier timestamps are outside the retention period.
     pub oldest: i64,
-    /// Later than this is too far in the future.
+    /// Later timestamps are too far in the future.
     pub newest: i64,
 }
 
-/// What is let in of a batch.
+/// A batch after the bounds have been applied.
 pub(super) struct Clipped {
-    /// The batch, without the rows that are refused. Series have the same indices.
+    /// The batch without the rejected rows. Series keep their indices.
     pub batch: Arc<Batch>,
-    /// What is refused.
     pub rejected: Vec<Rejection>,
 }
 
 impl Bounds {
-    /// All of time.
+    /// Accepts every valid timestamp.
     pub const ALL: Bounds = Bounds { oldest: i64::MIN, newest: i64::MAX - 1 };
 
     fn judge(&self, timestamp: i64) -> Option<RejectReason> {
@@ -43,7 +42,7 @@ impl Bounds {
         min > max || (self.judge(min).is_none() && self.judge(max).is_none())
     }
 
-    /// Leaves out the rows of the series `wanted` that are out of bounds.
+    /// Removes the out-of-bounds rows of the `wanted` series.
     pub(super) fn clip(&self, batch: &Arc<Batch>, wanted: impl Iterator<Item = u32>) -> Clipped {
         if self.contain(batch) {
             return Clipped { batch: batch.clone(), rejected: Vec::new() };

@@ -1,13 +1,13 @@
-//! One request on its way to the replicas.
+//! Replicates one batch under one placement and tracks the quorum of each shard.
 //!
 //! ```text
-//! begin ─► local(): append to the own replica ─► on_local ─► frames ─┬─► on_reply ─► maybe another frame
-//!                                                   on_durable ◄─────┤   on_failed, on_deadline
-//!                                                                    └─► verdict, and when all is over: missed
+//! begin ─► local(): append locally ─► on_local ─► frames ─┬─► on_reply ─► possibly another frame
+//!                                        on_durable ◄─────┤   on_failed, on_deadline
+//!                                                         └─► verdict; after all replies: missed
 //! ```
 //!
-//! Each copy of a shard goes from waiting to acknowledged or failed, and never back. So a verdict stands once it is given, while the
-//! request goes on until every copy has answered: what a replica has missed becomes a hint only then.
+//! Each replica of a shard moves from waiting to acknowledged or failed, and never back, so a verdict is final. The
+//! request continues after the verdict until every replica has replied or failed. Then missed rows become hints.
 
 use super::bounds::{Bounds, Clipped};
 use super::dictionary::{Dictionary, Numbers, Session};
@@ -23,78 +23,77 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Frames of one request to one receiver: the first, by id, by labels, and one for numbers that were taken back meanwhile.
+/// Maximum number of frames per request and receiver: the initial frame, a resend by id, a resend with labels, and a
+/// spare in case the dictionary was reset in between.
 const ROUNDS_MAX: u8 = 4;
 
-/// When a replica that has not heard of the placement yet is asked again.
+/// Delay before resending a frame to a replica that still has an older placement.
 const BEHIND_RETRY_MS: u32 = 50;
 
-/// Under what a request is carried out.
+/// The parameters of one write attempt.
 #[derive(Clone)]
 pub struct Context {
-    /// The cluster; the same until the request ends.
+    /// The cluster view, fixed for the whole attempt.
     pub view: Arc<View>,
-    /// Which times are let in.
+    /// The range of accepted timestamps.
     pub bounds: Bounds,
-    /// How many replicas must have the rows.
+    /// How many replicas must acknowledge the rows.
     pub consistency: Consistency,
-    /// This node's numbers.
+    /// This node's series numbers.
     pub dictionary: Arc<Dictionary>,
-    /// To which they belong.
+    /// The session in which the series numbers are valid.
     pub session: Session,
-    /// How long the request may take.
+    /// Time remaining until the request's deadline.
     pub timeout_ms: u32,
 }
 
-/// A frame to be sent.
+/// A frame to send to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// To which node.
     pub to: NodeId,
-    /// The frame; what is the same for several nodes is in memory once.
+    /// The encoded frame. Peers that hold all shards of the write share one buffer.
     pub body: Bytes,
-    /// Wait for so long before.
+    /// Delay before sending.
     pub after_ms: u32,
 }
 
-/// What the own replica said when the rows were appended: the lists of [`model::Appended`].
+/// The result of the local append, taken from [`model::Appended`].
 #[derive(Clone, Debug, Default)]
 pub struct Local {
-    /// Series that it does not know.
+    /// Indices of the series that the local replica does not know.
     pub unknown: Vec<u32>,
-    /// What it will never accept.
+    /// Permanently rejected rows.
     pub rejected: Vec<Rejection>,
 }
 
-/// How a request stands.
+/// The quorum status of a write.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
-    /// Not decided.
+    /// Not decided yet.
     Waiting,
-    /// Durable on a quorum of every shard's replicas, except for series that too many replicas refused.
+    /// The rows are durable on a quorum of every shard's replicas, except for series that too many replicas rejected.
     Acknowledged {
-        /// These, in the order of their indices.
+        /// The rejected series, sorted by index.
         rejected: Vec<Rejection>,
     },
-    /// Some shards cannot reach their quorum any more. What became of the rows is not known.
+    /// Some shards can no longer reach a quorum. The rows may or may not have been stored.
     Unavailable {
-        /// The shards, in order.
+        /// The affected shards, in ascending order.
         shards: Vec<Shard>,
-        /// Replicas that have the rows, of the shard that lacks the most.
+        /// Number of acknowledgements for the shard that is furthest from its quorum.
         have: u8,
-        /// Replicas that must have them.
+        /// Number of acknowledgements that this shard needs.
         need: u8,
     },
 }
 
-/// Rows that a node has missed although they are acknowledged: a hint.
+/// Acknowledged rows that a node did not receive, to be stored as a hint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
-    /// The node.
     pub node: NodeId,
-    /// Sections: known series by id, new ones by labels.
+    /// Encoded sections. Existing series are identified by id, new series by labels.
     pub sections: Vec<u8>,
-    /// The last deletion that had been made when they were written.
+    /// The number of the latest deletion at the time of the write ([`View::deleted`]).
     pub deleted: i64,
 }
 
@@ -105,39 +104,39 @@ enum Progress {
     Failed,
 }
 
-/// The rows of one shard.
+/// The replication state of one shard's rows.
 struct ShardWrite {
     shard: Shard,
-    /// Indices into the batch.
+    /// Indices into the batch's series.
     series: Vec<u32>,
     quorum: Arc<WriteQuorum>,
     copies: Vec<(NodeId, Progress)>,
-    /// Where its section lies in what was encoded.
+    /// The byte range of this shard's section in the frame for all shards.
     section: std::ops::Range<usize>,
-    /// Series that replicas refused, and which.
+    /// For each rejected series index, the rejection and the replicas that reported it.
     refused: BTreeMap<u32, (Rejection, BTreeSet<NodeId>)>,
 }
 
-/// What is between this node and another.
+/// The latest frame sent to a peer.
 struct Peer {
     round: u8,
-    /// The frame that waits for its reply.
+    /// The encoded frame, kept for resending.
     body: Bytes,
-    /// The series in it, by position; `None`: all of the shards that the peer holds.
+    /// The series index for each position in the frame. `None` means all series of the shards that the peer holds.
     sent: Option<Vec<u32>>,
 }
 
-/// One request.
+/// The state of one write attempt. See the module documentation.
 pub struct Coordinator {
     context: Context,
     batch: Arc<Batch>,
-    /// Those with rows, in order.
+    /// The shards that have rows in this write, in ascending order.
     shards: Vec<ShardWrite>,
     local: Vec<u32>,
     unknown: Vec<u32>,
     rejected: Vec<Rejection>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Why a node failed, for people.
+    /// Human-readable failure reason per node.
     failures: BTreeMap<NodeId, String>,
     newer_epoch: Option<u64>,
 }
@@ -146,7 +145,7 @@ thread_local! {
     static ENCODER: RefCell<Encoder> = RefCell::default();
 }
 
-/// Lends this thread's encoder. One that a panic left with rows in it does not come back.
+/// Runs `encode` with this thread's encoder. A panic drops the encoder, so its partial rows are never reused.
 fn with_encoder<T>(encode: impl FnOnce(&mut Encoder) -> T) -> T {
     let mut encoder = ENCODER.take();
     let done = encode(&mut encoder);
@@ -155,17 +154,17 @@ fn with_encoder<T>(encode: impl FnOnce(&mut Encoder) -> T) -> T {
 }
 
 impl Coordinator {
-    /// Begins with the series of `batch` whose indices are in `only`, or all of them.
+    /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
     pub fn begin(context: Context, batch: &Arc<Batch>, only: Option<&[u32]>) -> Coordinator {
         let count = only.map_or(batch.series.len(), <[u32]>::len);
         let wanted = || (0..count).map(|i| only.map_or(i as u32, |only| only[i]));
         let Clipped { batch, rejected } = context.bounds.clip(batch, wanted());
         let view = context.view.clone();
-        // Counted first, so that each list is allocated once.
+        // Count first, so that each list is allocated only once.
         let mut counts = vec![0; view.shards() as usize];
         let shard_of = |index: u32| {
             let series = &batch.series[index as usize];
-            // Series of which nothing is left have nothing to be created for.
+            // Skip series without remaining rows, so that they are not created.
             let any = series.floats_len + series.histograms_len > 0;
             any.then(|| usize::from(series.id.shard(view.shards()).0))
         };
@@ -184,7 +183,7 @@ impl Coordinator {
             if replicas.iter().any(|replica| replica.node == view.me) {
                 local.extend_from_slice(&series);
             }
-            // Neighbours often have the same replicas.
+            // Adjacent shards often have the same replicas and can share a quorum.
             let alike = shards.last().filter(|last| view.placement.replicas(last.shard) == replicas);
             let quorum = match alike {
                 Some(last) => last.quorum.clone(),
@@ -212,21 +211,21 @@ impl Coordinator {
         }
     }
 
-    /// What the own replica is to append, by [`model::Replica::append_replicated`]: the batch without rows that are out of bounds, and the
-    /// indices of its series.
+    /// Returns the arguments for the local [`model::Replica::append_replicated`] call: the batch without out-of-bounds
+    /// rows, and the indices of the series that this node holds.
     pub fn local(&self) -> (&Arc<Batch>, &[u32]) {
         (&self.batch, &self.local)
     }
 
-    /// The own replica has appended, or has failed to. Must be called before anything is sent, also when there is nothing to append.
+    /// Records the result of the local append and returns the frames for the peers.
     ///
-    /// Gives the frames for the others.
+    /// Must be called before anything is sent, even if there was nothing to append locally.
     pub fn on_local(&mut self, result: Result<Local, &Error>) -> Vec<Outgoing> {
         let me = self.context.view.me;
         let appended = result.is_ok();
         match result {
             Ok(local) => {
-                // What this node refuses for good is told to the sender at once, and no other replica is asked.
+                // Series that the local replica rejects or does not know go back to the caller and are not replicated.
                 let refused = local.rejected.iter().map(|rejection| rejection.series);
                 let gone: BTreeSet<u32> = local.unknown.iter().copied().chain(refused).collect();
                 if !gone.is_empty() {
@@ -240,7 +239,7 @@ impl Coordinator {
             Err(error) => self.on_failed(me, &error.to_string()),
         }
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
-            // This node cannot tell whether a series exists, unless its labels were seen before.
+            // Without a local result, a series is known only if its labels are validated or it has a number.
             let Some(numbers) = self.context.dictionary.shard(shard.shard, 0) else { continue };
             let (batch, unknown) = (&self.batch, &mut self.unknown);
             shard.series.retain(|&index| {
@@ -254,24 +253,24 @@ impl Coordinator {
         }
         self.shards.retain(|shard| !shard.series.is_empty());
         if !self.unknown.is_empty() {
-            // They come again, and are judged then.
+            // Unknown series are resubmitted, and their rejections are reported then.
             let unknown: BTreeSet<u32> = self.unknown.iter().copied().collect();
             self.rejected.retain(|rejection| !unknown.contains(&rejection.series));
         }
         self.frames()
     }
 
-    /// Series that no replica can place: they are to come again with labels that were checked.
+    /// Returns the indices of the series that must be resubmitted with validated labels.
     pub fn unknown(&self) -> &[u32] {
         &self.unknown
     }
 
-    /// Rows that are refused at once.
+    /// Returns the rows that were rejected locally, before replication.
     pub fn rejected(&self) -> &[Rejection] {
         &self.rejected
     }
 
-    /// Encodes every shard once and puts the frames together.
+    /// Encodes each shard once and assembles a frame for each peer.
     fn frames(&mut self) -> Vec<Outgoing> {
         let me = self.context.view.me;
         let mut whole = Vec::with_capacity(Header::BYTES + self.batch.timestamps.len() * 12);
@@ -313,7 +312,7 @@ impl Coordinator {
         Header { epoch: view.epoch(), timeout_ms: *timeout_ms, session: *session, round }
     }
 
-    /// The own replica's rows are durable, or will not be.
+    /// Records whether the local rows became durable.
     pub fn on_durable(&mut self, result: Result<(), &Error>) {
         let me = self.context.view.me;
         match result {
@@ -322,7 +321,7 @@ impl Coordinator {
         }
     }
 
-    /// A node has answered; maybe it is to get another frame. Answers to another frame than the last are passed over.
+    /// Handles a peer's reply and returns a follow-up frame, if one is needed. Ignores replies to earlier frames.
     pub fn on_reply(&mut self, from: NodeId, reply: &[u8]) -> Option<Outgoing> {
         let (round, reply) = match Reply::decode(reply) {
             Ok(decoded) => decoded,
@@ -331,7 +330,7 @@ impl Coordinator {
                 return None;
             }
         };
-        // A second answer to the same frame changes nothing: the copies have left `Waiting`, or another round has begun.
+        // A duplicate reply changes nothing: either the replica has left `Waiting`, or a new round has begun.
         let peer = self.peers.get(&from).filter(|peer| peer.round == round)?;
         match reply {
             Reply::Appended { missing, unknown, refused } => {
@@ -366,7 +365,7 @@ impl Coordinator {
         let (batch, shards) = (self.batch.clone(), self.context.view.shards());
         let shard_of = |index: u32| batch.series[index as usize].id.shard(shards);
         let sent = match (&self.peers.get(&from)?.sent, missing.len() + unknown.len() + refused.len()) {
-            // The usual case has no use for positions.
+            // In the common case the reply has no positions to translate.
             (None, 0) => Vec::new(),
             (None, _) => {
                 let held = self.shards.iter().filter(|shard| shard.copy(from).is_some());
@@ -393,12 +392,12 @@ impl Coordinator {
             }
         }
         let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
-        // All else that was sent is durable there. Shards of an earlier round have been settled before.
+        // All other shards in the frame are durable on the peer. Shards of earlier rounds are already settled.
         self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
         if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
     }
 
-    /// The frame that brings the rows once more: by id what was asked for by number, by labels what was asked for by id.
+    /// Builds the frame that resends rows: the `missing` series by id, and the `unknown` series with labels.
     fn repeat(&mut self, to: NodeId, missing: &[u32], unknown: &[u32]) -> Option<Outgoing> {
         let round = self.peers.get(&to)?.round + 1;
         if round > ROUNDS_MAX {
@@ -437,7 +436,7 @@ impl Coordinator {
         Some(Outgoing { to, body, after_ms: 0 })
     }
 
-    /// A node cannot be reached, or will not answer.
+    /// Marks a node as failed for all shards that are still waiting for it.
     pub fn on_failed(&mut self, node: NodeId, why: &str) {
         let waits = |shard: &ShardWrite| shard.copy(node) == Some(Progress::Waiting);
         if self.shards.iter().any(waits) {
@@ -446,7 +445,7 @@ impl Coordinator {
         }
     }
 
-    /// Stops waiting for replicas.
+    /// Marks all replicas that have not replied as timed out.
     pub fn on_deadline(&mut self) {
         for node in self.waiting() {
             self.on_failed(node, "timed out");
@@ -462,23 +461,24 @@ impl Coordinator {
         }
     }
 
-    /// The nodes that have not answered for some shard.
+    /// Returns the nodes that at least one shard is still waiting for.
     pub fn waiting(&self) -> BTreeSet<NodeId> {
         let copies = self.shards.iter().flat_map(|shard| &shard.copies);
         copies.filter(|(_, copy)| *copy == Progress::Waiting).map(|(node, _)| *node).collect()
     }
 
-    /// Under which view it is carried out.
+    /// Returns the view that this attempt uses.
     pub fn view(&self) -> &Arc<View> {
         &self.context.view
     }
 
-    /// The epoch of a placement that a replica has and this request has not: it may succeed under that one.
+    /// Returns the newest epoch reported by a replica that found the request stale. A retry under it may succeed.
     pub fn newer_epoch(&self) -> Option<u64> {
         self.newer_epoch
     }
 
-    /// How the request stands. Never changes once it is not [`Verdict::Waiting`], except that more shards become unavailable.
+    /// Returns the quorum status. Once it leaves [`Verdict::Waiting`] it is final, except that more shards may become
+    /// unavailable.
     pub fn verdict(&self) -> Verdict {
         let (mut waiting, mut rejected, mut shards) = (false, Vec::new(), Vec::new());
         let (mut have, mut need) = (0u8, 0u8);
@@ -506,12 +506,12 @@ impl Coordinator {
         Verdict::Acknowledged { rejected }
     }
 
-    /// What the sender is told: `None` while that is open.
+    /// Returns the result for the client, or `None` while it is undecided.
     pub fn outcome(&self) -> Option<Result<(), Error>> {
         match self.verdict() {
             Verdict::Waiting => None,
             Verdict::Acknowledged { rejected } if rejected.is_empty() => Some(Ok(())),
-            // The own replica had room, or none was asked; sending again would not help.
+            // Peers are at their series limit, although the local replica (if any) was not. A retry would not help.
             Verdict::Acknowledged { rejected } => Some(Err(Error::Limit {
                 what: "new series for replicas that are full",
                 key: "limits.series_max",
@@ -534,10 +534,11 @@ impl Coordinator {
         }
     }
 
-    /// What other nodes have missed of a request that is acknowledged: to be kept as hints when no replica is waited for any more.
+    /// Returns the rows of an acknowledged write that failed peers missed. They are stored as hints once no replica is
+    /// pending.
     pub fn missed(&self) -> Vec<Missed> {
         if !matches!(self.verdict(), Verdict::Acknowledged { .. }) {
-            // The sender sends it again, and that reaches them or becomes a hint.
+            // The client retries a failed write, and the retry either reaches the peers or becomes a hint.
             return Vec::new();
         }
         let me = self.context.view.me;
@@ -565,9 +566,9 @@ impl Coordinator {
     }
 }
 
-/// How a shard stands.
+/// The quorum status of one shard.
 enum Standing {
-    /// Acknowledged by enough, except for series that too many refused.
+    /// A quorum has acknowledged all series except the listed ones, which too many replicas rejected.
     Met(Vec<Rejection>),
     Waiting,
     Impossible,
@@ -600,7 +601,7 @@ impl ShardWrite {
                     rejected.push(rejection.clone());
                 }
             } else if !self.quorum.is_possible(|node| failed(node) || refuses(node)) {
-                // A replica that failed might have taken it.
+                // The rejection is not final, because a failed replica might have accepted the series.
                 return Standing::Impossible;
             } else if !self.quorum.is_met(|node| acknowledged(node) && !refuses(node)) {
                 standing = Standing::Waiting;
@@ -610,7 +611,7 @@ impl ShardWrite {
     }
 }
 
-/// Encodes the rows of one shard: known series by number, others so that they have one from then on.
+/// Encodes the rows of one shard. Series are identified by number, and assigned one if they have none yet.
 fn section(
     encoder: &mut Encoder,
     dictionary: &Dictionary,
@@ -621,10 +622,10 @@ fn section(
 ) {
     let Some(mut numbers) = dictionary.shard(shard, series.len()) else { return };
     let of = |index: &u32| &batch.series[*index as usize];
-    // All lookups first: nothing depends on them yet, so that their cache misses are waited for together.
+    // Do all lookups first: they are independent, so their cache misses overlap.
     let known: Vec<Option<u32>> = series.iter().map(|index| numbers.get(of(index).id)).collect();
     for (one, known) in series.iter().map(of).zip(known) {
-        // A series may stand in a request twice: then it has a number by now.
+        // A series may appear twice in a request, in which case its first occurrence was just assigned a number.
         let name = match known.or_else(|| numbers.get(one.id)) {
             Some(number) => Name::Ref(number),
             None => introduced(&mut numbers, one.id, one.checked.then(|| batch.labels(one))),
@@ -634,7 +635,8 @@ fn section(
     encoder.finish(shard, numbers.generation, out);
 }
 
-/// The name of a series that has no number yet: by labels if it may be new to every replica.
+/// Assigns a number to a series, if one is free, and returns the name to send. `labels` are given if the series may be
+/// new to the replicas.
 fn introduced<'a>(numbers: &mut Numbers, id: SeriesId, labels: Option<&'a [u8]>) -> Name<'a> {
     match (numbers.give(id), labels) {
         (Some(number), Some(labels)) => Name::DefineLabels(number, labels),

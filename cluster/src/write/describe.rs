@@ -1,4 +1,4 @@
-//! What is known about metric families, told to all nodes as far as it is new.
+//! Metric metadata, which is broadcast to all nodes when it is new or has changed.
 //!
 //! ```text
 //! metadata := count ( text type:u8 text text )*        family, type, help, unit; text: varint length, UTF-8
@@ -10,7 +10,7 @@ use crate::wire::{Malformed, Reader, Writer};
 use model::{Metadata, MetricType};
 use std::collections::BTreeMap;
 
-/// The body of a message that describes metric families.
+/// Encodes the body of a metadata message.
 pub fn encode_metadata(metadata: &[Metadata]) -> Vec<u8> {
     let mut out = Writer::default();
     out.count(metadata.len());
@@ -23,9 +23,9 @@ pub fn encode_metadata(metadata: &[Metadata]) -> Vec<u8> {
     out.0
 }
 
-/// Families in parts whose encoding fits into a frame.
+/// Splits metadata into slices that each encode to at most `bytes_max` bytes. An oversized family gets its own slice.
 pub fn in_frames(mut metadata: &[Metadata], bytes_max: usize) -> impl Iterator<Item = &[Metadata]> {
-    // The count, and of each family three lengths and the type.
+    // Allow 16 bytes per family for three lengths and the type, and 10 bytes per frame for the count.
     let bytes = |one: &Metadata| one.family.len() + one.help.len() + one.unit.len() + 16;
     std::iter::from_fn(move || {
         let mut room = bytes_max.saturating_sub(10);
@@ -40,7 +40,7 @@ pub fn in_frames(mut metadata: &[Metadata], bytes_max: usize) -> impl Iterator<I
     })
 }
 
-/// Reads [`encode_metadata`]'s bytes. A type that this version does not know is [`MetricType::Unknown`].
+/// Decodes the output of [`encode_metadata`]. An unrecognized metric type becomes [`MetricType::Unknown`].
 pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<Metadata>, Malformed> {
     let mut input = Reader::new(bytes, "metadata");
     let text = |input: &mut Reader<'_>| {
@@ -59,15 +59,15 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<Metadata>, Malformed> {
     Ok(all)
 }
 
-/// Families whose description is remembered; beyond that everything is told again.
+/// Maximum number of cached families. On overflow the cache is cleared, and all metadata is broadcast again.
 const FAMILIES_MAX: usize = 1 << 16;
 
-/// What all nodes were told.
+/// Cache of the metadata that has already been broadcast.
 #[derive(Debug, Default)]
 pub struct Described(BTreeMap<String, Metadata>);
 
 impl Described {
-    /// What of this is not known to have been told, and from now on is.
+    /// Returns the entries that are new or differ from the cache, and records them as broadcast.
     pub fn changed(&mut self, metadata: &[Metadata]) -> Vec<Metadata> {
         let new = |one: &&Metadata| self.0.get(&one.family) != Some(*one);
         let changed: Vec<Metadata> = metadata.iter().filter(new).cloned().collect();
@@ -79,7 +79,7 @@ impl Described {
         changed
     }
 
-    /// Forgets what was told: there may be a node that did not hear it.
+    /// Clears the cache. Used when a node may have missed a broadcast.
     pub fn forget(&mut self) {
         self.0.clear();
     }
@@ -116,7 +116,7 @@ mod tests {
             assert_eq!(frames.concat(), all);
             assert_eq!(frames.len() > 1, bytes_max < 1 << 20);
         }
-        // One alone that is larger is not left out; it is refused where it is sent.
+        // An oversized family still gets a frame, which is rejected later when it is sent.
         assert_eq!(in_frames(&all[99..], 10).count(), 1);
         assert_eq!(in_frames(&[], 10).count(), 0);
     }

@@ -1,4 +1,4 @@
-//! Numbers for series: a byte or two where an id has sixteen.
+//! Series numbers: short aliases that take one or two bytes on the wire instead of a 16-byte series id.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -8,30 +8,30 @@ use hashbrown::HashTable;
 use model::{SeriesId, Shard};
 use parking_lot::{Mutex, MutexGuard};
 
-/// Series that have numbers, of all shards together: 16 bytes each at every receiver, about 48 at the sender.
+/// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 48 at the sender.
 const SERIES_MAX: u32 = 1 << 22;
 
-/// Series of one shard that have numbers.
+/// Returns the maximum number of numbered series per shard.
 pub(super) fn series_max(shards: u32) -> u32 {
     (SERIES_MAX / shards.max(1)).max(64)
 }
 
-/// A sender's life, from one start to the next. A receiver forgets the numbers of an earlier one.
+/// Identifies one run of a sender's process. A receiver discards the series numbers of earlier sessions.
 ///
-/// Rises with every start, and is never the same twice, not even where a directory was copied: the upper half is how often the node was
-/// started, the lower half is random.
+/// The upper 32 bits are the node's start count, so the value increases with every start. The lower 32 bits are random,
+/// so it does not repeat even if a data directory was copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Session(pub u64);
 
 impl Session {
-    /// Of the start number `starts`.
+    /// Creates the session for the node's `starts`-th start.
     pub fn new(starts: u64, random: u32) -> Session {
         Session(starts << 32 | u64::from(random))
     }
 }
 
-/// The numbers that this node has given out, the same for all receivers. Shared between requests; each shard has its lock, and no other is
-/// taken under it.
+/// The series numbers that this node has assigned, shared by all receivers and requests. Each shard has its own lock,
+/// and no other lock is taken while it is held.
 #[derive(Debug)]
 pub struct Dictionary {
     shards: Vec<Mutex<Numbers>>,
@@ -40,13 +40,13 @@ pub struct Dictionary {
 
 #[derive(Debug)]
 pub(super) struct Numbers {
-    /// Rises when all numbers are taken back. 0 stands for a section without numbers, so the first is 1.
+    /// Incremented whenever the numbers are reset. Starts at 1, because 0 marks a section without numbers.
     pub generation: u32,
     table: HashTable<Numbered>,
     series_max: u32,
 }
 
-/// 24 bytes, where `u128` would make it 32.
+/// A table entry. Splitting the id keeps it at 24 bytes; the alignment of `u128` would make it 32.
 #[derive(Debug)]
 struct Numbered {
     high: u64,
@@ -55,19 +55,18 @@ struct Numbered {
 }
 
 impl Dictionary {
-    /// Without numbers, for this many shards.
     pub fn new(shards: u32) -> Dictionary {
         let series_max = series_max(shards);
         let numbers = || Mutex::new(Numbers { generation: 1, table: HashTable::new(), series_max });
         Dictionary { shards: (0..shards).map(|_| numbers()).collect(), series_max }
     }
 
-    /// How many series have a number.
+    /// Returns how many series have a number.
     pub fn series(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().table.len()).sum()
     }
 
-    /// The numbers of a shard, with room for `series` more: if there is none, all numbers are taken back.
+    /// Locks a shard's numbers. If there is no room for `series` more, resets them and starts a new generation.
     pub(super) fn shard(&self, shard: Shard, series: usize) -> Option<MutexGuard<'_, Numbers>> {
         let mut numbers = self.shards.get(usize::from(shard.0))?.lock();
         if numbers.table.len() + series > self.series_max as usize && !numbers.table.is_empty() {
@@ -79,14 +78,13 @@ impl Dictionary {
 }
 
 impl Numbers {
-    /// The number of a series, if it has one.
     #[inline]
     pub fn get(&self, id: SeriesId) -> Option<u32> {
         let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
         self.table.find(low, |known| known.low == low && known.high == high).map(|known| known.number)
     }
 
-    /// A number for a series that has none; `None` when there are no more.
+    /// Assigns the next number to a series that has none. Returns `None` if the numbers are exhausted.
     pub fn give(&mut self, id: SeriesId) -> Option<u32> {
         let number = u32::try_from(self.table.len()).ok().filter(|number| *number < self.series_max)?;
         let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
@@ -95,7 +93,7 @@ impl Numbers {
     }
 }
 
-/// What one sender's numbers stand for, as far as this node has heard.
+/// A receiver's copy of one sender's [`Dictionary`]. It may be incomplete.
 #[derive(Debug)]
 pub struct Mirror {
     session: Session,
@@ -106,12 +104,12 @@ pub struct Mirror {
 #[derive(Debug, Default)]
 struct Reflected {
     generation: u32,
-    /// By number. [`SeriesId`] 0 stands for none: no series has it, and no sender can define it.
+    /// Series ids, indexed by number. [`SeriesId`] 0 marks an undefined number: no series has that id, and a sender
+    /// cannot define it.
     ids: Vec<SeriesId>,
 }
 
 impl Mirror {
-    /// Of a sender whose numbers are not known yet.
     pub fn new(session: Session, shards: u32) -> Mirror {
         let shards_max = shards as usize;
         Mirror {
@@ -121,12 +119,12 @@ impl Mirror {
         }
     }
 
-    /// The sender's session.
     pub fn session(&self) -> Session {
         self.session
     }
 
-    /// What the numbers of a section stand for. Sections of an earlier session or generation find nothing and change nothing.
+    /// Returns the numbers for decoding a section. For an earlier session or generation, the result resolves nothing
+    /// and ignores definitions.
     pub(super) fn of(&self, session: Session, shard: Shard, generation: u32) -> Reflection<'_> {
         let usable = generation > 0 && (session == self.session || planted(Mistake::KeepOldNumbers));
         let numbers = self.shards.get(usize::from(shard.0)).filter(|_| usable).and_then(|shard| {
@@ -141,7 +139,7 @@ impl Mirror {
     }
 }
 
-/// The numbers of one shard while a section is read.
+/// One shard of a [`Mirror`], locked while a section is decoded.
 pub(super) struct Reflection<'a> {
     numbers: Option<MutexGuard<'a, Reflected>>,
     series_max: u32,
@@ -179,7 +177,7 @@ mod tests {
 
     #[test]
     fn when_numbers_run_out_all_are_taken_back_and_a_mirror_forgets_the_old_ones() {
-        // The fewest numbers: 64 a shard.
+        // With this many shards, each has the minimum of 64 numbers.
         let dictionary = Dictionary::new(1 << 16);
         let mirror = Mirror::new(Session(5), 1 << 16);
         let shard = Shard(3);
@@ -194,12 +192,12 @@ mod tests {
         let mut numbers = dictionary.shard(shard, 1).unwrap();
         assert_eq!((numbers.generation, numbers.give(SeriesId(65))), (2, Some(0)));
         assert!(mirror.of(Session(5), shard, 2).define(0, SeriesId(65)));
-        // A late section of the old generation finds nothing, and does not bring it back.
+        // A late section of the old generation resolves nothing and does not restore that generation.
         assert_eq!(mirror.of(Session(5), shard, 1).resolve(0), None);
         assert!(mirror.of(Session(5), shard, 1).define(1, SeriesId(9)));
         assert_eq!(mirror.of(Session(5), shard, 2).resolve(1), None);
         assert_eq!(mirror.of(Session(5), shard, 2).resolve(0), Some(SeriesId(65)));
-        // Neither does another session, nor a number out of bounds.
+        // Another session resolves nothing either, and an out-of-range number cannot be defined.
         assert_eq!(mirror.of(Session(4), shard, 2).resolve(0), None);
         assert!(!mirror.of(Session(5), shard, 2).define(64, SeriesId(1)));
     }

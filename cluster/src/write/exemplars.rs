@@ -1,11 +1,11 @@
-//! Exemplars on their way to the nodes that hold the shards of their series. Each message is sent once and has no answer.
+//! Forwards exemplars to the replicas of their series. Each message is sent once and is not acknowledged.
 //!
 //! ```text
 //! body := 80 00 exemplars                              [`model::exemplar`]
 //! ```
 //!
-//! Such a body travels as a description of metric families. Those begin with their number in its shortest form, which `80 00` is not. So a node of a
-//! release without exemplars refuses the body as malformed, with a line for debugging, and nothing else happens.
+//! The body is sent as a metadata message. Real metadata starts with a minimally encoded varint, which `80 00` is not.
+//! A release without exemplar support therefore rejects the body as malformed and only logs a debug message.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 const MARK: &[u8] = &[0x80, 0];
 
-/// The exemplars that each node is to have.
+/// Groups exemplars by the nodes that hold their series.
 pub fn by_node(view: &View, exemplars: &[Exemplar]) -> BTreeMap<NodeId, Vec<Exemplar>> {
     let mut nodes: BTreeMap<NodeId, Vec<Exemplar>> = BTreeMap::new();
     for one in exemplars {
@@ -29,7 +29,7 @@ pub fn by_node(view: &View, exemplars: &[Exemplar]) -> BTreeMap<NodeId, Vec<Exem
     nodes
 }
 
-/// The bodies of the messages that bring exemplars.
+/// Encodes exemplars into message bodies, split to fit `bytes_max`.
 pub fn encode_exemplars(exemplars: &[Exemplar], bytes_max: usize) -> impl Iterator<Item = Vec<u8>> {
     exemplar::parts(exemplars, bytes_max.saturating_sub(MARK.len())).map(|part| {
         let mut body = MARK.to_vec();
@@ -38,7 +38,7 @@ pub fn encode_exemplars(exemplars: &[Exemplar], bytes_max: usize) -> impl Iterat
     })
 }
 
-/// Reads what [`encode_exemplars`] wrote. `None`: it is a description of metric families.
+/// Decodes a body written by [`encode_exemplars`]. Returns `None` if the body is ordinary metadata.
 pub fn decode_exemplars(body: &[u8]) -> Option<Result<Vec<Exemplar>, Malformed>> {
     let body = body.strip_prefix(MARK)?;
     Some(exemplar::decode(body).ok_or(Malformed { what: "exemplars" }))

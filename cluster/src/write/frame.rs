@@ -1,12 +1,12 @@
-//! What goes from the coordinator to a receiver and back.
+//! Wire format of write frames and their replies.
 //!
 //! ```text
 //! frame    := epoch:u64  timeout_ms:u32  session:u64  round:u8  sections
 //! reply    := round:u8  code:u8  …
-//! appended := 0  positions positions count (position reason:u8 timestamp rows)*     numbers wanted, labels wanted, refused
+//! appended := 0  positions positions count (position reason:u8 timestamp rows)*     missing, unknown, refused
 //! ```
 //!
-//! A position is the index of a series in the frame. `docs/format/rows.md` draws both.
+//! A position is the index of a series within the frame. `docs/format/rows.md` describes both messages.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -14,24 +14,24 @@ use super::Session;
 use crate::wire::{Malformed, Reader, Writer};
 use model::{RejectReason, Shard, varint};
 
-/// What every frame begins with.
+/// The header of a write frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Of the sender's placement.
+    /// The sender's placement epoch.
     pub epoch: u64,
-    /// How long the sender waits.
+    /// How long the sender waits for the reply.
     pub timeout_ms: u32,
-    /// The sender's session: to which its numbers belong.
+    /// The session in which the frame's series numbers are valid.
     pub session: Session,
-    /// Which frame of this request to this receiver: the reply names it.
+    /// Sequence number among the request's frames to this receiver. The reply echoes it.
     pub round: u8,
 }
 
 impl Header {
-    /// Bytes of a header.
+    /// Encoded size in bytes.
     pub const BYTES: usize = 21;
 
-    /// Appends the header.
+    /// Appends the encoded header to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.timeout_ms.to_le_bytes());
@@ -39,7 +39,7 @@ impl Header {
         out.push(self.round);
     }
 
-    /// Reads the header and gives the sections behind it.
+    /// Splits a frame into its decoded header and its encoded sections.
     pub fn decode(frame: &[u8]) -> Result<(Header, &[u8]), Malformed> {
         let malformed = Malformed { what: "write frame" };
         let (epoch, rest) = frame.split_first_chunk().ok_or(malformed.clone())?;
@@ -56,59 +56,57 @@ impl Header {
     }
 }
 
-/// Rows of one series that a replica will never accept.
+/// Rows of one series that a replica rejected permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The series' position in the frame.
     pub position: u32,
-    /// Why.
     pub reason: RejectReason,
-    /// The timestamp of the first such row.
+    /// Timestamp of the first rejected row.
     pub timestamp: i64,
-    /// How many rows.
+    /// Number of rejected rows.
     pub rows: u32,
 }
 
-/// What a receiver answers.
+/// A receiver's reply to a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// All rows are durable except those of the series listed here.
     Appended {
-        /// Positions of series whose number is not known: send them by id.
+        /// Positions of series whose number is unknown. They must be resent by id.
         missing: Vec<u32>,
-        /// Positions of series that the replica does not have: send them by labels.
+        /// Positions of series that the replica does not have. They must be resent with labels.
         unknown: Vec<u32>,
-        /// What will never be accepted.
+        /// Permanently rejected rows.
         refused: Vec<Refused>,
     },
-    /// The frame's placement is older than the receiver's. Nothing was done.
+    /// The frame's placement is older than the receiver's. Nothing was written.
     StaleEpoch {
-        /// The receiver's.
+        /// The receiver's epoch.
         epoch: u64,
     },
-    /// The frame's placement is newer than the receiver's. Nothing was done.
+    /// The frame's placement is newer than the receiver's. Nothing was written.
     BehindEpoch {
-        /// The receiver's.
+        /// The receiver's epoch.
         epoch: u64,
     },
-    /// The receiver has no replica of this shard. Nothing was done.
+    /// The receiver has no replica of this shard. Nothing was written.
     NotHeld {
-        /// The shard.
         shard: Shard,
     },
-    /// The replica takes nothing at the moment. What became of the rows is not known.
+    /// The replica cannot accept the write now. The rows may or may not have been stored.
     Failed {
-        /// Why, for people.
+        /// Human-readable reason.
         why: String,
     },
-    /// The frame makes no sense, or is more than is taken at once: it will never be taken. Nothing was done.
+    /// The frame is malformed or exceeds the limits, so a retry cannot succeed. Nothing was written.
     Never {
-        /// Why, for people.
+        /// Human-readable reason.
         why: String,
     },
 }
 
-/// Bytes of a reason that travel.
+/// Maximum length of a reason on the wire, in bytes. Longer text is truncated.
 const WHY_BYTES_MAX: usize = 300;
 
 fn shortened(why: &str) -> &str {
@@ -146,7 +144,7 @@ fn take_positions(input: &mut Reader<'_>) -> Result<Vec<u32>, Malformed> {
 }
 
 impl Reply {
-    /// The reply to the frame of this round. Positions are in order.
+    /// Encodes the reply to the frame of `round`. The `missing` and `unknown` positions must be sorted.
     pub fn encode(&self, round: u8) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(round);
@@ -187,7 +185,7 @@ impl Reply {
         out.0
     }
 
-    /// Reads a reply and to which round it belongs.
+    /// Decodes a reply and the round that it belongs to.
     pub fn decode(bytes: &[u8]) -> Result<(u8, Reply), Malformed> {
         let mut input = Reader::new(bytes, "reply to a write");
         let round = input.u8()?;

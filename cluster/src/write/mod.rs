@@ -1,23 +1,26 @@
-//! The write path between nodes.
+//! The replicated write path.
 //!
 //! ```text
-//!            ┌ own replica ──── durable ─────────────┐
+//!            ┌ local replica ── durable ─────────────┐
 //!  batch ─► Coordinator                              ├─► Verdict
 //!            └ frame ──► Receiver ─► replica ─ reply ┘
-//!                        "which number is that?"  ─► the same rows by id
-//!                        "what labels has that?"  ─► the same rows by labels
+//!                        unknown series number ─► rows are resent by id
+//!                        unknown series id     ─► rows are resent with labels
 //! ```
 //!
-//! A [`Request`] is one batch on its way; for each placement under which it is tried it has a [`Coordinator`]. A [`Receiver`] answers the frames of all
-//! senders. None of them does any I/O, the node moves bytes between them. A frame has the rows of all shards that its receiver holds ([`crate::rows`]); a series has a number in it, which the
-//! sender's [`Dictionary`] gives out and a [`Mirror`] at the receiver keeps.
+//! A [`Request`] replicates one batch, with a new [`Coordinator`] for each placement under which it is attempted. One
+//! [`Receiver`] handles the frames of all senders. None of these types does I/O: the node moves bytes between them.
 //!
-//! Invariants
+//! A frame contains the rows ([`crate::rows`]) of all shards that its receiver holds. It refers to a series by a short
+//! *series number*, which the sender's [`Dictionary`] assigns and the receiver's [`Mirror`] remembers.
 //!
-//! * A shard is acknowledged by a replica when every row sent to it is durable there, and by the request when a quorum of its replicas has
-//!   acknowledged it. Nothing else counts, a hint least of all.
-//! * A number never changes its meaning within (session, shard, generation). A receiver that is in doubt asks.
-//! * A replica enters a series only under the id that it computed itself from the labels.
+//! Invariants:
+//!
+//! * A replica acknowledges a shard once every row sent to it is durable. The request acknowledges a shard once a
+//!   quorum of its replicas has. Hints never count toward the quorum.
+//! * A series number never changes its meaning within (session, shard, generation). A receiver that cannot resolve a
+//!   number asks for the id.
+//! * A replica creates a series only under an id that it computed from the labels itself.
 
 mod bounds;
 mod coordinator;

@@ -1,8 +1,8 @@
-//! Batches that are too large for one frame, in pieces that are not.
+//! Splits a batch that is too large for one frame.
 //!
-//! A request may be larger than a frame, and a frame that its receiver will never take is a write that fails for ever. So a large batch becomes
-//! several, each a request of its own. They are measured by what their rows take at most, however their series are named. So whatever a receiver asks
-//! for again, by id or by labels, fits too, and so does the hint for a replica that missed it.
+//! A receiver always rejects an oversized frame, so such a write could never succeed. A large batch is therefore split
+//! into pieces that are replicated separately. A piece is sized by its worst-case encoding, however its series are
+//! identified. This guarantees that a resend by id or with labels also fits, and so does a hint.
 
 use super::Header;
 use crate::rows::{Encoder, Limits, Name};
@@ -12,39 +12,38 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What is taken at once.
+/// Size limits of one frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Most {
-    /// Bytes of sections.
+    /// Maximum total size of the sections, in bytes.
     pub bytes: usize,
-    /// Series and rows.
+    /// Maximum number of series and rows.
     pub limits: Limits,
 }
 
 impl Most {
-    /// What fits behind the header of a frame of this size, and is taken by a receiver.
+    /// Returns the limits for frames of `bytes_max` bytes, including the header, with the default receiver limits.
     pub fn of_frame(bytes_max: usize) -> Most {
         Most { bytes: bytes_max.saturating_sub(Header::BYTES), limits: Limits::default() }
     }
 }
 
-/// A part of a batch.
+/// A part of a batch that fits into one frame.
 #[derive(Clone, Debug)]
 pub struct Piece {
-    /// Its rows.
     pub batch: Arc<Batch>,
-    /// For each of its series the index in the whole. A series that is too large has a part in several pieces.
+    /// For each series, its index in the original batch. An oversized series is spread over several pieces.
     pub series: Vec<u32>,
 }
 
-/// Bytes of a series besides its labels and rows: a section of its own (22), the run of its name (10) with a number (5) and a length (5), the run
-/// of its rows (20) with their form (1), first time and step (20), and the place (5) and number (5) of its histograms.
+/// Worst-case bytes per series, excluding labels and rows: a section header (22), a name run (10) with number (5) and
+/// length (5), a row run (20) with form (1), first timestamp and step (20), and histogram index (5) and count (5).
 const SERIES_BYTES: usize = 96;
-/// An id, where the labels are not shorter.
+/// Size of a series id. It replaces the size of the labels if they are shorter.
 const ID_BYTES: usize = 16;
-/// A row: its time (10), a bit, and its value (8).
+/// Worst-case bytes per float row: timestamp (10), integer flag (1) and value (8).
 const ROW_BYTES: usize = 19;
-/// A start timestamp.
+/// Worst-case bytes per start timestamp.
 const START_BYTES: usize = 10;
 
 fn series_bytes(series: &BatchSeries) -> usize {
@@ -55,7 +54,8 @@ fn row_bytes(batch: &Batch) -> usize {
     if batch.starts.is_empty() { ROW_BYTES } else { ROW_BYTES + START_BYTES }
 }
 
-/// Two times (20), flags (1), schema (5), threshold and sum (16), two counts (20), five lengths (25), and what the lists hold.
+/// Returns a histogram's worst-case size: two timestamps (20), flags (1), schema (5), threshold and sum (16), two
+/// counts (20), five list lengths (25), and the list contents.
 fn histogram_bytes(row: &HistogramRow) -> usize {
     let histogram = &row.histogram;
     let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
@@ -66,7 +66,7 @@ fn histogram_bytes(row: &HistogramRow) -> usize {
     87 + spans * 10 + buckets * 10 + histogram.custom_values.len() * 8
 }
 
-/// What a piece has so far, or a series would add.
+/// The worst-case encoded size of a piece or a series.
 #[derive(Clone, Copy, Default)]
 struct Size {
     bytes: usize,
@@ -97,8 +97,8 @@ impl Size {
     }
 }
 
-/// The series of `batch` whose indices are in `only`, or all of them, in as many pieces as needed; `None` if none is: the batch is to be taken
-/// as it is. A piece is larger than `most` only if one histogram is.
+/// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `most`.
+/// Returns `None` if they fit without splitting. A piece exceeds the limits only if a single histogram does.
 pub fn pieces(batch: &Batch, only: Option<&[u32]>, most: &Most) -> Option<Vec<Piece>> {
     let count = only.map_or(batch.series.len(), <[u32]>::len);
     let wanted = || (0..count).map(|i| only.map_or(i as u32, |only| only[i]));
@@ -119,7 +119,7 @@ pub fn pieces(batch: &Batch, only: Option<&[u32]>, most: &Most) -> Option<Vec<Pi
     Some(cutter.pieces)
 }
 
-/// Fills one piece after the other.
+/// Builds the pieces in order.
 struct Cutter<'a> {
     batch: &'a Batch,
     most: &'a Most,
@@ -139,7 +139,7 @@ impl Cutter<'_> {
         if size.fits(self.most) {
             return self.push(index, series.floats(), series.histograms(), size);
         }
-        // By itself too large for a piece.
+        // The series alone is too large for one piece, so split its rows.
         let (mut floats, mut histograms) = (series.floats(), series.histograms());
         while !floats.is_empty() || !histograms.is_empty() {
             let mut size = Size { bytes: series_bytes(series), series: 1, rows: 0 };
@@ -194,7 +194,8 @@ impl Cutter<'_> {
     }
 }
 
-/// Series of a batch, or all, as sections for a receiver that knows no numbers: by labels where these were checked, else by id.
+/// Encodes the series in `only` (or all series) without series numbers: with labels if those are validated, otherwise
+/// by id.
 pub fn encode_sections(batch: &Batch, only: Option<&[u32]>, shards: u32) -> Vec<u8> {
     let mut by_shard: BTreeMap<Shard, Vec<&BatchSeries>> = BTreeMap::new();
     let count = only.map_or(batch.series.len(), <[u32]>::len);
@@ -223,7 +224,7 @@ mod tests {
     use model::histogram::{Histogram, ResetHint, Span};
     use proptest::prelude::*;
 
-    /// What has the rows of a batch, whatever the layout.
+    /// Returns the rows of the batches as sorted strings, for comparison regardless of layout.
     fn content<'a>(batches: impl Iterator<Item = (&'a Batch, Option<&'a [u32]>)>) -> Vec<String> {
         let mut all = Vec::new();
         for (batch, only) in batches {
@@ -240,7 +241,7 @@ mod tests {
         all
     }
 
-    /// The longest that a frame of this batch can be: sections, every one with a number and labels or an id.
+    /// Returns the size of the batch's longest encoding: one section per series, each with a number and labels or id.
     fn longest(batch: &Batch) -> usize {
         let encode = |by_labels: bool| {
             let (mut encoder, mut out) = (Encoder::default(), Vec::new());

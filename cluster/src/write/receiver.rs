@@ -1,6 +1,6 @@
-//! The receiving end: one for all senders, shared between threads.
+//! The replica side of a write. One receiver serves all senders and is shared between threads.
 //!
-//! Lock order: `mirrors`, then a shard of a mirror; no lock is held while the replica appends.
+//! Lock order: `mirrors`, then a shard of a mirror. No lock is held while the replica appends.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -15,40 +15,40 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Appends what other nodes send.
+/// Appends the rows that other nodes send to the local replica.
 #[derive(Debug, Default)]
 pub struct Receiver {
-    /// What the numbers of each sender stand for: at most one for each node of the cluster, each bounded.
+    /// The series numbers of each sender. There is at most one mirror per cluster node, and each is bounded in size.
     mirrors: Mutex<BTreeMap<NodeId, Arc<Mirror>>>,
     limits: Limits,
 }
 
-/// What became of a frame.
+/// The result of processing a frame.
 pub struct Received {
-    /// To which frame of the request the reply belongs.
+    /// The frame's round, to be echoed in the reply.
     pub round: u8,
-    /// The reply, to be sent when `durable` has resolved. If that is an error, [`Received::failed`] is the reply.
+    /// The reply to send once `durable` resolves. If that fails, send [`Received::failed`] instead.
     pub reply: Reply,
-    /// `None`: nothing was appended, so there is nothing to wait for.
+    /// Resolves when the rows are durable. `None` if nothing was appended.
     pub durable: Option<Durable>,
 }
 
 impl Received {
-    /// Without anything to wait for.
+    /// Creates a result whose reply can be sent immediately.
     fn now(round: u8, reply: Reply) -> Received {
         Received { round, reply, durable: None }
     }
 
-    /// The reply when the rows did not become durable.
+    /// Returns the reply for rows that failed to become durable.
     pub fn failed(error: &Error) -> Reply {
         Reply::Failed { why: error.to_string() }
     }
 }
 
-/// Rows and series for which a batch that is used again keeps its memory.
+/// Maximum row and series capacity of a batch that is kept for reuse.
 const KEEP_ROWS: usize = 1 << 16;
 
-/// The same for bytes of labels and for histograms: both are rare.
+/// Maximum label bytes and histogram capacity of a batch that is kept for reuse. Both are rare in frames.
 const KEEP_BYTES: usize = 1 << 20;
 const KEEP_HISTOGRAMS: usize = 1 << 12;
 
@@ -60,31 +60,30 @@ fn is_worth_keeping(batch: &Batch) -> bool {
 }
 
 thread_local! {
-    /// The batch of the last frame.
+    /// The previous frame's batch, kept to reuse its memory.
     static BATCH: RefCell<Arc<Batch>> = RefCell::default();
 }
 
 impl Receiver {
-    /// Knows no sender yet.
     pub fn new(limits: Limits) -> Receiver {
         Receiver { mirrors: Mutex::default(), limits }
     }
 
-    /// Appends the rows of a frame from the node `from`, whose identity the transport has checked.
+    /// Appends the rows of a frame. The transport must have authenticated the sender `from`.
     pub fn receive(&self, view: &View, replica: &dyn Replica, from: NodeId, frame: &[u8]) -> Received {
         let (header, sections) = match Header::decode(frame) {
             Ok(decoded) => decoded,
             Err(error) => return Received::now(0, Reply::Never { why: error.to_string() }),
         };
         let reply = |reply| Received::now(header.round, reply);
-        // A connection from before may still be open, and the placement need not have changed since.
+        // A removed node may still have an open connection, and the epoch may not have changed since its removal.
         if view.gone.contains_key(&from) && !planted(Mistake::TakeFromRemoved) {
             let why = format!("node {from} was removed from the cluster for ever");
             return reply(Reply::Failed { why });
         }
         let epoch = view.epoch();
         if planted(Mistake::SkipEpochCheck) {
-            // Whatever the placement is.
+            // The injected bug accepts any epoch.
         } else if header.epoch < epoch && !has_left(view, sections) {
             return reply(Reply::StaleEpoch { epoch });
         } else if header.epoch > epoch {
@@ -113,7 +112,7 @@ impl Receiver {
         received
     }
 
-    /// Reads all sections; gives the positions whose number is not known.
+    /// Decodes all sections into `into`. Returns the positions of the series whose numbers are unknown.
     fn decode(
         &self,
         view: &View,
@@ -133,7 +132,7 @@ impl Receiver {
         Ok(missing)
     }
 
-    /// The mirror of a sender. A new session begins a new one; an earlier session does not bring the old one back.
+    /// Returns a sender's mirror. A newer session replaces the mirror; an older session leaves it unchanged.
     fn mirror(&self, view: &View, from: NodeId, session: Session) -> Arc<Mirror> {
         let mut mirrors = self.mirrors.lock();
         match mirrors.get(&from) {
@@ -152,13 +151,13 @@ fn holds(view: &View, shard: model::Shard) -> bool {
     view.placement.replicas(shard).iter().any(|replica| replica.node == view.me)
 }
 
-/// Whether [`Mistake::AcceptAfterLeaving`] takes these rows.
+/// Returns whether the injected bug [`Mistake::AcceptAfterLeaving`] applies to these sections.
 fn has_left(view: &View, sections: &[u8]) -> bool {
     planted(Mistake::AcceptAfterLeaving)
         && rows::sections(sections).all(|section| section.is_ok_and(|section| !holds(view, section.shard)))
 }
 
-/// An empty batch, in the old one's memory if that is no longer shared.
+/// Returns an empty batch, reusing the memory of `batch` unless it is still shared.
 fn fresh(batch: &mut Arc<Batch>) -> Option<&mut Batch> {
     if Arc::get_mut(batch).is_none() {
         *batch = Arc::default();
@@ -193,7 +192,7 @@ fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32
     }
 }
 
-/// All indices but those missing (in order); `None` for all.
+/// Returns the indices below `count` that are not in the sorted list `missing`, or `None` if that list is empty.
 fn known(count: u32, missing: &[u32]) -> Option<Vec<u32>> {
     let mut rest = missing.iter().peekable();
     (!missing.is_empty()).then(|| (0..count).filter(|index| rest.next_if_eq(&index).is_none()).collect())

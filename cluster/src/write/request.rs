@@ -1,22 +1,23 @@
-//! One [`Sink::append`](model::Sink::append), from its rows to the answer of the last replica.
+//! State machine for one [`Sink::append`](model::Sink::append), from the local append to the last replica's reply.
 //!
 //! ```text
-//!                               ┌─ the cluster knows of no data yet ► Note ► Changed ─┐
+//!                               ┌─ first write to the cluster ──────► Note ► Changed ─┐
 //!                               │                                                     ▼
 //! begin ─► Append ─► Appended ──┴─► Send ─► Reply, Failed, Durable ─► Answer ─► Keep (hints)
 //!            ▲                       │                  │
-//!            │    the placement is a newer one by now   │
+//!            │    the local placement has changed       │
 //!            ├───────────────────────┘                  │
-//!            └─ Changed: this node has it, too ◄── a replica knows a newer placement
+//!            └─ Changed: this node caught up ◄──── a replica has a newer placement
 //! ```
 //!
-//! It decides and does nothing itself. Between any two events anything may happen: another placement may come, or the time may be up.
+//! The state machine does no I/O. The placement may change or the deadline may pass between any two events.
 //!
-//! Invariants
+//! Invariants:
 //!
-//! * What this node acknowledges under a placement is in its own replica before it works under the next one. A node that makes a copy of a shard relies on
-//!   that.
-//! * Nothing goes out, and nothing is acknowledged, before the cluster knows that there is data: until then a placement may be replaced as a whole.
+//! * Rows that this node acknowledges under a placement are in its local replica before the node adopts the next
+//!   placement. A node that copies a shard from it relies on this.
+//! * Nothing is sent or acknowledged until the control plane has recorded that the cluster has data. Before that, the
+//!   placement may be replaced entirely.
 
 use super::{
     Bounds, Context, Coordinator, Dictionary, Local, Missed, Most, Outgoing, Piece, Session, pieces,
@@ -31,129 +32,129 @@ use model::{Appended, Batch, Error, Rejection, Replica, SeriesId, Written};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How often rows are sent, of which a replica says that there is a newer placement.
+/// Maximum number of attempts when replicas report a newer placement.
 const ATTEMPTS: u8 = 3;
 
-/// What does not change while a request is carried out.
+/// The parameters of a request, fixed across its attempts.
 #[derive(Clone)]
 pub struct Terms {
-    /// How many replicas must have the rows. `None`: as many as the namespace says.
+    /// How many replicas must acknowledge the rows. `None` uses the namespace's setting.
     pub consistency: Option<Consistency>,
-    /// Which times are let in.
+    /// The range of accepted timestamps.
     pub bounds: Bounds,
-    /// This node's numbers.
+    /// This node's series numbers.
     pub dictionary: Arc<Dictionary>,
-    /// To which they belong.
+    /// The session in which the series numbers are valid.
     pub session: Session,
-    /// What fits into a frame.
+    /// Size limits of a frame.
     pub most: Most,
-    /// When the request must be over.
+    /// The deadline for the whole request.
     pub deadline_ms: u64,
 }
 
-/// A try to write a part of the request.
+/// Identifies one attempt to write one part of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Try {
     part: usize,
     number: u32,
 }
 
-/// Rows that the own replica has taken: the lists of [`model::Appended`].
+/// The result of the local append, taken from [`model::Appended`].
 #[derive(Clone, Debug, Default)]
 pub struct Taken {
-    /// How many.
+    /// Number of accepted rows.
     pub written: Written,
-    /// Series that are to come again with labels that were checked.
+    /// Indices of the series that must be resubmitted with validated labels.
     pub unknown: Vec<u32>,
-    /// What will never be accepted.
+    /// Permanently rejected rows.
     pub rejected: Vec<Rejection>,
 }
 
-/// What has happened.
+/// An input to a [`Request`].
 #[derive(Debug)]
 pub enum Event {
-    /// What the own replica said to [`Effect::Append`].
+    /// The result of [`Effect::Append`].
     Appended(Try, Result<Taken, Error>),
-    /// What it took is durable, or will not be.
+    /// The locally appended rows became durable, or failed to.
     Durable(Try, Result<(), Error>),
-    /// A replica has answered.
+    /// A peer replied to a frame.
     Reply(Try, NodeId, Bytes),
-    /// One cannot be reached, or will not answer.
+    /// A peer is unreachable or will not reply.
     Failed {
-        /// To what.
         of: Try,
-        /// Which node.
         node: NodeId,
-        /// For people.
+        /// Human-readable reason.
         why: String,
-        /// It, or this node, has too much to do.
+        /// Whether the cause is overload of the peer or of this node.
         is_busy: bool,
     },
-    /// [`Effect::Note`] has failed. When it succeeds, the view changes.
+    /// [`Effect::Note`] failed. Success is reported as [`Event::Changed`].
     NotNoted,
-    /// The view is another one.
+    /// The view changed.
     Changed(Arc<View>),
-    /// Answered requests that wait for slow replicas hold too much memory. These replicas get hints instead.
+    /// Requests that were answered but still wait for slow replicas use too much memory. Those replicas get hints
+    /// instead.
     Crowded,
-    /// The time is up.
+    /// The deadline has passed.
     Late,
 }
 
-/// What is to be done, in this order.
+/// An action for the caller. Effects must be performed in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// [`Request::append`], and then to wait until the rows are durable.
+    /// Call [`Request::append`], then wait until the rows are durable.
     Append(Try),
-    /// To send a frame.
+    /// Send a frame.
     Send(Try, Outgoing),
-    /// To have the cluster agree on it that there is data.
+    /// Record in the control plane that the cluster has data.
     Note,
-    /// To tell the sender.
+    /// Respond to the client.
     Answer(Result<(), Error>),
-    /// To keep what nodes have missed, as hints.
+    /// Store missed rows as hints.
     Keep(Vec<Missed>),
 }
 
-/// One request.
+/// The state of one client write. See the module documentation.
 pub struct Request {
     terms: Terms,
-    /// The newest view that the request was given.
+    /// The latest view given to the request.
     view: Arc<View>,
-    /// More than one if the rows do not fit into a frame.
+    /// There are several parts if the rows do not fit into one frame.
     parts: Vec<Portion>,
-    /// How many of them have come out. They go out one after the other, so that all of them need no more room in the queues to other nodes than one.
+    /// Number of parts with a result. Parts are sent one at a time, so that a request takes no more space in the peer
+    /// queues than a single part.
     decided: usize,
-    /// The worst that came out.
+    /// The worst result of any part so far.
     outcome: Result<(), Error>,
     gate: Gate,
     is_late: bool,
     is_crowded: bool,
 }
 
-/// Whether anything may go out.
+/// Whether frames may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
-    /// The own replica is still at it.
+    /// The local appends are still running.
     Appending,
-    /// The cluster must know first that there is data.
+    /// Waiting for the control plane to record that the cluster has data.
     Noting,
     Open,
-    /// The request has failed as a whole.
+    /// The whole request has failed.
     Shut,
 }
 
 struct Portion {
     batch: Arc<Batch>,
-    /// Its series, or all of the batch.
+    /// Indices of the series to write, or `None` for the whole batch.
     only: Option<Vec<u32>>,
-    /// For each series of its batch the index in that of the request; `None`: it is the same.
+    /// Maps series indices in `batch` to those in the request's batch. `None` if they are the same.
     whole: Option<Vec<u32>>,
     copies: Copies,
-    /// What the own replica said first.
+    /// The result of the first local append.
     taken: Taken,
-    /// Whether there is any row that a replica has taken, or may take.
+    /// Whether any replica has accepted, or may accept, a row of this part.
     is_data: bool,
-    /// Frames that wait until it is their turn.
+    /// Frames held back until it is this part's turn.
     held: Vec<Outgoing>,
     stage: Stage,
     tries: u32,
@@ -166,16 +167,16 @@ enum Stage {
     Appending,
     Held,
     Out,
-    /// Until this node has a placement that a replica has.
+    /// Waiting for this node to reach the given epoch, which a replica reported.
     Awaiting(u64),
-    /// Replicas may still answer.
+    /// The result is known, but replicas may still reply.
     Decided,
     Over,
 }
 
-/// The nodes that are to get the rows.
+/// The destination of a part's rows.
 enum Copies {
-    /// This node alone, all shards: its engine takes the batch as it is.
+    /// This node is the only node, so its engine takes the batch unchanged.
     Own { view: Arc<View>, durable: Option<Result<(), Error>> },
     /// The replicas of each shard.
     Many(Box<Coordinator>),
@@ -196,7 +197,7 @@ impl Copies {
         }
     }
 
-    /// The epoch of a placement that a replica has, and this try has not.
+    /// Returns the newer epoch that a replica reported for this attempt, if any.
     fn newer_epoch(&self) -> Option<u64> {
         match self {
             Copies::Own { .. } => None,
@@ -227,7 +228,7 @@ impl Machine for Request {
         if let Some(Try { part, number }) = try_of
             && self.parts[part].tries != number
         {
-            // That try was given up.
+            // The event belongs to an abandoned attempt.
             return;
         }
         match event {
@@ -276,7 +277,7 @@ impl Machine for Request {
 }
 
 impl Request {
-    /// Begins with the series of `batch` whose indices are in `only`, or all of them.
+    /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
     pub fn begin(
         terms: Terms,
         batch: &Arc<Batch>,
@@ -318,7 +319,7 @@ impl Request {
         request
     }
 
-    /// Tries to write a part under the placement that there is now.
+    /// Starts an attempt to write a part under the current placement.
     fn begin_part(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
         let (terms, part) = (&self.terms, &mut self.parts[at]);
         part.copies = if self.view.is_alone() {
@@ -339,10 +340,10 @@ impl Request {
         effects.push(Effect::Append(Try { part: at, number: part.tries }));
     }
 
-    /// Appends to the own replica what belongs there.
+    /// Appends an attempt's local rows to `replica`.
     ///
     /// # Errors
-    /// As [`model::Sink::append`].
+    /// Fails like [`model::Sink::append`].
     pub fn append(&self, what: Try, replica: &dyn Replica) -> Result<Appended, Error> {
         let part = &self.parts[what.part];
         match &part.copies {
@@ -381,7 +382,7 @@ impl Request {
                 taken.written = written(coordinator.local().0, part.only.as_deref(), &taken.unknown);
             }
             if !taken.unknown.is_empty() {
-                // They come again, and have no part in this request.
+                // Unknown series are resubmitted separately, so retries of this request exclude them.
                 part.only = Some(known(&part.batch, part.only.as_deref(), &taken.unknown));
             }
             part.taken = taken;
@@ -391,7 +392,8 @@ impl Request {
         } else if taken.rejected.len() > part.taken.rejected.len()
             || !taken.unknown.is_empty() && !planted(Mistake::ForgetUnknown)
         {
-            // Only the sender can bring the labels, and has to be told what is refused. Nothing went out.
+            // A retry found unknown series or new rejections. Fail before sending anything: only the client can
+            // supply the labels, and it must learn of the rejections.
             self.decide(at, Err(moved()), now, effects);
             self.parts[at].stage = Stage::Over;
         } else {
@@ -399,9 +401,9 @@ impl Request {
         }
     }
 
-    /// The own replica has everything.
+    /// Starts replication once all local appends are done. The cluster's first write is recorded before that.
     fn open(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        // What was all refused, or is only metadata, must not settle the placement: it would be for nothing.
+        // A request with only rejected rows or metadata stores nothing, so it must not pin the placement.
         let is_first = !self.view.has_data && self.parts.iter().any(|part| part.is_data);
         if !is_first || planted(Mistake::SkipNote) {
             self.gate = Gate::Open;
@@ -433,11 +435,11 @@ impl Request {
         }
     }
 
-    /// It is the turn of this part.
+    /// Sends a part's held frames, or restarts the part if the placement has changed since its local append.
     fn release(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
         let part = &mut self.parts[at];
         if self.view.epoch() > part.copies.view().epoch() && !planted(Mistake::KeepPlacement) {
-            // Other nodes may hold the shards by now. A node that copies a shard relies on it that these have the rows.
+            // The shards may have other replicas now. A node that copies a shard relies on those having the rows.
             return self.begin_part(at, now, effects);
         }
         part.stage = Stage::Out;
@@ -447,7 +449,7 @@ impl Request {
         self.advance(at, now, effects);
     }
 
-    /// Looks how a part stands.
+    /// Moves a part to its next stage if its quorum status allows.
     fn advance(&mut self, at: usize, now: Now, effects: &mut Vec<Effect>) {
         let (is_late, part) = (self.is_late, &mut self.parts[at]);
         let is_given_up = is_late || part.stage == Stage::Decided && self.is_crowded;
@@ -458,7 +460,7 @@ impl Request {
         }
         match (part.stage, part.copies.outcome()) {
             (Stage::Out, Some(Err(error))) => match part.copies.newer_epoch() {
-                // The rows are the same, and may be taken under that one.
+                // The same rows may be accepted under the newer placement.
                 Some(newer) if part.attempts < ATTEMPTS && !is_late => {
                     part.attempts += 1;
                     part.stage = Stage::Awaiting(newer);
@@ -489,7 +491,7 @@ impl Request {
         }
     }
 
-    /// This is what becomes of a part. The next one may go out.
+    /// Records a part's result, then releases the next part or responds to the client.
     fn decide(&mut self, at: usize, outcome: Result<(), Error>, now: Now, effects: &mut Vec<Effect>) {
         self.parts[at].stage = Stage::Decided;
         self.decided += 1;
@@ -503,14 +505,14 @@ impl Request {
         self.advance(at, now, effects);
     }
 
-    /// Nothing has gone out, and nothing will.
+    /// Fails the whole request before any frame has been sent.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         self.gate = Gate::Shut;
         self.parts.iter_mut().for_each(|part| part.stage = Stage::Over);
         effects.push(Effect::Answer(Err(error)));
     }
 
-    /// What the own replica said, as soon as it has everything.
+    /// Returns the combined result of the local appends, or `None` while they are still running.
     pub fn taken(&self) -> Option<Taken> {
         if self.gate == Gate::Appending {
             return None;
@@ -533,40 +535,41 @@ impl Request {
         Some(all)
     }
 
-    /// Whether no replica is waited for and nothing is left to do.
+    /// Returns whether all parts are finished and no replica is pending.
     pub fn is_over(&self) -> bool {
         self.parts.iter().all(|part| part.stage == Stage::Over)
     }
 
-    /// The newest view that the request was given. A newer one must be given before any other event.
+    /// Returns the latest view given to the request. A newer view must be delivered before any other event.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// Whether the request waits for [`Event::Changed`].
+    /// Returns whether the request is waiting for [`Event::Changed`].
     pub fn awaits_view(&self) -> bool {
         let awaits = |part: &Portion| matches!(part.stage, Stage::Awaiting(_));
         self.gate == Gate::Noting || self.parts.iter().any(awaits)
     }
 
-    /// Whether no other node has a part in it, so that it is over with its answer.
+    /// Returns whether no other node is involved, so that the request ends with its response.
     pub fn is_own(&self) -> bool {
         self.parts.iter().all(|part| matches!(part.copies, Copies::Own { .. }))
     }
 
-    /// What it holds in memory.
+    /// Returns the batches that the request keeps in memory.
     pub fn batches(&self) -> impl Iterator<Item = Arc<Batch>> {
         self.parts.iter().map(|part| part.batch.clone())
     }
 
-    /// Under which view a series was written, last.
+    /// Returns the view of the latest attempt to write a series.
     pub fn view_of(&self, id: SeriesId) -> Option<&Arc<View>> {
         let has_it = |part: &&Portion| part.batch.series.iter().any(|series| series.id == id);
         Some(self.parts.iter().find(has_it)?.copies.view())
     }
 }
 
-/// Of what became of two parts: what passes comes before what does not, since the whole is to be sent again then.
+/// Combines the results of two parts. A retryable error takes precedence over a permanent one, so that the client
+/// resends the whole request.
 fn worse(one: Result<(), Error>, other: Result<(), Error>) -> Result<(), Error> {
     match (&one, &other) {
         (Ok(()), _) | (Err(Error::Limit { .. }), Err(_)) => other,
@@ -574,7 +577,7 @@ fn worse(one: Result<(), Error>, other: Result<(), Error>) -> Result<(), Error> 
     }
 }
 
-/// The series of a request without those that are unknown.
+/// Returns the indices of the request's series, excluding `unknown`.
 fn known(batch: &Batch, only: Option<&[u32]>, unknown: &[u32]) -> Vec<u32> {
     let unknown: BTreeSet<u32> = unknown.iter().copied().collect();
     let all = 0..batch.series.len() as u32;
@@ -582,7 +585,7 @@ fn known(batch: &Batch, only: Option<&[u32]>, unknown: &[u32]) -> Vec<u32> {
     wanted.into_iter().filter(|index| !unknown.contains(index)).collect()
 }
 
-/// The rows that were let in, of series that are known.
+/// Counts the rows of the request's series, excluding `unknown`.
 fn written(batch: &Batch, only: Option<&[u32]>, unknown: &[u32]) -> Written {
     let mut written = Written::default();
     let mut add = |index: u32, sign: i64| {

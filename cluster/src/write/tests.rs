@@ -1,4 +1,4 @@
-//! Nodes in memory, with a network whose every step is chosen.
+//! Tests with in-memory nodes and a network whose deliveries the test controls.
 
 use super::*;
 use crate::placement::NodeId;
@@ -23,11 +23,11 @@ struct Node {
     view: Arc<View>,
     replica: Memory,
     receiver: Receiver,
-    /// Replies that wait for their rows to be durable.
+    /// Replies that are waiting for their rows to become durable.
     replies: Vec<(u8, Reply, Durable)>,
 }
 
-/// A request that is under way at node 1.
+/// A cluster in which node 1 coordinates the writes.
 struct Cluster {
     nodes: BTreeMap<NodeId, Node>,
     dictionary: Arc<Dictionary>,
@@ -94,7 +94,7 @@ impl Cluster {
         node.replies.push((received.round, received.reply, durable));
     }
 
-    /// Moves replies whose rows are durable, or lost, to the network.
+    /// Moves replies to the network once their rows are durable or lost.
     fn collect(&mut self, request: &mut Request) {
         for (id, node) in &mut self.nodes {
             node.replies.retain_mut(|(round, reply, durable)| match poll(durable) {
@@ -121,7 +121,7 @@ impl Cluster {
         }
     }
 
-    /// Lets everything happen that can.
+    /// Delivers frames, commits and delivers replies until no message is left.
     fn settle(&mut self, request: &mut Request) {
         for _ in 0..100 {
             for (to, frame) in std::mem::take(&mut request.frames) {
@@ -139,7 +139,7 @@ impl Cluster {
         panic!("the request does not come to an end");
     }
 
-    /// Sends a batch as `ingest` does: what is unknown goes once more with labels that are checked.
+    /// Writes a batch as `ingest` does: unknown series are resubmitted with validated labels.
     fn write(&mut self, batch: &Arc<Batch>, consistency: Consistency) -> Vec<Verdict> {
         let mut first = self.begin(self.context(consistency), batch, None);
         self.settle(&mut first);
@@ -156,7 +156,7 @@ impl Cluster {
         verdicts
     }
 
-    /// Whether a quorum has every row durably that is not among `rejected`.
+    /// Returns whether every row of the series in `indices` is durable on a quorum.
     fn is_durable(&self, batch: &Batch, indices: &[u32], consistency: Consistency) -> bool {
         indices.iter().all(|&index| {
             let series = &batch.series[index as usize];
@@ -175,7 +175,7 @@ fn series(count: usize, first: usize) -> Vec<Labels> {
     (first..first + count).map(|i| labels("up", &[("i", &i.to_string())])).collect()
 }
 
-/// One row for each series, labels not checked.
+/// Returns a batch with one row per series and unvalidated labels.
 fn unchecked(series: &[Labels], timestamp: i64) -> Arc<Batch> {
     let rows = |labels: &Labels| (labels.clone(), vec![(timestamp, timestamp as f64 + 0.5)]);
     let mut batch = Arc::unwrap_or_clone(batch(&series.iter().map(rows).collect::<Vec<_>>()));
@@ -213,7 +213,7 @@ fn a_replica_that_lost_its_numbers_or_the_series_asks_and_gets_the_rows() {
     let mut cluster = Cluster::new(3, 3);
     let all = series(50, 0);
     cluster.write(&unchecked(&all, 1), Consistency::Majority);
-    // Node 2 forgets the numbers, node 3 the numbers and all series.
+    // Node 2 loses the series numbers. Node 3 loses the numbers and all series.
     for (node, replica) in [(2, None), (3, Some(Memory::new(SHARDS)))] {
         let node = cluster.nodes.get_mut(&NodeId(node)).expect("there");
         node.receiver = Receiver::new(Limits::default());
@@ -222,7 +222,7 @@ fn a_replica_that_lost_its_numbers_or_the_series_asks_and_gets_the_rows() {
     assert_eq!(cluster.write(&unchecked(&all, 2), Consistency::All), [acknowledged()]);
     assert_eq!(cluster.replica(1).content(), cluster.replica(2).content());
     assert_eq!(cluster.replica(3).content().len(), 50);
-    // And from then on it knows.
+    // The next write needs no resend.
     let batch = unchecked(&all, 3);
     let mut request = cluster.begin(cluster.context(Consistency::All), &batch, None);
     for (to, frame) in std::mem::take(&mut request.frames) {
@@ -236,14 +236,14 @@ fn a_replica_that_lost_its_numbers_or_the_series_asks_and_gets_the_rows() {
 
 #[test]
 fn a_node_without_replicas_of_a_shard_tells_what_it_cannot_place() {
-    // Five nodes, so node 1 has none of some shards.
+    // With five nodes, node 1 does not hold every shard.
     let mut cluster = Cluster::new(5, 3);
     let all = series(100, 0);
     assert_eq!(cluster.write(&unchecked(&all, 1), Consistency::All), [acknowledged(), acknowledged()]);
     assert_eq!(cluster.write(&unchecked(&all, 2), Consistency::All), [acknowledged()]);
     let rows: usize = (1..=5).map(|node| cluster.replica(node).content().len()).sum();
     assert_eq!(rows, 100 * 2 * 3);
-    // After a restart it has no numbers, and no series of those shards.
+    // After a restart, node 1 has no series numbers, so it knows no series of the shards that it does not hold.
     cluster.dictionary = Arc::new(Dictionary::new(SHARDS));
     let request = cluster.begin(cluster.context(Consistency::All), &unchecked(&all, 3), None);
     let view = &cluster.nodes[&ME].view;
@@ -273,7 +273,7 @@ fn an_epoch_that_differs_a_foreign_shard_and_malformed_bytes_change_nothing() {
     let stranger = View { me: NodeId(9), ..View::clone(&node.view) };
     assert!(matches!(receive(&stranger, &frame), Reply::NotHeld { .. }));
     for len in 0..frame.len() {
-        // A header alone is a frame without rows.
+        // A bare header is a valid frame without rows.
         let reply = receive(&node.view, &frame[..len]);
         assert!(matches!(reply, Reply::Never { .. }) || len == Header::BYTES, "{len} {reply:?}");
     }
@@ -337,7 +337,7 @@ fn one_full_replica_does_not_matter_and_two_refuse_for_good() {
     let Verdict::Acknowledged { rejected } = request.coordinator.verdict() else { panic!("not decided") };
     assert_eq!((rejected.len(), rejected[0].reason), (1, RejectReason::SeriesLimit));
     assert!(matches!(request.coordinator.outcome(), Some(Err(Error::Limit { .. }))));
-    // The own replica's word is told at once.
+    // A local rejection is reported immediately, and no frame is sent.
     cluster.replica(1).limit_series(Some(0));
     let request = cluster.begin(cluster.context(Consistency::Majority), &rows("c"), None);
     assert_eq!(request.coordinator.rejected().len(), 1);
@@ -409,7 +409,7 @@ fn a_reply_that_makes_no_sense_is_a_failure_of_its_sender() {
         cluster.settle(&mut request);
         assert_eq!(request.coordinator.verdict(), Verdict::Waiting, "the others decide");
     }
-    // The coordinator gives up on a replica that asks again for ever.
+    // The coordinator gives up on a replica that keeps asking for resends.
     let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
     for round in 1..20 {
         let asks = Reply::Appended { missing: vec![0], unknown: vec![], refused: vec![] };
@@ -468,7 +468,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// Whatever happens on the way, what is acknowledged is durable on a quorum at that moment; and a verdict stands.
+    /// Under any faults, rows are durable on a quorum when they are acknowledged, and a verdict is final.
     #[test]
     fn acknowledged_means_that_a_quorum_has_it_durably(
         steps in prop::collection::vec(step(), 0..60),
@@ -485,7 +485,7 @@ proptest! {
             cluster.dictionary = Arc::new(Dictionary::new(SHARDS));
         }
         if let Some(node) = cluster.nodes.get_mut(&NodeId(empty)) {
-            // It has the numbers, and no series.
+            // The node keeps its series numbers but loses its series.
             node.replica = Memory::new(SHARDS);
         }
         let mut rows = Arc::unwrap_or_clone(unchecked(&all, 2));
