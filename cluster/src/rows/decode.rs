@@ -1,4 +1,4 @@
-//! Sections to batches.
+//! Decodes sections into batches.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -6,12 +6,12 @@ use super::{Error, INTEGER_MAX, flag, form, kind};
 use crate::wire::Malformed;
 use model::{Batch, BatchSeries, Histogram, HistogramRow, SeriesId, SeriesKey, Shard, labels, varint};
 
-/// What is taken at once. More is refused before memory is taken for it.
+/// Size limits for a decoded batch. They are checked before memory is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Series of a batch.
+    /// Maximum number of series.
     pub series_max: u32,
-    /// Float rows of a batch.
+    /// Maximum number of float rows.
     pub rows_max: u32,
 }
 
@@ -21,16 +21,16 @@ impl Default for Limits {
     }
 }
 
-/// What the sender's numbers stand for.
+/// Maps the sender's series numbers to series ids.
 pub trait Dictionary {
-    /// The id that a number stands for, if that is known.
+    /// Returns the id for a number, or `None` if the number is unknown.
     fn resolve(&mut self, number: u32) -> Option<SeriesId>;
 
-    /// From now on `number` stands for `id`. Whether that is possible: a number beyond what can be kept is not.
+    /// Maps `number` to `id`. Returns false if the definition is invalid, for example if the number is out of range.
     fn define(&mut self, number: u32, id: SeriesId) -> bool;
 }
 
-/// For sections without numbers: none is known and none can be defined.
+/// A dictionary for sections without series numbers. It resolves nothing and rejects all definitions.
 pub struct NoNumbers;
 
 impl Dictionary for NoNumbers {
@@ -43,21 +43,21 @@ impl Dictionary for NoNumbers {
     }
 }
 
-/// One section, cut out but not read.
+/// A section whose body has not been decoded yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Section<'a> {
-    /// The shard of all its series.
+    /// The shard of all series in the section.
     pub shard: Shard,
-    /// The generation of the numbers in it.
+    /// The generation of the section's series numbers.
     pub generation: u32,
     rest: &'a [u8],
-    /// The section as it stands in the bytes.
+    /// The whole encoded section, including its header.
     pub bytes: &'a [u8],
 }
 
 const MALFORMED: Malformed = Malformed { what: "rows" };
 
-/// The sections that `bytes` consist of.
+/// Splits `bytes` into sections. The iterator ends after the first error.
 pub fn sections(bytes: &[u8]) -> impl Iterator<Item = Result<Section<'_>, Error>> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -84,22 +84,21 @@ fn cut(bytes: &[u8]) -> Option<(Section<'_>, &[u8])> {
     Some((section, behind))
 }
 
-/// Reads sections into batches.
+/// Decodes sections into batches.
 #[derive(Clone, Copy, Debug)]
 pub struct Decoder {
-    /// With which labels become ids.
+    /// The key for hashing labels into series ids.
     pub key: SeriesKey,
-    /// How many shards there are: a series must belong to the shard of its section.
+    /// The cluster's shard count, used to check that each series belongs to its section's shard.
     pub shards: u32,
-    /// How much is taken.
     pub limits: Limits,
 }
 
 impl Decoder {
-    /// Adds the series of a section to a batch. Series named by labels have them, and are `checked`; all others have none. The indices of
-    /// series whose number is not known go to `unresolved`: their id means nothing.
+    /// Appends a section's series to `into`. Only series that were sent with labels have labels and are `checked`.
+    /// The indices of series with an unknown number are added to `unresolved`, and their ids are meaningless.
     ///
-    /// After an error the batch holds a part, which must not be used.
+    /// After an error, the batch is incomplete and must not be used.
     pub fn decode(
         &self,
         section: &Section<'_>,
@@ -207,12 +206,12 @@ impl Decoder {
         Ok(())
     }
 
-    /// Reads the float rows of the series from `first` on.
+    /// Decodes the float rows of the series from index `first` on.
     fn runs(&self, first: usize, input: &mut Input<'_>, into: &mut Batch) -> Result<(), Error> {
         let Batch { series, timestamps, values, .. } = into;
         let mut series = series.get_mut(first..).ok_or(MALFORMED)?.iter_mut();
         let mut time = 0i64;
-        // Where the timestamps of the last series with several begin, and how many.
+        // Offset and length of the timestamps of the most recent series with several rows.
         let mut before = (0, 0);
         while series.len() > 0 {
             let (repeat, count) = (input.varint()?, input.varint()?);
@@ -258,7 +257,7 @@ fn within(what: &'static str, max: u64, got: u64) -> Result<(), Error> {
     if got > max { Err(Error::TooMuch { what, max, got }) } else { Ok(()) }
 }
 
-/// One row each of `repeat` series.
+/// Decodes a run of `repeat` series with one row each.
 fn singles(
     repeat: usize,
     time: &mut i64,
@@ -280,7 +279,7 @@ fn singles(
     for &bits in bitmap {
         let here = left.min(8);
         if bits >> (here - 1) >> 1 != 0 {
-            // Bits beyond the last row.
+            // A padding bit after the last row is set.
             return Err(MALFORMED.into());
         }
         for bit in 0..here {
@@ -291,7 +290,7 @@ fn singles(
     Ok(())
 }
 
-/// The rows of one series that has several.
+/// Decodes a series with several rows.
 fn several(
     count: usize,
     time: &mut i64,
@@ -364,7 +363,7 @@ fn several(
     Ok(())
 }
 
-/// The bits of a float that was written as an integer.
+/// Returns the bits of a float that was encoded as an integer.
 #[inline]
 fn float(integer: i64) -> Result<u64, Malformed> {
     if integer.unsigned_abs() >= INTEGER_MAX as u64 {
@@ -399,7 +398,7 @@ fn histograms(first: usize, input: &mut Input<'_>, into: &mut Batch) -> Result<(
     Ok(())
 }
 
-/// What is left of a section.
+/// The unread bytes of a section.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -443,20 +442,20 @@ impl<'a> Input<'a> {
         Ok(SeriesId(u128::from_le_bytes(*id)))
     }
 
-    /// The number that follows `before`.
+    /// Reads a series number, encoded as a delta from `before`.
     #[inline]
     fn number(&mut self, before: u32) -> Result<u32, Malformed> {
         let number = i64::from(before).checked_add(self.zigzag()?).ok_or(MALFORMED)?;
         u32::try_from(number).map_err(|_| MALFORMED)
     }
 
-    /// A number of things that take at least a byte each.
+    /// Reads a count of items that take at least one byte each, so it cannot exceed the remaining input.
     fn count(&mut self) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| MALFORMED)?;
         if count > self.0.len() { Err(MALFORMED) } else { Ok(count) }
     }
 
-    /// What to change in the value before.
+    /// Reads the XOR mask to apply to the previous value.
     #[inline]
     fn xor(&mut self) -> Result<u64, Malformed> {
         let control = self.byte()?;

@@ -1,30 +1,27 @@
-//! Batches and samples to sections.
+//! Encodes batches and samples into sections.
 
 use super::{flag, form, integer, kind};
 use crate::faults::{Mistake, planted};
 use model::{Batch, BatchSeries, Histogram, Samples, SeriesId, Shard, varint};
 
-/// How a series is named to the receiver.
+/// How a series is identified to the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Name<'a> {
-    /// By a number that the sender has defined.
+    /// By a series number that the sender defined earlier.
     Ref(u32),
-    /// By its id.
     Id(SeriesId),
-    /// By its id, and from now on by this number.
+    /// By id, and defines a number for later use.
     Define(u32, SeriesId),
-    /// By its canonical labels.
+    /// By canonical label bytes.
     Labels(&'a [u8]),
-    /// By its canonical labels, and from now on by this number.
+    /// By canonical label bytes, and defines a number for later use.
     DefineLabels(u32, &'a [u8]),
 }
 
-/// Float values, as either of their two representations.
+/// Float values, as raw bits or as `f64`.
 #[derive(Clone, Copy, Debug)]
 pub enum Values<'a> {
-    /// Raw bits.
     Bits(&'a [u64]),
-    /// Floats.
     Floats(&'a [f64]),
 }
 
@@ -37,38 +34,38 @@ impl Default for Values<'_> {
 /// The float rows of one series.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rows<'a> {
-    /// Milliseconds.
+    /// Timestamps in milliseconds.
     pub timestamps: &'a [i64],
-    /// As many.
+    /// One value per timestamp.
     pub values: Values<'a>,
-    /// As many, or none when no row has a start timestamp.
+    /// One start timestamp per row, or empty if no row has one.
     pub starts: &'a [i64],
 }
 
-/// Makes one section after the other; keeps its memory.
+/// Encodes sections one at a time, reusing its buffers.
 ///
 /// [`Encoder::push`] adds a series, [`Encoder::finish`] ends the section.
 #[derive(Default)]
 pub struct Encoder {
     series: u64,
-    /// Names before the current run of one kind, and that run.
+    /// Finished runs of names. The `name_*` fields hold the current run, whose names are all of one kind.
     names: Vec<u8>,
     name_run: Vec<u8>,
     name_kind: u64,
     name_count: u64,
     number: u32,
-    /// Rows before the current run of one count, and that run.
+    /// Finished runs of rows. The next five fields hold the current run: `repeat` series with `count` rows each.
     runs: Vec<u8>,
     count: usize,
     repeat: u64,
     times: Vec<u8>,
     integers: Vec<u8>,
     values: Vec<u8>,
-    /// The first timestamp of the series before.
+    /// The first timestamp of the previous series.
     time: i64,
-    /// All timestamps of the last series that had several.
+    /// The timestamps of the most recent series with several rows.
     times_before: Vec<i64>,
-    /// The start timestamps of all rows so far, zigzag differences; counted when none was set yet.
+    /// The start timestamps of all rows so far, as zigzag deltas. Empty until a series has start timestamps.
     starts: Vec<u8>,
     start: i64,
     rows: usize,
@@ -78,12 +75,12 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// How many series the section has so far.
+    /// Returns the number of series in the current section.
     pub fn series(&self) -> u64 {
         self.series
     }
 
-    /// About how many bytes the section has so far.
+    /// Returns the approximate size of the current section in bytes.
     pub fn bytes(&self) -> usize {
         let parts = [&self.names, &self.name_run, &self.runs, &self.times, &self.integers, &self.values];
         parts.iter().map(|part| part.len()).sum::<usize>() + self.starts.len() + self.histograms.len()
@@ -132,7 +129,7 @@ impl Encoder {
         self.rows += count;
     }
 
-    /// Adds histograms (timestamp, start timestamp, value) to the last series.
+    /// Adds histograms (timestamp, start timestamp, value) to the most recently added series.
     pub fn push_histograms<'a>(&mut self, rows: impl ExactSizeIterator<Item = (i64, i64, &'a Histogram)>) {
         if planted(Mistake::DropHistograms) {
             return;
@@ -272,7 +269,7 @@ impl Encoder {
     #[cold]
     fn starts(&mut self, starts: &[i64], count: usize) {
         if self.starts.is_empty() {
-            // Those before have none.
+            // Earlier rows have no start timestamps, so fill in zeros.
             self.starts.resize(self.rows, 0);
         }
         for row in 0..count {
@@ -293,8 +290,8 @@ impl Encoder {
         }
     }
 
-    /// Appends the section to `out`, unless it has no series, and begins the next one. `generation` is that of the numbers in it,
-    /// 0 where there are none.
+    /// Appends the section to `out`, unless it is empty, and starts a new one. `generation` is the generation of its
+    /// series numbers, or 0 if it uses none.
     pub fn finish(&mut self, shard: Shard, generation: u32, out: &mut Vec<u8>) {
         if self.series > 0 {
             self.end_names();
@@ -320,7 +317,7 @@ impl Encoder {
         self.clear();
     }
 
-    /// Forgets the section that was begun.
+    /// Discards the current section.
     pub fn clear(&mut self) {
         for part in [&mut self.names, &mut self.name_run, &mut self.runs, &mut self.times] {
             part.clear();
@@ -335,7 +332,7 @@ impl Encoder {
     }
 }
 
-/// Writes values as integers, or nothing if one of them is none.
+/// Writes the values as integer deltas. Returns false and writes nothing if any value is not an integer.
 fn integers<T: Copy>(values: &[T], bits: impl Fn(T) -> u64, out: &mut Vec<u8>) -> bool {
     let at = out.len();
     let mut before = 0i64;
@@ -350,10 +347,10 @@ fn integers<T: Copy>(values: &[T], bits: impl Fn(T) -> u64, out: &mut Vec<u8>) -
     true
 }
 
-/// Writes the bytes in which values differ from the one before, or nothing if that saves less than an eighth.
+/// Writes each value XORed with the previous one. Returns false and writes nothing if that saves less than an eighth.
 ///
 /// ```text
-/// first:u64  ( leading << 4 | trailing  the bytes between ) x …       leading, trailing: bytes that are the same
+/// first:u64  ( leading << 4 | trailing  middle bytes ) x …       leading, trailing: number of zero bytes
 /// ```
 fn xors<T: Copy>(values: &[T], bits: impl Fn(T) -> u64, out: &mut Vec<u8>) -> bool {
     let at = out.len();

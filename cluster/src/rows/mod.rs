@@ -1,4 +1,4 @@
-//! Rows of one shard on their way between nodes: writes, hints, answers to reads, repair.
+//! The encoding of rows between nodes, used by writes, hints, read responses and repair. A section holds one shard.
 //!
 //! ```text
 //! sections := section*
@@ -12,12 +12,12 @@
 //!             count n: ( form:u8  times  values ) x repeat
 //! ```
 //!
-//! Integers are varints; numbers, times and integral values are zigzag differences to the one before. In the usual write a series
-//! has one row and is named by a number that the receiver has seen before: a byte or two, a byte for its time, and its value.
-//! `docs/format/rows.md` has every byte.
+//! Integers are varints. Series numbers and timestamps are zigzag deltas from the previous one, as are integer values
+//! within a series. In a typical write, each series has one row and a number that the receiver already knows, so it
+//! takes one or two bytes for the number, one for the timestamp, and the value. `docs/format/rows.md` has the details.
 //!
-//! A series is named by labels where the receiver cannot know it. The receiver computes the id itself, with the cluster's key, so no sender can enter
-//! labels under an id that is not theirs. Decoding bounds everything before it takes memory for it, and never panics.
+//! A series is sent with its labels if the receiver may not know it. The receiver computes the id with the cluster's
+//! key, so a sender cannot store labels under the wrong id. Decoding checks sizes before allocating, and never panics.
 
 mod decode;
 mod encode;
@@ -29,25 +29,24 @@ pub use encode::{Encoder, Name, Rows, Values};
 
 use crate::wire::Malformed;
 
-/// Sections that do not say what they should, or too much.
+/// An error from decoding sections.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not in this format, or contradicting itself.
+    /// The bytes are not in this format, or are inconsistent.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// More than is taken at once.
+    /// A size limit was exceeded.
     #[error("{what}: {got} is more than the {max} that are taken at once")]
     TooMuch {
-        /// What was counted.
+        /// The name of the limited quantity.
         what: &'static str,
-        /// The bound.
         max: u64,
-        /// What the bytes announce.
+        /// The size that the input declares.
         got: u64,
     },
 }
 
-/// How a series is named.
+/// Tags for the variants of [`Name`].
 mod kind {
     pub const REF: u64 = 0;
     pub const ID: u64 = 1;
@@ -60,37 +59,37 @@ mod kind {
 mod flag {
     /// Float rows have start timestamps.
     pub const STARTS: u8 = 1;
-    /// There are histograms.
+    /// The section contains histograms.
     pub const HISTOGRAMS: u8 = 2;
 }
 
-/// The form of a series' rows, where there are several: one of `TIMES_*` and one of `VALUES_*`.
+/// Encodings for a series with several rows. The form byte combines one `TIMES_*` with one `VALUES_*` constant.
 mod form {
-    /// As those of the series before, which had as many.
+    /// The same timestamps as the previous series with several rows.
     pub const TIMES_SAME: u8 = 0;
-    /// All at the same distance.
+    /// Evenly spaced timestamps.
     pub const TIMES_REGULAR: u8 = 1;
-    /// Differences of differences.
+    /// Delta-of-delta encoding.
     pub const TIMES_ANY: u8 = 2;
     pub const TIMES: u8 = 3;
-    /// All the same.
+    /// A single value for all rows.
     pub const VALUES_CONSTANT: u8 = 0;
-    /// Integers.
+    /// Deltas between integer values.
     pub const VALUES_INTEGERS: u8 = 4;
-    /// What differs from the one before, in bytes.
+    /// XOR with the previous value, without leading and trailing zero bytes.
     pub const VALUES_XOR: u8 = 8;
-    /// As they are.
+    /// Eight raw bytes per value.
     pub const VALUES_RAW: u8 = 12;
 }
 
-/// Floats beyond this are not written as integers: the varint would be no shorter than the float.
+/// Values of at least this magnitude are not encoded as integers, because the varint would be no shorter than a float.
 const INTEGER_MAX: i64 = 1 << 48;
 
-/// The integer that a float is, if it is one: the float comes back from it bit by bit.
+/// Converts a float's bits to an integer, if the conversion is exact and the magnitude is below [`INTEGER_MAX`].
 #[inline]
 fn integer(bits: u64) -> Option<i64> {
     let value = f64::from_bits(bits);
-    // Saturates, and NaN becomes 0: the comparison of bits finds both.
+    // The cast saturates and maps NaN to 0. Comparing the bits detects both cases.
     let integer = value as i64;
     (((integer as f64).to_bits() == bits) & (integer.unsigned_abs() < INTEGER_MAX as u64)).then_some(integer)
 }

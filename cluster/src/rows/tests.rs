@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 const SHARDS: u32 = 4;
 
-/// Numbers as a map.
+/// A dictionary backed by a map.
 #[derive(Default)]
 struct Numbers(BTreeMap<u32, SeriesId>);
 
@@ -35,12 +35,12 @@ fn decode(bytes: &[u8], numbers: &mut Numbers) -> Result<(Batch, Vec<u32>), Erro
     Ok((batch, unresolved))
 }
 
-/// An id of shard 1.
+/// Returns an id in shard 1.
 fn id(low: u64) -> SeriesId {
     SeriesId(1 << 126 | u128::from(low))
 }
 
-/// A series in a form that compares: NaN and all.
+/// A series with floats stored as bits, so that NaN values compare equal.
 #[derive(Debug, PartialEq)]
 struct Plain {
     id: SeriesId,
@@ -135,7 +135,7 @@ fn samples() -> impl Strategy<Value = Samples> {
     })
 }
 
-/// Labels of a series of shard 1.
+/// Returns the labels of a series in shard 1.
 fn labels(number: u64) -> Labels {
     let named = |i: u64| crate::testing::labels("up", &[("i", &i.to_string())]);
     let mut all = (number * 1000..).map(named);
@@ -177,7 +177,7 @@ proptest! {
                         (Name::Ref(*number), known)
                     }
                     1 => (Name::Id(by_id), by_id),
-                    // Numbers that were defined before stay what they are, as a sender's do.
+                    // Like a real sender, never redefine a number.
                     2 if !numbers.0.contains_key(number) => {
                         numbers.0.insert(*number, by_id);
                         (Name::Define(*number, by_id), by_id)
@@ -200,7 +200,7 @@ proptest! {
         prop_assert_eq!(unresolved, Vec::<u32>::new());
         prop_assert_eq!(&receiver.0, &numbers.0);
 
-        // What was decoded encodes to a section that says the same.
+        // Re-encoding the decoded batch preserves its content.
         let mut again = Vec::new();
         for series in &batch.series {
             encoder.push_batch(Name::Id(series.id), &batch, series);
@@ -226,7 +226,7 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] = byte;
         if let Ok((batch, _)) = decode(&bytes, &mut Numbers::default()) {
-            // Every range points into its column.
+            // Panics if a series refers to a range outside its column.
             plain(&batch);
             prop_assert!(batch.starts.is_empty() || batch.starts.len() == batch.timestamps.len());
         }
