@@ -1,4 +1,4 @@
-//! The delivery of all hints: one [`Replay`] for each node that has missed writes, and the upkeep of the [`Store`].
+//! Hint delivery: runs one [`Replay`] per node that has missed writes, and maintains the [`Store`].
 
 use super::replay::{self, Replay, Replayed, Situation};
 use super::{Chunk, Store};
@@ -13,19 +13,19 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// How often hints are made durable. Repair brings those that a crash loses.
+/// Interval between commits of the store. Repair restores the rows of hints lost in a crash.
 const COMMIT_MS: u64 = 1_000;
-/// How often old hints are removed.
+/// Interval between removals of expired hints.
 const EXPIRE_MS: u64 = 60_000;
-/// How long a node may take for a hint.
+/// Timeout for a node's reply to a hint.
 const REPLY_MS: u32 = 10_000;
-/// The rate at which a node gets its hints.
+/// Maximum delivery rate per node.
 const BYTES_PER_SECOND: u64 = 8 << 20;
 
 type Event = machine::Event<Done, Infallible>;
 type Effect = machine::Effect<Local, Infallible>;
 
-/// Work on the store. It must be done in order.
+/// An operation on the store. Operations must be performed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Local {
     /// [`Store::commit`].
@@ -43,13 +43,13 @@ pub enum Local {
 /// The result of a [`Local`].
 #[derive(Debug)]
 pub struct Done {
-    /// The hints of a [`Local::Load`], or the disk's error.
+    /// The hints loaded by [`Local::Load`], or the disk error of any operation.
     pub loaded: Result<Option<Chunk>, disk::Error>,
-    /// The nodes that have hints afterwards.
+    /// The nodes that have pending hints after the operation.
     waiting: Vec<NodeId>,
 }
 
-/// Does the work. Blocks.
+/// Performs an operation on the store. Blocks.
 pub fn perform(store: &Store, now: Timestamp, local: Local) -> Done {
     let loaded = match local {
         Local::Commit => store.commit().map(|()| None),
@@ -61,26 +61,26 @@ pub fn perform(store: &Store, now: Timestamp, local: Local) -> Done {
     Done { loaded, waiting: store.nodes().into_iter().map(|(node, _)| node).collect() }
 }
 
-/// What does not change while a node runs.
+/// Delivery settings, fixed for the lifetime of the process.
 pub struct Terms {
-    /// The session of this node's frames.
+    /// The session to put in frame headers.
     pub session: Session,
-    /// This node's replica, for labels.
+    /// The local replica, used to look up labels.
     pub replica: Arc<dyn Replica>,
-    /// What fits into a frame.
+    /// Size limits of a frame.
     pub most: Most,
-    /// How long a hint is kept.
+    /// Maximum age of a hint.
     pub age_max_ms: u64,
 }
 
-/// Sends missed writes to the nodes that are back.
+/// State machine that sends missed writes to nodes that have come back.
 pub struct Delivery {
     terms: Terms,
     view: Option<Arc<View>>,
     replays: BTreeMap<NodeId, Replay>,
-    /// By token, the node whose replay waits for the result.
+    /// Maps each pending token to the node whose replay is waiting for the result.
     awaited: BTreeMap<u64, NodeId>,
-    /// The token of the commit under way.
+    /// The token of the commit in progress.
     committing: Option<u64>,
     tokens: u64,
     commit_at_ms: u64,
@@ -111,7 +111,7 @@ impl Machine for Delivery {
 }
 
 impl Delivery {
-    /// Learns from its first commit which nodes have hints.
+    /// Creates the state machine. It learns which nodes have hints from the result of its first commit.
     pub fn new(terms: Terms) -> Delivery {
         Delivery {
             terms,
@@ -126,12 +126,12 @@ impl Delivery {
         }
     }
 
-    /// What became of the hints so far.
+    /// Returns the delivery statistics for all nodes.
     pub fn replayed(&self) -> Replayed {
         self.replayed
     }
 
-    /// When the next tick is due.
+    /// Returns the time at which the next tick is due.
     pub fn wake_at_ms(&self, now_ms: u64) -> u64 {
         let ready = self.replays.values().filter_map(|replay| replay.wake_at_ms(self.view.as_deref()?));
         ready.fold(self.commit_at_ms, u64::min).max(now_ms + 1)
@@ -151,7 +151,7 @@ impl Delivery {
         }
     }
 
-    /// Keeps a replay for each node of the view that has hints, and drops the hints of all other nodes.
+    /// Keeps one replay per cluster member that has hints, and drops the hints for nodes that are no longer members.
     fn follow_store(&mut self, waiting: &[NodeId], effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
         self.replays.retain(|node, _| waiting.contains(node) && view.nodes.contains_key(node));
@@ -196,7 +196,7 @@ impl Delivery {
         self.replayed.dropped += after.dropped - before.dropped;
         self.replayed.expired_bytes += after.expired_bytes - before.expired_bytes;
 
-        // A reason that repeats is logged once.
+        // Log a reason only when it changes.
         let mut warn = |what: &str, why: &str| {
             let text = format!("{what} ({}: {why})", view.address_of(node));
             effects.push(Effect::Log { level: Level::Warn, text });

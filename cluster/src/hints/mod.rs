@@ -1,13 +1,14 @@
-//! Writes that a node has missed, kept for it until it is back.
+//! Hinted handoff: stores the writes that a node missed and delivers them when it is back.
 //!
 //! ```text
-//! <data>/cluster/hints/<node>/     a segment log for each node
-//! record := at:i64  sections       when it was missed, milliseconds; rows by id, new series by labels
+//! <data>/cluster/hints/<node>/     one segment log per target node
+//! record := at:i64  sections       time of the missed write in ms; existing series by id, new series by labels
 //! ```
 //!
-//! A hint shortens the time until replicas agree; that they do in the end is the business of repair. So hints are bounded, expire, are dropped
-//! oldest first, and a hint never stands for an acknowledgement. The [`Store`] keeps them on disk, a [`Replay`] for each node decides what
-//! is sent when, and a segment goes when everything in it was acknowledged. `docs/format/hints.md` draws the bytes.
+//! Hints only speed up convergence; repair guarantees it. Hints are therefore limited in size and age, are dropped
+//! oldest first, and never count as an acknowledgement. The [`Store`] keeps them on disk, and one [`Replay`] per target
+//! node schedules their delivery. A segment is deleted once all its hints are delivered or discarded.
+//! `docs/format/hints.md` describes the bytes.
 
 pub mod delivery;
 mod replay;

@@ -1,4 +1,4 @@
-//! When which hints are sent to a node.
+//! Schedules the delivery of hints to one node.
 //!
 //! ```text
 //!            Load                Send (by id)          Send (by labels)
@@ -7,8 +7,9 @@
 //!   └──── Remove, all sent ──────┘  └───────────┴────────────────────┘
 //! ```
 //!
-//! A hint goes out in parts: one, unless it is too large for a frame, by itself or with the labels that its node has asked for. What a node does
-//! not take now it gets later, with longer and longer pauses, until the hint expires. Only what it will never take is given up.
+//! A hint is sent in one part, or in several if it exceeds the frame size, possibly after adding labels that the node
+//! asked for. After a temporary refusal, a part is retried with exponential backoff until the hint expires. A part is
+//! dropped only if it can never be delivered.
 
 use crate::faults::{Mistake, planted};
 use crate::hints::{Chunk, Hint};
@@ -21,62 +22,61 @@ use disk::log::SegmentNumber;
 use model::{Batch, Replica, Shard, Timestamp};
 use std::collections::VecDeque;
 
-/// How long a node that did not take a hint, or for which there is none, is left alone.
+/// Initial delay before a retry, and the delay before checking an empty store again.
 const PAUSE_MS: u64 = 1000;
 
-/// The pause doubles with each refusal, so often.
+/// Maximum number of times that consecutive refusals double the retry delay.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// What a step is decided by.
+/// The context for one step of a [`Replay`].
 pub struct Situation<'a> {
-    /// Monotonic.
+    /// Current time on the monotonic clock.
     pub now_ms: u64,
-    /// Hints from before are too old.
+    /// Hints from before this time have expired.
     pub oldest: Timestamp,
-    /// The cluster.
     pub view: &'a View,
-    /// Of this node.
+    /// This node's session, for frame headers.
     pub session: Session,
-    /// Of this node: for labels.
+    /// The local replica, used to look up labels.
     pub replica: &'a dyn Replica,
-    /// How long a reply may take.
+    /// Timeout for a reply.
     pub timeout_ms: u32,
-    /// What a frame holds.
+    /// Size limits of a frame.
     pub most: Most,
 }
 
-/// What has happened.
+/// An input to a [`Replay`].
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
     /// Time has passed.
     Tick,
-    /// The answer to [`Effect::Load`].
+    /// The result of [`Effect::Load`].
     Loaded(Option<Chunk>),
-    /// The node has answered.
+    /// The node's reply to [`Effect::Send`].
     Reply(&'a [u8]),
-    /// It has not, and will not; or the disk has failed to load or remove.
+    /// The pending send or load failed.
     Failed,
 }
 
-/// What is to be done.
+/// An action that a [`Replay`] asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Load the oldest hints for the node.
     Load,
-    /// Send this frame, as a write, and tell the reply.
+    /// Send this write frame to the node, and deliver the reply as [`Event::Reply`].
     Send(Bytes),
-    /// Everything in this segment was delivered.
+    /// Remove this segment, because all its hints are delivered or discarded.
     Remove(SegmentNumber),
 }
 
-/// What became of hints that were loaded.
+/// Delivery statistics for loaded hints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// The node has them.
+    /// Number of hints that the node has acknowledged.
     pub delivered: u64,
-    /// The node, or this one, can never do anything with them, or with a part of them.
+    /// Number of hints dropped in whole or in part because they can never be delivered.
     pub dropped: u64,
-    /// Bytes of those that became too old before the node took them.
+    /// Bytes of hints that expired before the node accepted them.
     pub expired_bytes: u64,
 }
 
@@ -88,39 +88,39 @@ enum State {
     Sent { round: u8 },
 }
 
-/// Sections that fit into a frame.
+/// A part of a hint that fits into one frame.
 #[derive(Debug)]
 struct SectionGroup {
     sections: Vec<u8>,
-    /// 1: series as the hint names them, 2: by labels, since the node has asked for them.
+    /// 1 if the series are identified as in the hint, 2 for a resend with the labels that the node asked for.
     round: u8,
 }
 
-/// The hint that is being sent.
+/// The hint being delivered.
 #[derive(Debug, Default)]
 struct Current {
     missed_at: Option<Timestamp>,
-    /// What is left of it, in order.
+    /// The remaining parts, in sending order.
     parts: VecDeque<SectionGroup>,
-    /// Whether the node has taken a part.
+    /// Whether the node has acknowledged any part.
     taken: bool,
-    /// Whether a part was given up.
+    /// Whether any part was dropped.
     given_up: bool,
 }
 
-/// The replay of the hints for one node.
+/// State machine that delivers the hints for one node.
 #[derive(Debug)]
 pub struct Replay {
     node: NodeId,
     bytes_per_second: u64,
     state: State,
     chunk: Option<Chunk>,
-    /// How many hints of the chunk are done, or under way.
+    /// Number of hints in `chunk` that are finished or in progress.
     begun: usize,
     current: Current,
-    /// The last deletion that had been made when these hints were loaded.
+    /// The number of the latest deletion at the time the hints were loaded.
     deleted: i64,
-    /// What is being loaded is from before it.
+    /// Whether the pending load started before that deletion, so that its result must be discarded.
     is_outdated: bool,
     ready_ms: u64,
     refusals: u32,
@@ -130,7 +130,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Of the hints for `node`, no faster than this.
+    /// Creates a replay for `node`, rate-limited to `bytes_per_second`.
     pub fn new(node: NodeId, bytes_per_second: u64) -> Replay {
         Replay {
             node,
@@ -149,30 +149,30 @@ impl Replay {
         }
     }
 
-    /// What became of the hints so far.
+    /// Returns the delivery statistics.
     pub fn replayed(&self) -> Replayed {
         self.replayed
     }
 
-    /// Why the last hint that was dropped was.
+    /// Returns the reason why the most recently dropped hint was dropped.
     pub fn why_dropped(&self) -> &str {
         &self.why_dropped
     }
 
-    /// Why the node does not take the hint whose turn it is, if it has said so.
+    /// Returns the node's reason for refusing the current hint, if it has refused it.
     pub fn why_refused(&self) -> Option<&str> {
         (self.refusals > 0).then_some(&self.why_refused)
     }
 
-    /// When a tick lets it go on; `None` while it waits for an answer or for its node.
+    /// Returns the time at which the next tick is due, or `None` while waiting for a result or for the node to return.
     pub fn wake_at_ms(&self, view: &View) -> Option<u64> {
         (view.answers(self.node) && matches!(self.state, State::Idle | State::Ready)).then_some(self.ready_ms)
     }
 
-    /// Takes an event, and tells what is to be done, if anything.
+    /// Handles an event and returns the next effect, if any.
     pub fn step(&mut self, situation: &Situation<'_>, event: Event<'_>) -> Option<Effect> {
         if self.deleted < situation.view.deleted && !planted(Mistake::KeepHints) {
-            // What is loaded may have been deleted, and is gone from the disk.
+            // Discard the loaded hints: they may contain deleted samples, and the store has already dropped them.
             (self.deleted, self.chunk, self.current) = (situation.view.deleted, None, Current::default());
             self.is_outdated = self.state == State::Loading;
         }
@@ -192,7 +192,7 @@ impl Replay {
                 self.pause(situation);
             }
             (State::Sent { round }, Event::Reply(reply)) => match Reply::decode(reply) {
-                // A peer that cannot read a frame does not know its round.
+                // Ignore replies to other rounds. Round 0 comes from a peer that could not decode the frame's header.
                 Ok((of, _)) if of != round && of != 0 => return None,
                 Ok((_, reply)) => self.replied(situation, round, reply),
                 Err(malformed) => self.refused(situation, &malformed.to_string()),
@@ -229,7 +229,7 @@ impl Replay {
         self.ready_ms = situation.now_ms + PAUSE_MS;
     }
 
-    /// The node does not take the part now.
+    /// Records a temporary refusal and schedules a retry with exponential backoff.
     fn refused(&mut self, situation: &Situation<'_>, why: &str) {
         why.clone_into(&mut self.why_refused);
         self.state = State::Ready;
@@ -242,7 +242,7 @@ impl Replay {
         why.clone_into(&mut self.why_dropped);
     }
 
-    /// Nothing is left of the current hint.
+    /// Finishes the current hint and updates the statistics.
     fn end(&mut self) {
         let Current { taken, given_up, .. } = std::mem::take(&mut self.current);
         self.refusals = 0;
@@ -275,7 +275,7 @@ impl Replay {
                         self.give_up("a histogram does not fit into a frame");
                     }
                     Some(sections) => return Some(self.send(situation, sections)),
-                    // Nothing that concerns the node any more.
+                    // The node no longer holds any shard of this part.
                     None => drop(self.current.parts.pop_front()),
                 }
             }
@@ -293,7 +293,7 @@ impl Replay {
         self.chunk.take().map(|chunk| Effect::Remove(chunk.segment))
     }
 
-    /// Sends the first part, of which these sections concern the node.
+    /// Sends `sections`, the subset of the first part that belongs to the node's shards.
     fn send(&mut self, situation: &Situation<'_>, sections: Vec<u8>) -> Effect {
         let Situation { view, session, timeout_ms, now_ms, .. } = situation;
         let round = self.current.parts.front().map_or(1, |part| part.round);
@@ -301,7 +301,7 @@ impl Replay {
         Header { epoch: view.epoch(), timeout_ms: *timeout_ms, session: *session, round }.encode(&mut body);
         body.extend_from_slice(&sections);
         if let Some(part) = self.current.parts.front_mut() {
-            // Positions in the reply are those of what was sent.
+            // Keep exactly the sections sent, because positions in the reply refer to them.
             part.sections = sections;
         }
         self.state = State::Sent { round };
@@ -309,7 +309,7 @@ impl Replay {
         Effect::Send(Bytes::from(body))
     }
 
-    /// The series at these positions of a part are to come next, with their labels.
+    /// Queues the series at `positions` in `part` to be resent next, with their labels.
     fn by_labels(&mut self, situation: &Situation<'_>, part: &SectionGroup, positions: &[u32]) {
         let mut sent = Batch::default();
         for section in sections(&part.sections) {
@@ -340,7 +340,7 @@ impl Replay {
     }
 }
 
-/// Series of a batch, as sections that fit into frames.
+/// Encodes the series in `only` as groups of sections that each fit into a frame.
 fn encoded(situation: &Situation<'_>, batch: &Batch, only: &[u32]) -> Vec<Vec<u8>> {
     let shards = situation.view.shards();
     match pieces(batch, Some(only), &situation.most) {
@@ -360,7 +360,7 @@ fn decode(
     decoder.decode(section, &mut NoNumbers, into, &mut Vec::new())
 }
 
-/// A hint in parts that fit into frames. One that is too large is from before writes came in pieces.
+/// Splits a hint into parts that fit into frames. An oversized hint dates from before large writes were split.
 fn parts(situation: &Situation<'_>, hint: &[u8]) -> Result<VecDeque<SectionGroup>, rows::Error> {
     let part = |sections: Vec<u8>| SectionGroup { sections, round: 1 };
     let most = situation.most.bytes;
@@ -388,7 +388,7 @@ fn parts(situation: &Situation<'_>, hint: &[u8]) -> Result<VecDeque<SectionGroup
     Ok(parts)
 }
 
-/// The sections for shards that the node has a replica of; `None` if there are none.
+/// Returns the sections for the shards that `node` holds, or `None` if there are none or the hint is malformed.
 fn held(view: &View, node: NodeId, hint: &[u8]) -> Option<Vec<u8>> {
     let holds = |shard: Shard| view.placement.replicas(shard).iter().any(|r| r.node == node);
     let mut held = Vec::with_capacity(hint.len());

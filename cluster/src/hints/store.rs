@@ -1,7 +1,7 @@
-//! The hints on disk.
+//! On-disk storage for hints.
 //!
-//! Lock order: `queues`, then whatever the logs lock. The usual commit happens outside of it; a disk is waited for under it when room is made,
-//! when much is pending, and when a segment is ended.
+//! Lock order: `queues`, then the internal locks of the logs. The periodic commit runs outside `queues`. Disk I/O
+//! happens under it when hints are evicted, when too many bytes are pending, and when a segment is rotated or removed.
 
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
@@ -15,23 +15,23 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How hints are kept.
+/// The location and limits of the hint store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The folder; each node has one below it.
+    /// The root directory, which has one subdirectory per target node.
     pub dir: PathBuf,
-    /// Bytes on disk for all nodes together.
+    /// Maximum bytes on disk for all target nodes together.
     pub bytes_max: u64,
-    /// Bytes on disk for one node.
+    /// Maximum bytes on disk for one target node.
     pub node_bytes_max: u64,
-    /// How long a hint is kept, in milliseconds.
+    /// Maximum age of a hint.
     pub age_max_ms: u64,
-    /// Hints go by segments of this size.
+    /// Size of a log segment. Hints are loaded and removed one segment at a time.
     pub segment_bytes: u64,
 }
 
 impl Options {
-    /// The defaults: 1 GiB, of which one node may take half, for three hours.
+    /// Returns the defaults: 1 GiB in total, half of that per node, and a maximum age of three hours.
     pub fn new(dir: impl Into<PathBuf>) -> Options {
         Options {
             dir: dir.into(),
@@ -43,38 +43,37 @@ impl Options {
     }
 }
 
-/// What became of hints.
+/// Statistics of the hint store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Bytes on disk, of all nodes.
+    /// Current size of the hints for all nodes.
     pub bytes: u64,
-    /// Hints taken since the start.
+    /// Number of hints added since the process started.
     pub added: u64,
-    /// Bytes that made room for newer hints.
+    /// Bytes evicted for newer hints, or rejected as too large or older than a deletion.
     pub dropped_bytes: u64,
-    /// Bytes that were too old.
+    /// Bytes discarded for exceeding the maximum age.
     pub expired_bytes: u64,
 }
 
-/// Rows that a node has missed.
+/// The rows of one write that a node missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hint {
-    /// When.
     pub missed_at: Timestamp,
-    /// The rows.
+    /// The encoded rows.
     pub sections: Vec<u8>,
 }
 
 /// The hints of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The segment, for [`Store::remove`].
+    /// The segment number to pass to [`Store::remove`].
     pub segment: SegmentNumber,
-    /// In the order in which they were missed.
+    /// The hints, oldest first.
     pub hints: Vec<Hint>,
 }
 
-/// All hints of this node. Shared between threads.
+/// All hints that this node keeps for other nodes. Shared between threads.
 pub struct Store {
     vfs: Arc<dyn Vfs>,
     options: Options,
@@ -85,24 +84,24 @@ pub struct Store {
 struct Queues {
     by_node: BTreeMap<NodeId, Queue>,
     counts: Counts,
-    /// The last deletion that was made here.
+    /// The number of the latest deletion applied to the store.
     deleted: i64,
 }
 
 struct Queue {
     log: Arc<Log>,
-    /// When the newest hint of each segment was missed.
+    /// Per segment, an upper bound on the time of its newest hint.
     newest: BTreeMap<SegmentNumber, i64>,
 }
 
-/// Bytes in front of the sections.
+/// Size of the timestamp at the start of a record.
 const AT_BYTES: usize = 8;
 
-/// What the log adds to a record.
+/// Bytes of framing that the log adds to each record.
 const FRAME_BYTES: u64 = 17;
 
 impl Store {
-    /// Opens what is there. Damaged hints are left out: repair brings what they would have brought.
+    /// Opens the store and recovers its logs. Damaged hints are skipped, since repair restores their rows.
     pub fn open(vfs: Arc<dyn Vfs>, options: Options) -> Result<Store, Error> {
         vfs.create_dir_all(&options.dir)?;
         let store = Store { vfs, options, queues: Mutex::default() };
@@ -135,10 +134,11 @@ impl Store {
         Ok(Queue { log: Arc::new(log), newest })
     }
 
-    /// Drops all hints: some of them may have what this deletion takes away, and repair brings the others. Those from before it are not taken any more.
+    /// Applies the deletion with number `deleted` by dropping all hints, since they may contain deleted samples. Repair
+    /// restores the other rows. From then on, hints for writes that preceded the deletion are discarded.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on a disk error.
     pub fn delete(&self, deleted: i64) -> Result<(), Error> {
         let mut queues = self.queues.lock();
         if deleted <= queues.deleted || planted(Mistake::KeepHints) {
@@ -147,15 +147,15 @@ impl Store {
         queues.deleted = deleted;
         let nodes: Vec<NodeId> = queues.by_node.keys().copied().collect();
         drop(queues);
-        // It needs no room on the disk.
+        // Removing whole logs needs no free disk space.
         nodes.into_iter().try_for_each(|node| self.forget(node))
     }
 
-    /// Keeps a hint for `node`. It is on disk after the next [`Store::commit`]. If there is no room, the oldest hints go. Blocks only then, or
-    /// when a segment's worth waits for a commit.
+    /// Adds a hint, which becomes durable at the next [`Store::commit`]. Evicts the oldest hints if a size limit is
+    /// reached. Blocks only to create a node's log, to evict, or when a segment's worth of data is uncommitted.
     ///
     /// # Errors
-    /// The disk's. After one the hints of that node take nothing more until the next start.
+    /// Fails on a disk error. After that, the node's log accepts no more hints until the next restart.
     pub fn add(&self, now: Timestamp, missed: &Missed) -> Result<(), Error> {
         let Missed { node, sections, deleted } = missed;
         let node = *node;
@@ -189,7 +189,8 @@ impl Store {
             queue.log.commit(queue.log.appended())?;
         }
         queue.log.append(&record)?;
-        // In which segment it is shows when it is committed. Counted in all that are possible, it is never thought to be older than it is.
+        // The record's segment is known only after the commit. Update every segment that it could land in, so that it
+        // never expires early.
         let last = queue.log.segments().last().map_or(1, |info| info.segment.0);
         let ahead = 2 + queue.log.pending_bytes() as u64 / self.options.segment_bytes.max(1);
         for segment in (last..=last + ahead).map(SegmentNumber) {
@@ -199,14 +200,14 @@ impl Store {
         Ok(())
     }
 
-    /// Makes all hints durable that were added before. Blocks.
+    /// Makes all previously added hints durable. Blocks.
     pub fn commit(&self) -> Result<(), Error> {
         let logs: Vec<Arc<Log>> =
             self.queues.lock().by_node.values().map(|queue| queue.log.clone()).collect();
         logs.iter().try_for_each(|log| log.commit(log.appended()))
     }
 
-    /// Removes what is too old.
+    /// Removes the segments whose hints have all exceeded the maximum age.
     pub fn expire(&self, now: Timestamp) -> Result<(), Error> {
         let oldest = now.0.saturating_sub_unsigned(self.options.age_max_ms);
         let mut queues = self.queues.lock();
@@ -223,13 +224,13 @@ impl Store {
         Ok(())
     }
 
-    /// The oldest hints for `node`, a segment's worth; `None` when there are none. Those that are too old are left out. Blocks.
+    /// Returns the unexpired hints of the oldest segment for `node`, or `None` if there is no segment. Blocks.
     pub fn load(&self, node: NodeId, now: Timestamp) -> Result<Option<Chunk>, Error> {
         let oldest = now.0.saturating_sub_unsigned(self.options.age_max_ms);
         let mut queues = self.queues.lock();
         let Some(queue) = queues.by_node.get_mut(&node) else { return Ok(None) };
         let Some((segment, _)) = queue.oldest()? else { return Ok(None) };
-        // What is being written to is ended first: a segment that is read does not change any more.
+        // Rotate an active segment first, so that it does not change while it is read.
         if queue.log.segments().last().is_some_and(|last| last.segment == segment) {
             queue.log.rotate()?;
         }
@@ -249,7 +250,7 @@ impl Store {
         Ok(Some(Chunk { segment, hints }))
     }
 
-    /// Removes a segment of hints and those before it: they were delivered.
+    /// Removes a delivered segment and all earlier ones.
     pub fn remove(&self, node: NodeId, segment: SegmentNumber) -> Result<(), Error> {
         match self.queues.lock().by_node.get_mut(&node) {
             Some(queue) => queue.remove(segment),
@@ -271,14 +272,13 @@ impl Store {
         self.vfs.sync_dir(&self.options.dir)
     }
 
-    /// The nodes for which there are hints, and how many bytes.
+    /// Returns the nodes that have pending hints, each with the size of its hints in bytes.
     pub fn nodes(&self) -> Vec<(NodeId, u64)> {
         let queues = self.queues.lock();
         let all = queues.by_node.iter().map(|(node, queue)| (*node, queue.bytes()));
         all.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// What became of hints.
     pub fn counts(&self) -> Counts {
         let queues = self.queues.lock();
         Counts { bytes: queues.by_node.values().map(Queue::bytes).sum(), ..queues.counts }
@@ -297,17 +297,17 @@ impl Queues {
     }
 }
 
-/// Bytes of a segment without records.
+/// Size of a segment without records.
 const EMPTY_BYTES: u64 = 40;
 
 impl Queue {
-    /// Bytes of hints, those that wait for a commit too.
+    /// Returns the size of the queue's hints, including uncommitted ones.
     fn bytes(&self) -> u64 {
         let on_disk = self.log.segments().into_iter().map(|info| info.bytes.saturating_sub(EMPTY_BYTES));
         on_disk.sum::<u64>() + self.log.pending_bytes() as u64
     }
 
-    /// The oldest segment that has hints, and its bytes; everything is on disk then.
+    /// Commits pending hints, then returns the oldest non-empty segment and the size of its hints.
     fn oldest(&self) -> Result<Option<(SegmentNumber, u64)>, Error> {
         if self.log.pending_bytes() > 0 {
             self.log.commit(self.log.appended())?;

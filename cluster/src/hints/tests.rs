@@ -25,7 +25,7 @@ fn add(store: &Store, node: NodeId, at: Timestamp, sections: &[u8]) {
     store.add(at, &Missed { node, sections: sections.to_vec(), deleted: 0 }).expect("a hint is kept");
 }
 
-/// All hints that are there, by loading and removing.
+/// Loads and removes all hints for a node, and returns them.
 fn drain(store: &Store, node: NodeId, now: Timestamp) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     while let Some(chunk) = store.load(node, now).expect("loads") {
@@ -51,7 +51,7 @@ fn hints_come_back_in_order_after_a_restart_and_are_gone_when_they_were_removed(
     assert_eq!(store.nodes().iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [2, 3]);
     assert_eq!(drain(&store, NODE, Timestamp(1000)), (0..50).map(hint).collect::<Vec<_>>());
     assert_eq!(store.nodes().len(), 1);
-    // More can come while some are removed.
+    // Hints can still be added after earlier ones were removed.
     add(&store, NODE, Timestamp(1000), &hint(7));
     store.commit().unwrap();
     drop(store);
@@ -66,7 +66,7 @@ fn hints_come_back_in_order_after_a_restart_and_are_gone_when_they_were_removed(
 fn at_every_crash_committed_hints_are_there_and_none_is_invented() {
     let vfs = CrashVfs::new();
     let store = open(&vfs);
-    // After how many operations each hint must be there, and may be gone.
+    // Per hint: the operation count from which it must exist, and the count from which it may be gone.
     let mut added: Vec<(usize, usize)> = Vec::new();
     for round in 0..3 {
         (0..4).for_each(|i| add(&store, NODE, Timestamp(5), &hint(round * 4 + i)));
@@ -112,24 +112,23 @@ fn the_oldest_hints_make_room_and_old_ones_expire() {
     assert_eq!(store.load(NODE, Timestamp(1120)).unwrap(), None);
     assert!(store.counts().expired_bytes > 0);
     assert!(!drain(&store, NodeId(3), Timestamp(1120)).is_empty(), "those are newer");
-    // One that is larger than all room is not kept.
+    // A hint that exceeds the size limit on its own is not stored.
     add(&store, NODE, Timestamp(1120), &[0; 4000]);
     assert_eq!(store.nodes(), []);
 }
 
-/// The situation of a node that sends hints.
+/// Returns the context for a step of the sending node.
 fn situation<'a>(now_ms: u64, view: &'a View, replica: &'a Memory) -> Situation<'a> {
     let (session, most) = (Session::new(1, 1), Most::of_frame(16 << 20));
     Situation { now_ms, oldest: Timestamp(0), view, session, replica, timeout_ms: 1000, most }
 }
 
-/// A chunk of these hints.
 fn chunk(hints: impl IntoIterator<Item = Vec<u8>>) -> Option<Chunk> {
     let hints = hints.into_iter().map(|sections| Hint { missed_at: Timestamp(5), sections });
     Some(Chunk { segment: disk::log::SegmentNumber(4), hints: hints.collect() })
 }
 
-/// A node that gets its hints: the receiver of the write path, and a store in memory.
+/// The node that receives the hints: a write receiver and an in-memory replica.
 struct Target {
     view: View,
     replica: Memory,
@@ -153,7 +152,7 @@ fn target() -> Target {
     }
 }
 
-/// A hint for rows of these series, by id or by labels.
+/// Encodes a hint with one row per named series, identified by labels if `checked` and otherwise by id.
 fn missed(names: &[&str], checked: bool) -> Vec<u8> {
     use crate::rows::{Encoder, Name};
     let mut out = Vec::new();
@@ -176,7 +175,7 @@ fn a_replay_waits_for_the_node_sends_everything_and_brings_labels_where_they_are
     own.put(&labels("a", &[]), &[(1, 1.5)]);
     own.put(&labels("b", &[]), &[(1, 1.5)]);
     target.replica.put(&labels("b", &[]), &[]);
-    // "a" is known here only, "b" there too, "c" came with its labels, "d" is known nowhere.
+    // Only the sender knows "a", both nodes know "b", the hint has the labels of "c", and neither node knows "d".
     for hint in [missed(&["a", "b"], false), missed(&["c"], true), missed(&["d"], false)] {
         add(&store, NODE, Timestamp(5), &hint);
     }
@@ -195,7 +194,7 @@ fn a_replay_waits_for_the_node_sends_everything_and_brings_labels_where_they_are
                 Effect::Load => {
                     replay.step(&situation, Event::Loaded(store.load(NODE, Timestamp(5)).unwrap()))
                 }
-                // The first one is lost.
+                // The first frame is lost.
                 Effect::Send(_) if sent == 0 => {
                     sent = 1;
                     replay.step(&situation, Event::Failed)
@@ -228,7 +227,7 @@ fn a_hint_that_is_too_large_for_a_frame_goes_out_in_several_and_so_do_the_labels
     let long = "x".repeat(200);
     let all: Vec<Labels> = (0..60).map(|i| labels("up", &[("i", &i.to_string()), ("long", &long)])).collect();
     all.iter().for_each(|labels| own.put(labels, &[]));
-    // By id, a third of them with so many rows that the rows alone do not fit.
+    // The series are identified by id. A third of them have more rows than fit into a frame.
     let mut hint = Vec::new();
     let mut rows = 0;
     for (i, labels) in all.iter().enumerate() {
@@ -265,7 +264,7 @@ fn a_hint_that_is_too_large_for_a_frame_goes_out_in_several_and_so_do_the_labels
     assert_eq!(replay.replayed(), Replayed { delivered: 1, dropped: 0, expired_bytes: 0 });
 }
 
-/// The name of a series of this shard.
+/// Returns the name of a series in `shard`.
 fn name_in(shard: model::Shard) -> String {
     let here = |name: &String| KEY.id(labels(name, &[]).as_bytes()).shard(SHARDS) == shard;
     (0..).map(|i| format!("n{i}")).take(100).find(here).expect("every fourth")
@@ -286,7 +285,8 @@ fn what_a_node_no_longer_holds_is_not_sent() {
     assert_eq!(replay.replayed(), Replayed::default());
 }
 
-/// Answers every frame of a hint with this, until `until_ms` have passed or it is done with: how often, and when first and last.
+/// Answers every frame with `reply` until `until_ms` or until the replay finishes. Returns the number of replies and
+/// the last effect.
 fn refuse(replay: &mut Replay, reply: &Reply, until_ms: u64) -> (usize, Option<Effect>) {
     let (own, view) = (Memory::new(SHARDS), view(1, 3, 3, SHARDS));
     let mut effect = None;
@@ -327,7 +327,7 @@ fn a_refusal_that_passes_drops_nothing_and_is_asked_about_less_and_less_often() 
         }
         assert!(!matches!(left, Some(Effect::Remove(_))), "{reply:?}");
         assert_eq!(replay.replayed(), Replayed::default(), "{reply:?}");
-        // It takes them in the end.
+        // The node eventually accepts the hints.
         let all = Reply::Appended { missing: vec![], unknown: vec![], refused: vec![] };
         let (own, view) = (Memory::new(SHARDS), view(1, 3, 3, SHARDS));
         let mut effect = left;
