@@ -1,19 +1,20 @@
-//! A copy that this node makes of a shard that moves to it: which of the old replicas it has all of.
+//! Decides when this node's copy of a moving shard is complete.
 //!
-//! It is complete when it holds everything that was acknowledged before writes needed this node as well. A replica that acknowledged such a row had it
-//! before it accepted the placement with the move. So one whole *pass* over such a replica, begun after it accepted, brings what it had: every window of all
-//! time compared, and what differs fetched and made durable. Every row that was acknowledged is on a majority of the old replicas, so it is enough to have
-//! passed so many that no majority is without one of them ([`blocking`]). What was acknowledged later a majority of the new replicas has.
+//! The copy is complete when it holds every row acknowledged before writes started to include this node. Later rows are
+//! on a majority of the new replicas anyway. An old replica stored such a row before it accepted the placement with the
+//! move, so one full *pass* over that replica, started after it accepted, fetches the row. A pass compares every window
+//! of all time, fetches the differences and makes them durable. Every acknowledged row is on a majority of the old
+//! replicas, so it suffices to pass over a set of them that intersects every majority ([`blocking`]).
 //!
-//! Where a replica only goes, those that stay do the same, each counting itself: of {A, B, C}, what A and B acknowledged must be on B and C, and not on B alone,
-//! before these two are all that there is.
+//! If a move only removes a replica, the remaining replicas do the same, each counting itself. For example, before
+//! {A, B, C} shrinks to {B, C}, a row acknowledged by A and B must also be on C.
 //!
-//! What is equal may be so in memory only: a pass counts when everything that was here by its end is on the disk.
+//! Matching rows may exist only in memory, so a pass counts only after all local data present at its end is on disk.
 //!
-//! A pass may span changes of other shards: the questions are asked again under the new placement, as long as the move is the same. It does not
-//! count when the replica knows of damage of its own, when it failed, or when rows that it told of did not come. After a restart passes begin again;
-//! what is on the disk makes them quick. What [`crate::bootstrap`] brings as files comes before the passes and promises nothing: they find
-//! what it has left out.
+//! A pass survives placement changes for other shards: while the move is the same, its requests are retried under the
+//! new epoch. A pass does not count if it fails, if the old replica reports damage, or if listed rows do not arrive.
+//! After a restart the passes start over, but are fast because the data is on disk. Files from [`crate::bootstrap`]
+//! arrive before the passes and guarantee nothing: the passes find any rows that the files lack.
 
 use super::pair::back_off;
 use crate::faults::{Mistake, planted};
@@ -23,25 +24,25 @@ use crate::view::{Health, View};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One copy in the making.
+/// The progress of one shard copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Copying {
-    /// When the move began: it names it.
+    /// The epoch at which the move began, which identifies the move.
     pub since: u64,
-    /// Old replicas that were passed.
+    /// Old replicas with a completed pass.
     pub passed: BTreeSet<NodeId>,
-    /// Those of which everything is here and not yet known to be on the disk, with the work that makes it so.
+    /// Old replicas whose pass is waiting for the local sync, with the token of that sync.
     pub syncing: BTreeMap<NodeId, u64>,
-    /// Those that could not be passed: how often in a row, and when the next try is due.
+    /// Old replicas whose pass failed, with the number of consecutive failures and the time of the next attempt.
     pub failed: BTreeMap<NodeId, (u32, u64)>,
 }
 
-/// Between two tries of a replica that cannot be passed, at first and at most.
+/// Initial and maximum delay before retrying a failed pass.
 const RETRY_MS: u64 = 1_000;
 const RETRY_MAX_MS: u64 = 30_000;
 
 impl Copying {
-    /// The copies that this node makes under a view, with what is known of them.
+    /// Returns the copies that this node must complete under `view`, keeping the `known` progress of unchanged moves.
     pub fn of(view: &View, mut known: BTreeMap<Shard, Copying>) -> BTreeMap<Shard, Copying> {
         let (placement, me) = (&view.placement, view.me);
         let mine = placement.moving().filter(|shard| placement.completing(*shard).contains(&me));
@@ -53,7 +54,7 @@ impl Copying {
         .collect()
     }
 
-    /// The old replicas that can be passed now, those that have not failed first.
+    /// Returns the old replicas for which a pass can start now. Those without a failed pass come first.
     pub fn sources(&self, view: &View, shard: Shard, now_ms: u64) -> Vec<NodeId> {
         let due = |node: &NodeId| self.failed.get(node).is_none_or(|(_, due_ms)| *due_ms <= now_ms);
         let mut all = view.placement.old_replicas(shard);
@@ -63,7 +64,7 @@ impl Copying {
         all
     }
 
-    /// The work that makes a pass count is over.
+    /// Handles the result of the sync that ends a pass. `well` is whether it succeeded.
     pub fn synced(&mut self, now_ms: u64, token: u64, well: bool) {
         let source = self.syncing.iter().find(|(_, work)| **work == token).map(|(node, _)| *node);
         if let Some(source) = source {
@@ -72,7 +73,7 @@ impl Copying {
         }
     }
 
-    /// A pass has ended.
+    /// Records a pass as completed if `whole`, and otherwise schedules a retry.
     pub fn ended(&mut self, now_ms: u64, source: NodeId, whole: bool) {
         if whole {
             self.passed.insert(source);
@@ -83,14 +84,14 @@ impl Copying {
         *due_ms = now_ms + back_off(RETRY_MS, *times, RETRY_MAX_MS);
     }
 
-    /// This node has lost something of the shard: it may be what was brought.
+    /// Discards all progress. Needed after local damage, which may affect rows that the passes fetched.
     pub fn restart(&mut self) {
         self.passed.clear();
         self.syncing.clear();
         self.failed.clear();
     }
 
-    /// Whether the copy is complete. All old replicas that seem to be there are tried, and enough must have been passed.
+    /// Returns whether enough passes have completed, and a pass was attempted for every old replica that is up.
     pub fn is_complete(&self, view: &View, shard: Shard) -> bool {
         if planted(Mistake::CutOverUnpassed) {
             return true;

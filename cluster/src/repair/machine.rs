@@ -1,4 +1,4 @@
-//! Which peer to pull from, what to pull, and when.
+//! The repair scheduler: decides which ranges to pull from which peer, and when.
 
 use super::copying::Copying;
 use super::message::{Ask, Reply, Request};
@@ -16,42 +16,42 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Differences that were reported and not yet looked at.
+/// Maximum number of queued reports of differences.
 const SUSPECTS_MAX: usize = 1 << 10;
-/// How often a reported difference is tried before the rounds have to find it.
+/// Maximum number of attempts for a reported difference. After that, it is left to the scheduled rounds.
 const SUSPECT_TRIES: u32 = 4;
-/// How long until a pull that failed is tried again, the first time.
+/// Initial delay before retrying a failed pull.
 const RETRY_MS: u64 = 5_000;
-/// How long until one that met another placement is.
+/// Delay before retrying a pull that was rejected because the placements differ.
 const PLACEMENT_MS: u64 = 1_000;
-/// How long until a question of a pass is asked again that met another placement, and how often.
+/// Retry delay and maximum number of retries for a copy pass's request that was rejected for a different epoch.
 const AGAIN_MS: u64 = 100;
 const AGAIN_MAX: u32 = 50;
-/// How often this node looks for damage of its own.
+/// Interval between checks for local damage.
 const DAMAGE_MS: u64 = 5_000;
-/// An answer that is so much later than asked for will not come.
+/// Time to keep waiting for a response after its timeout.
 const GRACE_MS: u64 = 2_000;
-/// Pulls in a row with rows unlike their digests before a person is told: rows that arrive meanwhile explain one.
+/// Consecutive pulls with digest mismatches before a warning is logged. Concurrent writes explain a single one.
 const UNLIKE_TOLD: u32 = 3;
 
-/// How repair is paced.
+/// Scheduling and rate limits for repair.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// How often the recent windows of a shard are compared with each peer.
+    /// Interval between comparisons of a shard's recent windows with each peer.
     pub recent_interval_ms: u64,
-    /// How old windows are recent.
+    /// Maximum age of a window that counts as recent.
     pub recent_ms: i64,
-    /// How often everything older is compared.
+    /// Interval between comparisons of the older windows.
     pub old_interval_ms: u64,
-    /// Rows younger than this may still be on their way to the replicas, and are not compared.
+    /// Minimum age of the rows to compare. Younger rows may still be in flight to the replicas.
     pub settle_ms: i64,
-    /// How long a peer may take for an answer.
+    /// Timeout for a peer's response.
     pub timeout_ms: u32,
-    /// Most pulls, each with one question, at a time.
+    /// Maximum number of concurrent pulls. Each has one request in flight.
     pub pulls_max: usize,
-    /// Bytes of rows fetched a second.
+    /// Rate limit for fetching, in bytes per second.
     pub bytes_per_s: u64,
-    /// How long samples are kept where the namespace does not say; 0 for ever. What is about to expire is not compared.
+    /// Retention if the namespace sets none; 0 means forever. Data that is about to expire is not compared.
     pub retention_ms: u64,
 }
 
@@ -70,95 +70,93 @@ impl Default for Options {
     }
 }
 
-/// What happens to repair. It needs several ticks a second.
+/// An input to [`Repair`], which needs several ticks per second.
 pub type Event = machine::Event<Done, Notice>;
 
-/// What repair asks for. Peers answer by [`super::serve`], and [`super::perform`] does the work.
+/// An action for the caller. Peers handle requests with [`super::serve`]; local work is done by [`super::perform`].
 pub type Effect = machine::Effect<Local, Copied>;
 
-/// The complete ones among the copies that this node makes, each with [`crate::placement::Placement::changed`].
+/// The moving shards whose local copy is complete, each with its move's epoch
+/// ([`crate::placement::Placement::changed`]).
 pub type Copied = Vec<(Shard, u64)>;
 
-/// News for repair.
+/// A notification from another component.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// What could come as files of a copy that this node makes has come: [`crate::bootstrap::Report::Filled`]. Its passes may begin. The view with the
-    /// move may be heard of before or after this.
+    /// Bootstrap has finished copying a shard's files ([`crate::bootstrap::Report::Filled`]), so its passes may start.
+    /// This may arrive before or after the view that contains the move.
     Filled {
-        /// Of which shard.
         shard: Shard,
-        /// When the move began.
+        /// The epoch at which the move began.
         since: u64,
     },
-    /// Replicas were seen to differ.
+    /// Replicas were observed to differ.
     Suspect {
-        /// Where.
         shard: Shard,
-        /// When.
         range: TimeRange,
-        /// Whose differs from the own one; `None` if that is not known.
+        /// The peer whose copy differs, if known.
         peer: Option<NodeId>,
     },
 }
 
-/// How far repair is, and what it has found since it began.
+/// Repair status, and counters since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Ranges of time whose digests were compared.
+    /// Number of time ranges whose digests were compared.
     pub compared: u64,
-    /// Windows that differed.
+    /// Number of windows found to differ.
     pub divergent: u64,
-    /// Windows that differed when they were last looked at, in all shards.
+    /// Number of recent windows that differed in their last comparison, over all shards and peers.
     pub divergent_now: u64,
-    /// Rows fetched: those of every series of which a window differed.
+    /// Number of rows fetched. All of a series' rows in a window are fetched if any of them differ.
     pub rows: u64,
-    /// Bytes of these.
+    /// Size of the fetched rows in bytes.
     pub bytes: u64,
-    /// Rows of these that were missing here, and were appended.
+    /// Number of fetched rows that were missing locally and were appended.
     pub appended: u64,
-    /// Pulls that could not be finished.
+    /// Number of failed pulls, excluding those rejected because the placements differed.
     pub failed: u64,
-    /// Answers that made no sense, or were not what was asked for.
+    /// Number of responses rejected as malformed or not matching the request.
     pub refused: u64,
-    /// Pulls in which a peer's rows were not what its digests say.
+    /// Number of pulls in which a peer's rows did not match its digests.
     pub unlike: u64,
-    /// Damages that are not yet mended.
+    /// Number of damaged ranges not yet repaired.
     pub damages: u64,
-    /// Damages mended.
+    /// Number of damaged ranges repaired.
     pub mended: u64,
-    /// Of these, with no undamaged copy to bring them from.
+    /// Number of damaged ranges repaired without any undamaged replica, so that samples may be lost.
     pub mended_best_effort: u64,
-    /// Copies that this node makes of shards that move to it.
+    /// Number of moving shards that this node is copying.
     pub copying: u64,
-    /// Of these, those that are complete.
+    /// Number of those copies that are complete.
     pub copied: u64,
-    /// Pulls under way.
+    /// Number of pulls in progress.
     pub running: u64,
-    /// Shards and peers that are due and wait.
+    /// Number of (shard, peer) pairs whose scheduled comparison is due.
     pub waiting: u64,
-    /// When all of these are done, in milliseconds, at the pace so far.
+    /// Estimated time to finish the due comparisons, based on the average duration of a pull.
     pub eta_ms: u64,
 }
 
-/// A damage of this node.
+/// The repair state of one damaged range on this node.
 struct Wound {
     damage: Damage,
-    /// Peers that were pulled from since it was noticed, and whether they were undamaged there.
+    /// The peers pulled from since the damage was detected, and whether each was undamaged in that range.
     pulled: BTreeMap<NodeId, bool>,
-    /// Being mended, or not to be tried before.
+    /// Whether a [`Local::Mend`] is in progress. After a failure, it is retried at `not_before_ms`.
     mending: bool,
     not_before_ms: u64,
 }
 
-/// What a pull waits for.
+/// The event that a running pull is waiting for.
 enum Waiting {
     Peer {
         token: u64,
         until_ms: u64,
-        /// What was asked, if it may be asked again.
+        /// The request, kept if it may be retried under another epoch.
         ask: Option<Ask>,
     },
-    /// The placement that the peer knows, or this node.
+    /// The peer has a different placement. The request is retried at `at_ms`.
     Placement {
         ask: Ask,
         at_ms: u64,
@@ -166,30 +164,30 @@ enum Waiting {
     Here {
         token: u64,
     },
-    /// The budget of bytes.
+    /// The rate limit is exhausted.
     Budget(Ask),
 }
 
 struct Running {
     pull: Pull,
     waiting: Waiting,
-    /// How often the same question met another placement.
+    /// Number of times that the current request was rejected for a different epoch.
     again: u32,
 }
 
-/// A pull that stands aside for something more urgent, and what it will ask then.
+/// A pull suspended in favor of more urgent work, with the request to send when it resumes.
 struct Resting {
     pull: Pull,
     ask: Ask,
     since_ms: u64,
 }
 
-/// What could be begun.
+/// A candidate for the next pull.
 enum Wish {
     Damage(Shard, NodeId),
-    /// For the move that began at this epoch.
+    /// The last field is the epoch at which the move began.
     Copy(Shard, NodeId, u64),
-    /// Which of the suspects.
+    /// An index into `Repair::suspects`.
     Suspect(usize),
     Recent(Shard, NodeId),
     Old(Shard, NodeId),
@@ -207,27 +205,27 @@ impl Wish {
     }
 }
 
-/// The repair of one node.
+/// The repair state machine of one node.
 pub struct Repair {
     options: Options,
     view: Option<Arc<View>>,
     pairs: BTreeMap<(Shard, NodeId), Pair>,
     running: BTreeMap<Shard, Running>,
-    /// One a pair and rank at most.
+    /// Suspended pulls, at most one per shard, peer and rank.
     resting: BTreeMap<(Shard, NodeId, Rank), Resting>,
     pulled: Pulled,
     pulled_since_ms: u64,
     copying: BTreeMap<Shard, Copying>,
     copied: Vec<(Shard, u64)>,
-    /// Copies that have what comes as files: for which move, the last one of each shard.
+    /// Per shard, the epoch of the latest move for which bootstrap has finished.
     filled: BTreeMap<Shard, u64>,
     wounds: BTreeMap<u64, Wound>,
-    /// The work that mends them.
+    /// Maps the token of each pending [`Local::Mend`] to its damage number.
     mending: BTreeMap<u64, u64>,
     damage_asked: Option<u64>,
     damage_due_ms: u64,
     suspects: VecDeque<(Shard, NodeId, TimeRange, u32)>,
-    /// Bytes that may be fetched now; below zero after a large answer.
+    /// Token bucket for the rate limit, in bytes. It is negative after a large response.
     allowance: i64,
     allowed_ms: u64,
     token: u64,
@@ -277,8 +275,8 @@ impl Machine for Repair {
 }
 
 impl Repair {
-    /// Of a node that has just started. `tokens_from` names the first question, so that late answers to an earlier life are not taken for
-    /// answers of this one.
+    /// Creates the state machine. Request tokens start after `tokens_from`, which must differ between restarts so that
+    /// late responses to an earlier process are not mistaken for current ones.
     pub fn new(options: Options, tokens_from: u64) -> Repair {
         Repair {
             options,
@@ -305,12 +303,12 @@ impl Repair {
         }
     }
 
-    /// Another budget, when the foreground needs more or less.
+    /// Changes the rate limit, for example to make room for foreground traffic.
     pub fn set_bytes_per_s(&mut self, bytes_per_s: u64) {
         self.options.bytes_per_s = bytes_per_s;
     }
 
-    /// How far it is.
+    /// Returns the current status, including the counters of unfinished pulls.
     pub fn progress(&self, now: Now) -> Progress {
         let due = |pair: &&Pair| pair.recent_due_ms <= now.ms || pair.old_due_ms <= now.ms;
         let waiting = self.pairs.values().filter(due).count() as u64;
@@ -338,14 +336,14 @@ impl Repair {
         }
     }
 
-    /// Whether the passes of a copy may begin.
+    /// Returns whether a copy's passes may start, because no more files are expected.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
-        // A node that had a copy before gets no files.
+        // A node that already held the shard receives no files.
         let stays = |view: &View| !matches!(view.placement.phase(shard), Phase::Copying(_));
         self.filled.get(&shard) == Some(&copying.since) || self.view.as_deref().is_some_and(stays)
     }
 
-    /// What follows, whatever happened.
+    /// Runs after every event: starts new pulls, and reports changes to the set of complete copies.
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
         let Some(view) = &self.view else { return };
@@ -365,7 +363,8 @@ impl Repair {
         }
     }
 
-    /// A pass that meets another placement is not over: the same is asked again, unless it has been for too long. Gives what is not put off.
+    /// Schedules a retry and returns `None` if a copy pass's request was rejected for a different epoch, up to
+    /// [`AGAIN_MAX`] times. Otherwise returns the reply.
     fn put_off<E>(
         &self,
         now: Now,
@@ -419,7 +418,7 @@ impl Repair {
         let known = std::mem::take(&mut self.copying);
         for (shard, copying) in Copying::of(&view, known.clone()) {
             if known.get(&shard) != Some(&copying) {
-                // What was here before may be gone.
+                // For a new move, previously pulled rows may no longer exist locally.
                 self.pulled.forget(shard);
             }
             self.copying.insert(shard, copying);
@@ -448,11 +447,11 @@ impl Repair {
     }
 
     fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        // No more than a second's worth is saved up.
+        // Refill the token bucket, which holds at most one second's worth of bytes.
         let limit = i64::try_from(self.options.bytes_per_s).unwrap_or(i64::MAX);
         let passed = now.ms.saturating_sub(self.allowed_ms).min(1_000);
         let earned = u128::from(self.options.bytes_per_s) * u128::from(passed) / 1_000;
-        // What is too little to count is not forgotten.
+        // Keep the old refill time until at least one byte has accrued, so that rounding loses nothing.
         if earned > 0 || self.options.bytes_per_s == 0 {
             self.allowed_ms = now.ms;
             self.allowance = self.allowance.saturating_add(earned as i64).min(limit);
@@ -489,7 +488,7 @@ impl Repair {
         self.mend(now, effects);
     }
 
-    /// Carries out what a pull wants.
+    /// Performs a pull's next action.
     fn proceed(&mut self, now: Now, pull: Pull, next: Next, effects: &mut Vec<Effect>) {
         self.go_on(now, pull, next, 0, effects);
     }
@@ -563,7 +562,7 @@ impl Repair {
         }
     }
 
-    /// Takes over what the replica says of its damage.
+    /// Updates the tracked damage from the replica's current list.
     fn wounded(&mut self, damages: Vec<Damage>) {
         self.wounds.retain(|_, wound| wound.mending || damages.contains(&wound.damage));
         for damage in damages {
@@ -579,7 +578,7 @@ impl Repair {
         }
     }
 
-    /// Mends what can be mended.
+    /// Marks each damaged range as repaired if enough peers have been pulled.
     fn mend(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
         let numbers: Vec<u64> = self.wounds.keys().copied().collect();
@@ -697,7 +696,7 @@ impl Repair {
                 pair.not_before_ms = now.ms + longest;
                 Some(format!("{name} was asked to repair shard {shard} and its answer is refused: {why}"))
             }
-            // Once, not every time.
+            // Log only the first of consecutive failures.
             Fault::Own(why) if pair.failures == 1 => {
                 Some(format!("repair of shard {shard} is put off: {why}"))
             }
@@ -730,7 +729,7 @@ impl Repair {
         }
     }
 
-    /// Begins pulls while there is room for more.
+    /// Starts pulls until the concurrency limit is reached or nothing is due.
     fn begin(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while self.running.len() < self.options.pulls_max {
             let Some((pull, next)) = self.most_urgent(now).and_then(|wish| self.take_up(now, wish)) else {
@@ -740,14 +739,15 @@ impl Repair {
         }
     }
 
-    /// Whether something more urgent than this pull, which is not among those that run, could be done now.
+    /// Returns whether more urgent work than `pull` could start now. `pull` must not be in `running`.
     fn is_outranked(&self, now: Now, pull: &Pull) -> bool {
-        // A pull that would not be resumed automatically is never set aside.
+        // Only scheduled rounds are suspended, because only they are resumed automatically.
         let rank = pull.cause.rank();
         rank >= Rank::Recent && self.most_urgent(now).is_some_and(|wish| wish.rank() < rank)
     }
 
-    /// Whether a peer can be asked for a shard now. Before a copy has what comes as files, everything in it would differ.
+    /// Returns whether a pull of `shard` from `peer` can start now. A copy waits for bootstrap, since every window
+    /// would differ before that.
     fn is_ready(&self, now: Now, shard: Shard, peer: NodeId) -> bool {
         self.is_up(peer)
             && !self.running.contains_key(&shard)
@@ -759,7 +759,8 @@ impl Repair {
         self.view.as_ref().is_some_and(|view| view.is_live(peer))
     }
 
-    /// Damage, then copies of shards that move here, then what was reported, the newest first, then what is due for longest.
+    /// Returns the most urgent work that can start: damage, then copies of moving shards, then reported differences
+    /// (newest first), then the longest-overdue recent round, then the longest-overdue old round.
     fn most_urgent(&self, now: Now) -> Option<Wish> {
         let view = self.view.as_deref()?;
         for wound in self.wounds.values().filter(|wound| !wound.mending) {
@@ -780,7 +781,7 @@ impl Repair {
             }
         }
         let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
-        // What has failed lets all others go before.
+        // Reports with fewer failed attempts come first.
         if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
             return Some(Wish::Suspect(at));
         }
@@ -794,12 +795,12 @@ impl Repair {
         recent.or_else(|| due(|pair| pair.old_due_ms).map(|(shard, peer)| Wish::Old(shard, peer)))
     }
 
-    /// The pull that a wish is, and what it does first.
+    /// Creates or resumes the pull for `wish`, and returns it with its first action.
     fn take_up(&mut self, now: Now, wish: Wish) -> Option<(Pull, Next)> {
         if let Wish::Recent(shard, peer) | Wish::Old(shard, peer) = wish
             && let Some(mut resting) = self.resting.remove(&(shard, peer, wish.rank()))
         {
-            // It was not at work meanwhile.
+            // Exclude the suspension from the pull's duration.
             resting.pull.started_ms += now.ms.saturating_sub(resting.since_ms);
             return Some((resting.pull, Next::Ask(resting.ask)));
         }
@@ -817,14 +818,14 @@ impl Repair {
         };
         let (shard, peer, cause, ranges) = match wish {
             Wish::Damage(shard, peer) => {
-                // All that is damaged in the shard at once.
+                // One pull covers all damaged ranges of the shard.
                 let damages: Vec<Damage> = self
                     .wounds
                     .values()
                     .filter(|w| w.damage.shard == shard && !w.mending && !w.pulled.contains_key(&peer))
                     .map(|w| w.damage.clone())
                     .collect();
-                // It counts as mended afterwards: no clock may say that there is nothing to fetch.
+                // Do not clip to the retention: a wrong clock could mark damage as repaired with nothing fetched.
                 let parts = damages.iter().flat_map(|damage| windows::split(damage.range));
                 let mut ranges: Vec<TimeRange> = parts.collect();
                 ranges.sort_unstable_by_key(|range| (range.min, range.max));
@@ -832,8 +833,8 @@ impl Repair {
                 (shard, peer, Cause::Damage(damages), ranges)
             }
             Wish::Copy(shard, peer, since) => {
-                // Others forget the shard afterwards, so everything is compared, whatever this node's clock says of the retention. Rows arrive all
-                // the time, and what differs for that reason is no lie.
+                // The old replicas delete the shard afterwards, so compare all time regardless of the local clock and
+                // retention. Writes keep arriving, so digest mismatches are not held against the peer.
                 let all = windows::split(TimeRange::ALL);
                 let mut pull = Pull::new(shard, peer, Cause::Copy(since), all, i64::MIN, now.ms);
                 let next = pull.onward();
@@ -863,7 +864,7 @@ impl Repair {
     }
 }
 
-/// The other replicas of a shard that hold everything, if this node holds it.
+/// Returns the other replicas that have a complete copy of `shard`, or none if this node does not hold the shard.
 fn others(view: &View, shard: Shard) -> Vec<NodeId> {
     let replicas = view.placement.replicas(shard);
     if !replicas.iter().any(|replica| replica.node == view.me) {
@@ -874,7 +875,7 @@ fn others(view: &View, shard: Shard) -> Vec<NodeId> {
     may
 }
 
-/// How well a damage can be healed now.
+/// How completely a damaged range was repaired.
 enum Healing {
     Whole,
     Partly,
@@ -882,8 +883,10 @@ enum Healing {
     NotHeld,
 }
 
-/// Whether enough was pulled. A row that was acknowledged with this replica's word is held by a majority less one of the others: among
-/// a majority of the others there is one that has it.
+/// Returns how completely the damage is repaired, or `None` if it cannot be marked as repaired yet.
+///
+/// A row that this replica acknowledged is on at least a majority minus one of the other replicas. Any majority of the
+/// others therefore includes a replica that has it.
 fn healing(view: &View, wound: &Wound) -> Option<Healing> {
     let shard = wound.damage.shard;
     if !view.placement.replicas(shard).iter().any(|replica| replica.node == view.me) {
@@ -893,7 +896,7 @@ fn healing(view: &View, wound: &Wound) -> Option<Healing> {
     let pulled: Vec<bool> = others.iter().filter_map(|peer| wound.pulled.get(peer).copied()).collect();
     let complete = pulled.iter().filter(|complete| **complete).count();
     match () {
-        // The only copy: no peer has anything to bring.
+        // This is the only copy, so there is no peer to repair from.
         () if others.is_empty() => None,
         () if planted(Mistake::MendAtOnce) => Some(Healing::Whole),
         () if complete >= Consistency::Majority.need(others.len()) => Some(Healing::Whole),

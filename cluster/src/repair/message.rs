@@ -1,101 +1,95 @@
-//! What repair asks and answers. `docs/format/repair.md` draws the bytes.
+//! Wire format of repair requests and replies. `docs/format/repair.md` describes the bytes.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use crate::wire::{Malformed, Reader, Writer};
 use model::{Digest, SeriesId, Shard, TimeRange};
 
-/// Ranges of one question for digests.
+/// Maximum number of ranges in a digest request.
 pub(super) const RANGES_MAX: usize = 256;
-/// Series of one page of digests; every page but the last has as many.
+/// Number of series per page of digests. Only the last page may have fewer.
 pub(super) const PAGE_SERIES: usize = 32 << 10;
-/// Series whose rows one question asks for.
+/// Maximum number of series in a request for rows.
 pub(super) const EXPORT_SERIES_MAX: usize = 8 << 10;
-/// Bytes of rows in one answer, roughly: the series that reaches it is finished.
+/// Approximate maximum size of the rows in one reply. The series that crosses the limit is still sent in full.
 pub const EXPORT_BYTES_MAX: usize = 4 << 20;
-/// Bytes of the reason why something failed.
+/// Maximum length of a failure reason, in bytes.
 const REASON_MAX: usize = 512;
 
-/// A question to another replica.
+/// A repair request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The placement that the asking node knows.
+    /// The sender's placement epoch.
     pub epoch: u64,
-    /// How long it waits.
+    /// How long the sender waits for the reply.
     pub timeout_ms: u32,
-    /// Of which shard.
     pub shard: Shard,
-    /// What.
     pub ask: Ask,
 }
 
-/// What is asked.
+/// The operation that a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// The digest of each of these ranges.
+    /// Get the digest of each range.
     Digests(Vec<TimeRange>),
-    /// The digests of the series that have samples in `range`, from an id on.
+    /// Get one page of digests of the series that have samples in `range`.
     Series {
-        /// When.
         range: TimeRange,
-        /// The first that is wanted.
+        /// The lowest series id to include.
         from: SeriesId,
     },
-    /// The rows in `range` of these series, ascending.
+    /// Get the rows of the listed series in `range`.
     Export {
-        /// When.
         range: TimeRange,
-        /// Whose.
+        /// Series ids in ascending order.
         series: Vec<SeriesId>,
     },
 }
 
-/// The digest of a range, as one replica sees it.
+/// A replica's digest of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Of what is there.
     pub digest: Digest,
-    /// Whether samples may be missing there because of damage.
+    /// Whether the range may lack samples because of damage.
     pub damaged: bool,
 }
 
-/// An answer.
+/// The reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Ask::Digests`], in the same order.
+    /// For [`Ask::Digests`]: one entry per range, in the same order.
     Digests(Vec<Seen>),
-    /// To [`Ask::Series`]: ascending, and where the next page begins.
+    /// For [`Ask::Series`].
     Series {
-        /// Each with its digest.
+        /// The series and their digests, sorted by id.
         series: Vec<(SeriesId, Digest)>,
-        /// The first of the next page.
+        /// The first id of the next page, if there is one.
         next: Option<SeriesId>,
     },
-    /// To [`Ask::Export`]: rows, and the first series whose rows are still to come.
+    /// For [`Ask::Export`].
     Rows {
-        /// As `rows` encodes them.
+        /// Sections in the format of [`crate::rows`].
         rows: Vec<u8>,
-        /// One of those that were asked for.
+        /// The first requested series that did not fit into this reply, if any.
         next: Option<SeriesId>,
     },
-    /// The question was asked under an older placement than this replica knows.
+    /// The request's placement is older than the replica's.
     Stale {
-        /// The one it knows.
+        /// The replica's epoch.
         epoch: u64,
     },
-    /// It was asked under a newer one.
+    /// The request's placement is newer than the replica's.
     Behind {
-        /// The one it knows.
+        /// The replica's epoch.
         epoch: u64,
     },
-    /// This replica does not hold the shard.
+    /// The replica does not hold the shard.
     NotHeld {
-        /// Which.
         shard: Shard,
     },
-    /// It could not be answered.
+    /// The replica failed to serve the request.
     Failed {
-        /// For people.
+        /// Human-readable reason.
         why: String,
     },
 }
@@ -128,7 +122,7 @@ fn next(input: &mut Reader<'_>) -> Result<Option<SeriesId>, Malformed> {
     }
 }
 
-/// A list of at most `max` things.
+/// Decodes a list, and rejects it if it has more than `max` items.
 fn list<'a, T>(
     input: &mut Reader<'a>,
     max: usize,
@@ -143,7 +137,6 @@ fn shard(input: &mut Reader<'_>) -> Result<Shard, Malformed> {
 }
 
 impl Request {
-    /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u64(self.epoch);
@@ -170,7 +163,7 @@ impl Request {
         out.0
     }
 
-    /// From bytes of a peer.
+    /// Decodes untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
         let mut input = Reader::new(bytes, "repair request");
         let epoch = input.u64()?;
@@ -195,7 +188,6 @@ impl Request {
 }
 
 impl Reply {
-    /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         match self {
@@ -245,7 +237,7 @@ impl Reply {
         out.0
     }
 
-    /// From bytes of a peer. Series are in order, each once.
+    /// Decodes untrusted bytes. Checks that a page's series ids are strictly ascending.
     pub fn decode(bytes: &[u8]) -> Result<Reply, Malformed> {
         let mut input = Reader::new(bytes, "repair reply");
         let reply = match input.u8()? {
@@ -262,7 +254,7 @@ impl Reply {
                     Ok((SeriesId(input.u128()?), Digest(input.u128()?)))
                 })?;
                 let ascending = series.is_sorted_by(|a, b| a.0 < b.0);
-                // A page that leads to the same place again would never end.
+                // The next page must start after this one, or paging would never end.
                 let onward = match (next, series.last()) {
                     (Some(next), Some(last)) => series.len() == PAGE_SERIES && last.0 < next,
                     (Some(_), None) => false,
@@ -282,7 +274,7 @@ impl Reply {
                 if why.len() > REASON_MAX {
                     return Err(input.malformed());
                 }
-                // It goes to a log: whatever it is, it is one line.
+                // The reason may be logged, so replace control characters to keep it on one line.
                 let why = String::from_utf8_lossy(why)
                     .chars()
                     .map(|c| if c.is_control() { ' ' } else { c })

@@ -1,34 +1,38 @@
-//! Repair: replicas compare what they hold, and fetch what differs.
+//! Anti-entropy repair: replicas compare their data and fetch the differences.
 //!
 //! ```text
-//!              this node pulls                                          a peer answers (`serve`)
-//!  digests of a few ranges of a shard ──────────────────────────────────► theirs
-//!     equal: done    not: the range is split, down to windows of 2 h
-//!  the window's digests by series  ─────────────────────────────────────► theirs, in pages
-//!     those that differ from ours
-//!  their rows, with labels ─────────────────────────────────────────────► in chunks
-//!     what is missing here is appended; all of it is made durable
+//!              this node pulls                                          a peer responds (`serve`)
+//!  request digests of a few time ranges of a shard ─────────────────────► range digests
+//!     equal: done    different: split the range, down to 2 h windows
+//!  request the window's per-series digests ─────────────────────────────► series digests, in pages
+//!     find the series that differ locally
+//!  request their rows, with labels ─────────────────────────────────────► rows, in chunks
+//!     append the missing rows and make them durable
 //! ```
 //!
-//! Every node pulls, so all come to hold the union. A replica that is asked for a window's series learns that the two copies differ, and compares
-//! too. Damage goes first, then observed differences, then what is recent, then all the rest, everywhere from the newest on. A long pull stands
-//! aside, between two windows, for what is more urgent. A [`Repair`] decides and does nothing: time, the view, answers and the
-//! results of [`perform`] come in, [`Effect`]s go out. `docs/format/repair.md` draws the messages.
+//! Every node pulls, so all replicas converge on the union of their data. A replica that is asked for a window's series
+//! learns that the two copies differ, and starts its own comparison. The order of priority is: local damage, shards
+//! moving to this node, observed differences, recent windows, older windows. Within a pull, the newest data comes
+//! first. A long pull yields to more urgent work between two windows.
 //!
-//! What must stay true:
+//! [`Repair`] does no I/O. It takes the time, the view, responses and the results of [`perform`], and returns
+//! [`Effect`]s. `docs/format/repair.md` describes the messages.
 //!
-//! * Rows enter only under an id that this node computed itself from their labels, only if they were asked for, and by
-//!   [`model::Replica::append_replicated`]: repairing twice, late, or from a peer that is behind changes nothing.
-//! * What is here is not written again, neither to the log nor to the head.
-//! * What was pulled from a peer is not pulled again while the peer's digest stays the same. So a peer that lacks what we
-//!   have costs one comparison a round until it has pulled it from us.
-//! * A peer whose rows do not have the digests that it claims is asked less and less often, and reported.
-//! * Damage is mended when everything that a majority of the other replicas hold there has been pulled after it was noticed.
-//!   Then a row that was acknowledged with this replica's word and was lost is here again: some of these had it as well.
-//!   It is never mended because a peer could not be reached.
-//! * A copy of a shard that moves here is called complete only after whole passes over enough of the old replicas ([`copying`]). They begin when
-//!   [`crate::bootstrap`] has done what it could: before that, rows would be pulled one by one that come as files.
-//! * One pull a shard at a time, few in all, one question of each under way; a chunk of rows is at most [`EXPORT_BYTES_MAX`].
+//! Invariants:
+//!
+//! * Rows are accepted only if they were requested, only under an id that this node computed from their labels, and
+//!   only through [`model::Replica::append_replicated`]. Repairing twice, late or from a stale peer is harmless.
+//! * Rows that already exist locally are not written again, either to the log or to the head.
+//! * A window is not pulled from the same peer again while the peer's digest is unchanged. A peer that lacks local rows
+//!   therefore costs one comparison per round until it has pulled them.
+//! * A peer whose rows do not match its digests is retried with increasing backoff, and a warning is logged.
+//! * Damage is marked as repaired once its range has been pulled from a majority of the other replicas after it was
+//!   detected. This restores every lost row that this replica had acknowledged, because one of those replicas has it
+//!   too. An unreachable peer never counts as pulled.
+//! * The copy of a shard that moves to this node is complete only after full passes over enough of the old replicas
+//!   ([`copying`]). The passes start after [`crate::bootstrap`], which copies whole files instead of single rows.
+//! * At most one pull runs per shard and few run in total, each with one request in flight. A chunk of rows is limited
+//!   to about [`EXPORT_BYTES_MAX`].
 
 mod copying;
 mod machine;

@@ -1,23 +1,23 @@
-//! What is remembered of one peer's copy of one shard.
+//! Repair state for one (shard, peer) pair.
 
-/// When it is looked at again.
+/// The schedule and failure history of comparisons with one peer's copy of one shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pair {
-    /// The last windows are due then.
+    /// Time of the next comparison of the recent windows.
     pub recent_due_ms: u64,
-    /// All before them are due then.
+    /// Time of the next comparison of the older windows.
     pub old_due_ms: u64,
-    /// Nothing is asked before this.
+    /// End of the current backoff.
     pub not_before_ms: u64,
-    /// Pulls in a row that could not be finished.
+    /// Number of consecutive failed pulls.
     pub failures: u32,
-    /// Pulls in a row in which the peer's rows were not what its digests said.
+    /// Number of consecutive pulls in which the peer's rows did not match its digests.
     pub unlike: u32,
-    /// Windows that differed when they were last looked at.
+    /// Number of windows that differed in the last comparison of the recent windows.
     pub divergent: u64,
 }
 
-/// Doubled with each time in a row, up to a bound.
+/// Returns the exponential backoff after `times` consecutive failures, from `first_ms` up to `max_ms`.
 pub(super) fn back_off(first_ms: u64, times: u32, max_ms: u64) -> u64 {
     first_ms.saturating_mul(1u64.checked_shl(times.saturating_sub(1)).unwrap_or(u64::MAX)).min(max_ms)
 }

@@ -1,8 +1,9 @@
-//! One pull: what one peer has of one shard in some ranges, compared and fetched, one question at a time, the newest range first.
+//! A pull: compares time ranges of one shard with one peer and fetches the differences. It sends one request at a time,
+//! newest range first.
 //!
 //! ```text
-//!  ranges ─► Theirs ─► Ours ─┬─ equal, or pulled before: nothing
-//!     ▲                      ├─ differs, long: its parts ─► ranges
+//!  ranges ─► Theirs ─► Ours ─┬─ equal, or already pulled: skip
+//!     ▲                      ├─ differs, long: split ─► ranges
 //!     └──────────────────────┴─ differs, a window ─► leaves ─► Page ─► Differ ─► Rows ─► Apply ─┐
 //!                                                       ▲        ▲                  ▲  next rows │
 //!                                                       └ done ──┴── next page ─────┴────────────┘
@@ -16,33 +17,34 @@ use model::{Damage, Digest, SeriesId, Shard, TimeRange};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Ranges of one question: a digest of a range may have to be computed, and the answer is waited for.
+/// Maximum number of ranges per digest request. The peer may have to compute each digest while the request waits.
 const COMPARE_MAX: usize = 64;
-/// Pages of one window: more series than this no shard has.
+/// Maximum number of pages of series per window. No real shard has that many series.
 const PAGES_MAX: u32 = 1 << 10;
-/// Ranges in a row that differ and lead to no window that is what it is said to be. Down to a window there are ten levels of 32 parts.
+/// Maximum number of consecutive differing ranges that lead to no window matching its digest. A legitimate descent to
+/// a window passes through ten levels of 32 parts.
 const BARREN_MAX: u32 = 2048;
-/// Windows that are not what they are said to be, after which no more are tried.
+/// Maximum number of windows that do not match their digests before a pull stops.
 const UNLIKE_MAX: u32 = 64;
-/// Windows whose digests are remembered.
+/// Maximum number of window digests in the [`Pulled`] cache.
 const PULLED_MAX: usize = 1 << 17;
 
-/// Why a shard is pulled from a peer.
+/// The reason for a pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// Something is damaged here.
+    /// The local copy is damaged.
     Damage(Vec<Damage>),
-    /// A difference was observed. The number counts the tries.
+    /// A difference was observed in this range. The number counts the failed attempts.
     Suspect(TimeRange, u32),
-    /// It is time to look at what is recent...
+    /// The scheduled comparison of the recent windows.
     Recent,
-    /// ...at what is older.
+    /// The scheduled comparison of the older windows.
     Old,
-    /// This node makes a copy: a pass, for the move that began at this epoch.
+    /// A full pass for a shard that is moving to this node. Holds the epoch at which the move began.
     Copy(u64),
 }
 
-/// How urgent a pull is, the most urgent first.
+/// The priority of a pull, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
     Damage,
@@ -52,7 +54,7 @@ pub(super) enum Rank {
     Old,
 }
 
-/// What comes next.
+/// The next action of a pull.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Ask(Ask),
@@ -61,20 +63,20 @@ pub(super) enum Next {
     Failed(Fault),
 }
 
-/// Why a pull ends early.
+/// The reason why a pull failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The peer cannot be asked now.
+    /// The peer is unreachable or reported an error.
     Away(String),
-    /// The two do not know the same placement; that passes.
+    /// The two nodes have different placements, which is temporary.
     Placement,
-    /// The peer says what cannot be.
+    /// The peer's response is invalid.
     Lie(String),
-    /// This node's own data cannot be used now.
+    /// An operation on the local replica failed.
     Own(String),
 }
 
-/// What was found, for [`super::Progress`].
+/// The counters of one pull, which are added to [`super::Progress`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub compared: u64,
@@ -84,7 +86,7 @@ pub(super) struct Tally {
     pub bytes: u64,
 }
 
-/// The digests of peers' windows that have been pulled: while they stay the same there is nothing more to pull.
+/// Cache of the peers' digests for windows already pulled. A window is skipped while its digest is unchanged.
 #[derive(Default)]
 pub(super) struct Pulled(BTreeMap<(Shard, NodeId, i64), (i64, Digest)>);
 
@@ -100,7 +102,7 @@ impl Pulled {
         self.0.insert((shard, peer, range.min.0), (range.max.0, digest));
     }
 
-    /// This node has lost something of the shard.
+    /// Clears the entries of a shard. Needed when this node may have lost some of its data.
     pub fn forget(&mut self, shard: Shard) {
         self.0.retain(|key, _| key.0 != shard);
     }
@@ -110,12 +112,12 @@ impl Pulled {
     }
 }
 
-/// A window that differs.
+/// A window whose digest differs from the peer's.
 #[derive(Debug)]
 struct Leaf {
     range: TimeRange,
     theirs: Digest,
-    /// Pages so far, and what their series sum up to.
+    /// Number of pages requested so far. `sum` adds up their series digests and should finally equal `theirs`.
     pages: u32,
     sum: Digest,
     unlike: bool,
@@ -139,17 +141,17 @@ pub(super) struct Pull {
     pub cause: Cause,
     pub started_ms: u64,
     pub tally: Tally,
-    /// Ranges of which the peer says that it is damaged itself.
+    /// Ranges in which the peer reports its own copy as damaged.
     pub damaged: Vec<TimeRange>,
-    /// Windows whose rows were not what the peer's digests say.
+    /// Number of settled windows whose rows did not match the peer's digests.
     pub unlike: u32,
-    /// Series that the peer told of and of which no row came.
+    /// Number of series that the peer listed but sent no rows for.
     pub missing: u64,
-    /// The last deletion that had been made when the peer was asked last.
+    /// The number of the latest deletion at the time of the last request to the peer.
     pub deleted: i64,
-    /// Ranges that differed since the last window that was what it was said to be.
+    /// Number of differing ranges since the last window that matched its digest.
     barren: u32,
-    /// Rows behind this may still be on their way to a replica.
+    /// Rows after this timestamp may still be in flight to a replica, so a digest mismatch there is expected.
     settled: i64,
     ranges: VecDeque<TimeRange>,
     leaves: VecDeque<Leaf>,
@@ -157,7 +159,7 @@ pub(super) struct Pull {
 }
 
 impl Cause {
-    /// What is smaller goes before.
+    /// Returns the priority. A smaller rank is more urgent.
     pub fn rank(&self) -> Rank {
         match self {
             Cause::Damage(_) => Rank::Damage,
@@ -170,7 +172,7 @@ impl Cause {
 }
 
 impl Pull {
-    /// The newest of these ranges are compared first: they are what most people ask for.
+    /// Creates a pull. It compares the newest ranges first, because they are queried most.
     pub fn new(
         shard: Shard,
         peer: NodeId,
@@ -198,12 +200,12 @@ impl Pull {
         }
     }
 
-    /// Whether a pull that wants to ask this is between two windows, where it can stand aside for as long as need be.
+    /// Returns whether `ask` starts a new range or window, so that the pull can be suspended indefinitely before it.
     pub fn may_rest(ask: &Ask) -> bool {
         matches!(ask, Ask::Digests(_) | Ask::Series { from: SeriesId(0), .. })
     }
 
-    /// Between two steps.
+    /// Starts on the next differing window or the next batch of ranges, or finishes the pull.
     pub fn onward(&mut self) -> Next {
         if self.barren > BARREN_MAX || self.unlike > UNLIKE_MAX {
             self.unlike = self.unlike.max(1);
@@ -230,7 +232,7 @@ impl Pull {
         Next::Ask(ask)
     }
 
-    /// The peer has answered.
+    /// Handles the peer's reply.
     pub fn answered(&mut self, reply: Reply) -> Next {
         match reply {
             Reply::Failed { why } => return Next::Failed(Fault::Away(why)),
@@ -254,7 +256,7 @@ impl Pull {
                 Next::Work(local)
             }
             (State::Rows { leaf, wanted, asked, page }, Reply::Rows { rows, next }) => {
-                // All that were asked for, or those before the first that is still to come.
+                // The reply covers the requested series before `next`, or all of them if there is no `next`.
                 let done = match next {
                     None => asked,
                     Some(next) => wanted[..asked].partition_point(|(id, _)| *id < next),
@@ -278,7 +280,7 @@ impl Pull {
         }
     }
 
-    /// Something has been done here.
+    /// Handles the result of a local operation.
     pub fn done(&mut self, done: Done, pulled: &mut Pulled) -> Next {
         match (std::mem::replace(&mut self.state, State::Idle), done) {
             (State::Ours(ranges, theirs), Done::Digests(ours)) => {
@@ -314,18 +316,18 @@ impl Pull {
 
     fn compared(&mut self, range: TimeRange, theirs: Digest, ours: Digest, pulled: &mut Pulled) {
         self.tally.compared += 1;
-        // Where the peer has nothing, there is nothing to pull.
+        // There is nothing to pull from a range in which the peer has no data.
         if theirs == ours || theirs == Digest::default() {
             return;
         }
         self.barren += 1;
         if !is_leaf(range) {
-            // The newest part comes first.
+            // Pushing to the front puts the newest part first.
             split(range).into_iter().for_each(|part| self.ranges.push_front(part));
             return;
         }
         self.tally.divergent += 1;
-        // What was there when it was pulled may be lost now.
+        // After damage, rows from an earlier pull may be lost, so the cache does not apply.
         let lost = matches!(self.cause, Cause::Damage(_));
         if pulled.has(self.shard, self.peer, range, theirs) {
             self.barren = 0;

@@ -18,7 +18,7 @@ fn options() -> Options {
     Options { recent_interval_ms: 60_000, old_interval_ms: 300_000, timeout_ms: 5_000, ..Options::default() }
 }
 
-/// Splitmix: small and good enough to decide what a network does.
+/// SplitMix64, a small random generator that drives the simulated network.
 struct Dice(u64);
 
 impl Dice {
@@ -35,7 +35,7 @@ impl Dice {
     }
 }
 
-/// What a node says instead of what is so.
+/// Replaces a node's correct reply with a false one.
 type Lie = fn(&mut Dice, Request, Reply) -> Reply;
 
 enum Message {
@@ -51,22 +51,22 @@ struct Node {
     repair: Repair,
     up: bool,
     life: u32,
-    /// What it says of the copies that it makes.
+    /// The complete copies that the node last reported.
     copied: Vec<(Shard, u64)>,
 }
 
-/// Nodes and a network that can be bad.
+/// Simulated nodes and an unreliable network.
 struct Net {
     nodes: Vec<Node>,
     dice: Dice,
     ms: u64,
     order: u64,
     queue: BTreeMap<(u64, u64), Message>,
-    /// Loss and duplication in percent; the longest delay.
+    /// Message loss in percent. `twice` is duplication in percent, and `delay_ms` the maximum delay.
     loss: u64,
     twice: u64,
     delay_ms: u64,
-    /// Changes what a node answers.
+    /// The node whose replies are falsified, and how.
     lie: Option<(usize, Lie)>,
     logs: Vec<(usize, Level, String)>,
     questions: BTreeMap<(usize, usize), u64>,
@@ -224,7 +224,7 @@ impl Net {
         self.nodes[0].view.placement.replicas(shard).iter().map(|r| (r.node.0 - 1) as usize).collect()
     }
 
-    /// Whether every replica of every shard holds what `all` does, and no node holds anything else.
+    /// Returns whether each node holds exactly the rows of `all` that belong to its shards.
     fn converged(&self, all: &Memory) -> bool {
         let content = |replica: &Memory| replica.content().into_iter().collect::<BTreeSet<_>>();
         let whole = content(all);
@@ -254,7 +254,7 @@ fn id(i: u32) -> SeriesId {
     testing::KEY.id(series(i).as_bytes())
 }
 
-/// Puts a row on those of the shard's replicas whose bit is set; one at least.
+/// Stores a row in `all` and on the replicas selected by the bit mask `on`, or on the first if none is selected.
 fn put(net: &Net, all: &Memory, i: u32, t: i64, v: f64, on: u8) {
     let holders = net.holders(id(i).shard(SHARDS));
     let on = if (on as usize).is_multiple_of(1 << holders.len()) { 1 } else { on };
@@ -266,7 +266,7 @@ fn put(net: &Net, all: &Memory, i: u32, t: i64, v: f64, on: u8) {
     all.put(&series(i), &[(t, v)]);
 }
 
-/// Moments of every kind: a minute ago, hours, days, a year, long before the epoch.
+/// Generates timestamps that are minutes, hours, days or a year old, or long before the Unix epoch.
 fn moments() -> impl Strategy<Value = i64> {
     prop_oneof![
         (61_000i64..4 * WINDOW_MS).prop_map(|age| WALL - age),
@@ -306,18 +306,18 @@ proptest! {
             net.start(node);
         }
         net.run(60_000);
-        // All is well again. A pull that failed waits up to one interval of the recent windows; then one round of each kind.
+        // Stop the faults. Allow for a failed pull's backoff (up to one recent interval) and one round of each kind.
         (net.loss, net.twice, net.delay_ms) = (0, 0, 50);
         net.run(options().old_interval_ms + 3 * options().recent_interval_ms);
         prop_assert!(net.converged(&all), "seed {seed}: {:?}", net.nodes.iter().map(|n| n.repair.progress(net.now())).collect::<Vec<_>>());
         prop_assert_eq!(net.errors(), [""; 0]);
         for node in &net.nodes {
             let progress = node.repair.progress(net.now());
-            // (A peer that is being repaired itself may change between its digests and its rows.)
+            // `unlike` may be nonzero: a peer under repair can change between sending its digests and its rows.
             prop_assert_eq!((progress.refused, progress.damages), (0, 0));
         }
         prop_assert_eq!(idle(&net), idle_before, "repair writes nothing that is there");
-        // Nothing is left to be fetched.
+        // Further rounds fetch nothing.
         let fetched = |net: &Net| net.nodes.iter().map(|n| n.repair.progress(net.now()).rows).sum::<u64>();
         let before = fetched(&net);
         net.run(2 * options().old_interval_ms);
@@ -369,7 +369,7 @@ fn equal_replicas_ask_for_digests_only_and_rarely() {
     net.run(options().old_interval_ms);
     let progress = net.nodes[0].repair.progress(net.now());
     assert_eq!((progress.divergent, progress.rows, progress.failed), (0, 0, 0));
-    // Four shards, two peers: each recent round is one question, each old one as well.
+    // With four shards and two peers, each recent or old round takes one request per pair.
     let questions: u64 = net.questions.iter().filter(|(pair, _)| pair.0 == 0).map(|(_, count)| count).sum();
     assert!(questions <= 4 * 2 * 7, "{questions}");
     assert!(progress.compared > 1_000 && progress.running == 0);
@@ -384,7 +384,7 @@ fn damage_is_mended_when_a_majority_of_the_others_has_been_pulled_and_not_before
     let mut net = Net::new(3, 3, 2);
     let all = Memory::new(SHARDS);
     let old = WALL - 90 * 24 * 3_600_000;
-    // Acknowledged by the first and the third, and lost on the first.
+    // The first and third nodes acknowledged the row, and the first has lost it.
     put(&net, &all, 1, old, 1.0, 0b100);
     put(&net, &all, 1, old + 1, 2.0, 0b110);
     let range = TimeRange::new(old - 1_000, old + WINDOW_MS);
@@ -422,7 +422,7 @@ fn damage_of_all_replicas_at_different_places_heals_without_loss() {
     let mut net = Net::new(3, 3, 4);
     let all = Memory::new(SHARDS);
     let old = WALL - 90 * 24 * 3_600_000;
-    // The helix: of each window another replica has lost its copy.
+    // The replicas take turns: each window is lost on a different one.
     for window in 0..30 {
         let from = (old.div_euclid(WINDOW_MS) + window) * WINDOW_MS;
         let loser = (window % 3) as usize;
@@ -474,7 +474,7 @@ fn a_lonely_node_keeps_its_damage() {
     assert_eq!(net.logs, []);
 }
 
-/// Node 2 answers so; what becomes of the others' data and of node 1's opinion.
+/// Runs for an hour with node 2's replies falsified by `lie`. Returns the network and the expected data.
 fn lied_to(lie: Lie) -> (Net, Memory) {
     let mut net = Net::new(3, 3, 7);
     let all = Memory::new(SHARDS);
@@ -490,7 +490,7 @@ fn lied_to(lie: Lie) -> (Net, Memory) {
 fn rows_that_were_not_asked_for_are_refused_with_the_address() {
     let (net, all) = lied_to(|_, request, reply| match (request.ask, reply) {
         (Ask::Export { series, .. }, Reply::Rows { .. }) => {
-            // Labels of another series.
+            // Reply with a series that was not requested.
             let other = Memory::new(SHARDS);
             other.put(&testing::labels("invented", &[]), &[(WALL - 200_000, 666.0)]);
             let mut batch = model::Batch::default();
@@ -542,7 +542,7 @@ fn a_peer_whose_digests_are_invented_is_asked_less_and_less_often_and_reported()
     let mut net = net;
     net.run(3_600_000);
     let next = net.questions[&(0, 1)] - hour;
-    // Each pull is bounded, and they come as seldom as those of everything old.
+    // Each pull has a bounded number of requests, and backoff makes pulls as rare as the old rounds.
     let pulls = 4 * 3_600_000 / options().old_interval_ms + 4 * 4;
     assert!(hour < pulls * 100 && next <= hour, "{hour} questions in the first hour, {next} in the second");
 }
@@ -613,7 +613,7 @@ fn a_reported_difference_is_repaired_before_its_round() {
 fn only_what_is_missing_is_appended_and_told_apart_from_what_was_fetched() {
     let mut net = Net::new(2, 2, 13);
     let all = Memory::new(SHARDS);
-    // One row of a hundred is missing, and one loses against the other node's.
+    // Of 100 rows, the first replica lacks one, and another loses the conflict with the second replica's value.
     for t in 0..100 {
         put(&net, &all, 1, WALL - 200_000 + t, 1.0, if t == 50 { 0b10 } else { 0b11 });
     }
@@ -658,7 +658,7 @@ fn rows_that_are_here_and_not_yet_durable_are_waited_for() {
 fn who_is_asked_for_a_window_looks_at_it_as_well() {
     let mut net = Net::new(2, 2, 15);
     let all = Memory::new(SHARDS);
-    // The rounds of everything old have just been.
+    // Let the initial old rounds finish, so that none is due during the test.
     net.run(200_000);
     let old = WALL - 90 * 24 * 3_600_000;
     put(&net, &all, 3, old, 3.0, 0b01);
@@ -672,7 +672,7 @@ fn who_is_asked_for_a_window_looks_at_it_as_well() {
     assert!(net.converged(&all), "one side was told, and both are equal");
 }
 
-/// What a machine asks one after the other, when the answers to questions for digests are these and no peer has a series.
+/// A single state machine with a scripted peer. The peer's range digests come from `digest`, and no series differs.
 struct Alone {
     repair: Repair,
     effects: Vec<Effect>,
@@ -692,7 +692,7 @@ impl Alone {
         self.repair.step(Alone::NOW, event, &mut self.effects);
     }
 
-    /// The next question; everything that this node does by itself is done.
+    /// Performs local work until the machine sends a request, and returns that request.
     fn next(&mut self) -> Option<(u64, Request)> {
         while let Some(effect) = self.effects.pop() {
             match effect {
@@ -718,7 +718,7 @@ impl Alone {
                 ranges.iter().map(|range| Seen { digest: (self.digest)(*range), damaged: false }).collect(),
             ),
             Ask::Series { range, .. } => {
-                // One that is the same here.
+                // One series, which the local side then reports as equal.
                 Reply::Series { series: vec![(SeriesId(1), (self.digest)(*range))], next: None }
             }
             Ask::Export { .. } => panic!("everything is here"),
@@ -739,7 +739,7 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
         if let Ask::Series { range, .. } = request.ask {
             leaves.push(range);
         }
-        // In the midst of recent windows, and of old ones.
+        // Report a difference once during the recent round and once during the old round.
         if [10, 500].contains(&leaves.len()) && heard.last() != Some(&leaves.len()) {
             heard.push(leaves.len());
             alone.step(Event::Notice(Notice::Suspect {
@@ -751,7 +751,7 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
         alone.answer(token, &request.ask);
     }
     assert_eq!(heard, [10, 500]);
-    // In the order of removal, the later place first.
+    // Remove the later entry first, so that the earlier index stays valid.
     for (times, at) in [(2, 500), (1, 10)] {
         assert_eq!(leaves.remove(at), suspect(times), "before anything else");
     }
@@ -815,7 +815,7 @@ fn a_peer_that_is_down_is_not_asked_and_asked_at_once_when_it_is_back() {
 fn the_budget_of_bytes_is_kept() {
     let mut net = Net::new(2, 2, 11);
     net.kill(0);
-    // A hundred windows, so that a chunk is small.
+    // Spread the rows over 100 windows, so that each chunk is small.
     let noise = |t: i64| f64::from_bits((t as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2);
     let rows: Vec<(i64, f64)> = (0..2_000i64).map(|t| (WALL - 800_000_000 + t * 360_000, noise(t))).collect();
     for i in 0..40 {
@@ -825,7 +825,7 @@ fn the_budget_of_bytes_is_kept() {
     net.nodes[0].repair.set_bytes_per_s(10_000);
     net.run(20_000);
     let progress = net.nodes[0].repair.progress(net.now());
-    // What was allowed, and a chunk of each pull.
+    // The rate limit may be exceeded by one chunk per pull.
     assert!(progress.bytes > 50_000 && progress.bytes < 20 * 10_000 + 4 * 10_000, "{progress:?}");
     assert!(net.nodes[0].replica.content().len() < net.nodes[1].replica.content().len());
     net.nodes[0].repair.set_bytes_per_s(100 << 20);
@@ -885,7 +885,7 @@ fn what_is_about_to_expire_is_not_compared_whoever_says_how_long_it_is_kept() {
         let mut repair = Repair::new(Options { pulls_max: 64, retention_ms, ..options() }, 0);
         let (mut effects, mut oldest) = (Vec::new(), i64::MAX);
         repair.step(now, Event::View(Arc::new(view)), &mut effects);
-        // Every answer is the same as here.
+        // Every digest from the peer matches the local one.
         while let Some(effect) = effects.pop() {
             let event = match effect {
                 Effect::Ask { token, request, .. } => {
@@ -919,7 +919,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     let begin = Change::Begin { shard, from: None, to: Some(NodeId(to as u128 + 1)) };
     let placement = view.placement.change(&[begin]).unwrap();
     let since = placement.changed(shard);
-    // It may be heard of before the move is; what was said of another move counts for nothing.
+    // A notice may arrive before the move's view. A notice for a different move is ignored.
     net.step(to, Event::Notice(Notice::Filled { shard, since: since - 1 }));
     for node in 0..3 {
         let me = NodeId(node as u128 + 1);
@@ -936,7 +936,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     net.run(40_000);
     assert_eq!(net.nodes[to].copied, complete);
     assert_eq!(digest(&net, to), digest(&net, net.holders(shard)[0]));
-    // After a restart it is not known any more.
+    // A restart forgets the notice.
     net.kill(to);
     net.start(to);
     net.run(40_000);

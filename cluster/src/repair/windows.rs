@@ -1,27 +1,27 @@
-//! How time is divided for comparing. Ranges are cells of a grid, so that replicas that remember digests are asked for the same
-//! ones again.
+//! Divides time into ranges for comparison. The ranges are cells of a fixed grid, so that the same ranges recur and
+//! replicas can cache their digests.
 
 use model::TimeRange;
 
-/// The finest cell: 2 h, aligned to the epoch, like blocks from the head.
+/// Width of the smallest cell, a *window*: 2 h, aligned to the Unix epoch like the blocks flushed from the head.
 pub(super) const WINDOW_MS: i64 = 2 * 3_600_000;
-/// Each level of the grid has cells so many times longer than the one below.
+/// Ratio between the cell widths of adjacent grid levels.
 const FANOUT: i128 = 16;
-/// Most parts that a range is split into.
+/// Maximum number of parts that a range is split into.
 const PARTS_MAX: i128 = 32;
 
-/// Whether a range is not split any further.
+/// Returns whether a range lies within one window, so that it is not split further.
 pub(super) fn is_leaf(range: TimeRange) -> bool {
     cells(range, i128::from(WINDOW_MS)) <= 1
 }
 
-/// How many cells of this width a range touches.
+/// Returns the number of cells of the given width that a range overlaps.
 fn cells(range: TimeRange, width: i128) -> i128 {
     i128::from(range.max.0).div_euclid(width) - i128::from(range.min.0).div_euclid(width) + 1
 }
 
-/// The parts of a range by the coarsest level of the grid at which it has more than one: at most 32, in order, no gap.
-/// A leaf is its own only part.
+/// Splits a range at the finest grid level that yields at most 32 parts. The parts are in order and have no gaps.
+/// A leaf is returned unchanged.
 pub(super) fn split(range: TimeRange) -> Vec<TimeRange> {
     let mut width = i128::from(WINDOW_MS);
     while cells(range, width) > PARTS_MAX {
@@ -37,7 +37,7 @@ pub(super) fn split(range: TimeRange) -> Vec<TimeRange> {
         .collect()
 }
 
-/// The windows of the last `recent_ms`, newest first, the newest cut off at `until`.
+/// Returns the windows of the `recent_ms` before `until`, newest first, clipped to `floor..=until`.
 pub(super) fn recent(until: i64, recent_ms: i64, floor: i64) -> Vec<TimeRange> {
     let first = recent_start(until, recent_ms).max(floor);
     if first > until {
@@ -53,12 +53,12 @@ pub(super) fn recent(until: i64, recent_ms: i64, floor: i64) -> Vec<TimeRange> {
     all
 }
 
-/// Where [`recent`] begins.
+/// Returns the start of the oldest recent window.
 pub(super) fn recent_start(until: i64, recent_ms: i64) -> i64 {
     until.saturating_sub(recent_ms).div_euclid(WINDOW_MS).saturating_mul(WINDOW_MS)
 }
 
-/// The first moment that is compared under a retention: replicas' clocks differ, so what is about to expire is left alone.
+/// Returns the oldest timestamp to compare. Data that is about to expire is skipped, because replicas' clocks differ.
 pub(super) fn floor(now: i64, retention_ms: u64) -> i64 {
     match i64::try_from(retention_ms) {
         Ok(0) | Err(_) => i64::MIN,

@@ -1,4 +1,4 @@
-//! What repair does with a replica's data: here, and for peers that ask. Blocking.
+//! Blocking operations on the local replica, for this node's pulls and for requests from peers.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -16,80 +16,74 @@ use model::{
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Something to be done with this node's own data.
+/// An operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Local {
-    /// The digests of these ranges.
+    /// Compute the digest of each range.
     Digests {
-        /// Of which shard.
         shard: Shard,
-        /// When.
         ranges: Vec<TimeRange>,
     },
-    /// Which of these series, all of the peer's between two ids, are not the same here.
+    /// Find the series in a page of the peer's digests that differ from the local data.
     Differ {
-        /// Of which shard.
         shard: Shard,
-        /// When.
         range: TimeRange,
-        /// Ascending.
+        /// The peer's digests, sorted by series id.
         theirs: Vec<(SeriesId, Digest)>,
     },
-    /// Append what is missing here of rows that were asked for, and make all of them durable.
+    /// Append the fetched rows that are missing locally, and make all fetched rows durable.
     Apply {
-        /// Of which shard.
         shard: Shard,
-        /// When.
         range: TimeRange,
-        /// The series that may be among them and the digests that the peer has told of them, ascending.
+        /// The series that `rows` may contain, with the digests that the peer reported, sorted by id.
         wanted: Vec<(SeriesId, Digest)>,
-        /// As they came.
+        /// The encoded rows from the peer.
         rows: Vec<u8>,
-        /// The last deletion that had been made when they were asked for.
+        /// The number of the latest deletion at the time of the request.
         deleted: i64,
     },
-    /// Make everything that was appended so far durable.
+    /// Make all previously appended rows durable.
     Sync,
-    /// What is damaged.
+    /// List the damaged ranges.
     Damage,
-    /// Forget a damage.
+    /// Mark a damaged range as repaired.
     Mend {
-        /// Which.
+        /// The [`Damage::number`].
         number: u64,
     },
 }
 
-/// What came of a [`Local`].
+/// The result of a [`Local`] operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// To [`Local::Digests`], in the same order.
+    /// For [`Local::Digests`]: one digest per range, in the same order.
     Digests(Vec<Digest>),
-    /// To [`Local::Differ`]: the peer's digests of those series, ascending.
+    /// For [`Local::Differ`]: the differing series with the peer's digests, sorted by id.
     Differ(Vec<(SeriesId, Digest)>),
-    /// To [`Local::Apply`].
+    /// For [`Local::Apply`].
     Applied {
-        /// Rows that came.
+        /// Number of rows received.
         fetched: u64,
-        /// Rows of these that were not here, and were appended.
+        /// Number of received rows that were missing locally and were appended.
         appended: u64,
-        /// Series whose rows do not have the digest that the peer told, or did not come.
+        /// Number of series that were not received or did not match the peer's digest.
         unlike: u32,
-        /// Of these, the series that did not come.
+        /// Number of series that were not received. They are included in `unlike`.
         missing: u32,
     },
-    /// To [`Local::Apply`]: the peer sent what was not asked for, or what makes no sense. Nothing was appended.
+    /// For [`Local::Apply`]: the rows were malformed or not requested. Nothing was appended.
     Refused(String),
-    /// To [`Local::Sync`].
+    /// For [`Local::Sync`].
     Synced,
-    /// To [`Local::Damage`].
+    /// For [`Local::Damage`].
     Damage(Vec<Damage>),
-    /// To [`Local::Mend`].
+    /// For [`Local::Mend`].
     Mended,
-    /// It could not be done.
+    /// The operation failed.
     Failed(String),
 }
 
-/// Does it.
+/// Performs an operation on the local replica. Blocks.
 pub fn perform(replica: &dyn Replica, local: Local) -> Done {
     try_perform(replica, local).unwrap_or_else(|e| Done::Failed(e.to_string()))
 }
@@ -118,7 +112,7 @@ fn try_perform(replica: &dyn Replica, local: Local) -> Result<Done, Error> {
         }
         Local::Damage => Done::Damage(replica.damage()),
         Local::Mend { number } => {
-            // Digests count rows that are only in memory, as after a failed sync.
+            // Commit first: the compared digests include rows that are only in memory, for example after a failed sync.
             replica.commit()?;
             replica.mended(number)?;
             Done::Mended
@@ -163,13 +157,14 @@ fn apply(
     if fetched > 0 {
         append(replica, lacking, deleted)?;
     }
-    // A series of which nothing came is no better than one that differs.
+    // A series that was not received counts as a mismatch.
     let unlike = wanted.len().saturating_sub(alike) as u32;
     Ok(Done::Applied { fetched, appended, unlike, missing })
 }
 
-/// What came without the rows that are here: they would be logged and kept once more. `theirs` are the rows of the batch. Every series stays,
-/// if need be without rows: what is here need not be durable yet, and an append waits until all of its series are.
+/// Removes the rows that exist locally from the batch `came`, so that they are not logged and stored twice. `theirs`
+/// holds the batch's samples by series. Series left without rows stay in the batch: their local rows may not be
+/// durable yet, and an append waits until all of its series are.
 fn lacking(
     replica: &dyn Replica,
     shard: Shard,
@@ -181,7 +176,7 @@ fn lacking(
     let mut lacking = Batch { bytes: came.bytes, ..Batch::default() };
     let (mut own, mut left) = (Batch::default(), Samples::default());
     let mut all = came.series.iter().zip(theirs).peekable();
-    // As much of the own rows at a time as a peer is sent, so that memory is bounded by the same.
+    // Read the local rows in chunks of the same size as a response, to bound memory use.
     let mut rest = &ids[..];
     while !rest.is_empty() {
         own.clear();
@@ -201,7 +196,7 @@ fn lacking(
     Ok(lacking)
 }
 
-/// Adds a series with these rows; its labels are there.
+/// Adds a series with `rows` to `batch`, which must already contain its label bytes.
 fn push(batch: &mut Batch, series: &BatchSeries, rows: &Samples) {
     batch.series.push(BatchSeries {
         floats_at: batch.timestamps.len() as u32,
@@ -211,7 +206,7 @@ fn push(batch: &mut Batch, series: &BatchSeries, rows: &Samples) {
         ..*series
     });
     if !rows.starts.is_empty() || !batch.starts.is_empty() {
-        // Unset for all that came before, and for what has none.
+        // Pad with zeros for earlier rows and for rows without a start timestamp.
         batch.starts.resize(batch.timestamps.len(), 0);
         batch.starts.extend_from_slice(&rows.starts);
         batch.starts.resize(batch.timestamps.len() + rows.timestamps.len(), 0);
@@ -225,10 +220,11 @@ fn push(batch: &mut Batch, series: &BatchSeries, rows: &Samples) {
     }));
 }
 
-/// What one chunk may hold. A window of one series may be longer than a chunk, and comes in one piece.
+/// Decoding limits for one chunk. A series' window is never split, so it may exceed the usual chunk size.
 const LIMITS: Limits = Limits { series_max: EXPORT_SERIES_MAX as u32, rows_max: 1 << 22 };
 
-/// The rows of a chunk. The ids are computed here, so a peer cannot forge them. Series without labels give nothing to compute from, and are refused as well.
+/// Decodes a chunk of rows. Ids are computed from the labels so that a peer cannot forge them. Series without labels
+/// or from another shard are rejected.
 fn decode(replica: &dyn Replica, shard: Shard, rows: &[u8]) -> Result<Batch, rows::Error> {
     let decoder = Decoder { key: replica.key(), shards: replica.shards(), limits: LIMITS };
     let (mut batch, mut unresolved) = (Batch::default(), Vec::new());
@@ -251,7 +247,7 @@ fn encode(shard: Shard, batch: &Batch) -> Vec<u8> {
     out
 }
 
-/// The rows of one series of a batch in columns.
+/// Copies the rows of one series out of a batch.
 fn samples(batch: &Batch, series: &BatchSeries) -> Option<Samples> {
     let bits = batch.values.get(series.floats())?;
     Some(Samples {
@@ -272,7 +268,7 @@ fn is_inside(samples: &Samples, range: TimeRange) -> bool {
     times.all(|t| range.contains(t))
 }
 
-/// Appends, and returns when it is durable.
+/// Appends a batch and blocks until it is durable.
 fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error> {
     let mut appended = replica.append_replicated(&Arc::new(batch), None, deleted)?;
     if let Some(rejection) = appended.rejected.first() {
@@ -287,11 +283,11 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
     }
 }
 
-/// Answers a peer's question. `emit` gets the reply, in one piece. The transport has authenticated the peer. This function checks which shards the
-/// replica holds, and under which placement. A question that makes no sense is an error, for the connection to end.
+/// Serves a request from an authenticated peer, after checking its epoch and that this node holds the shard. Calls
+/// `emit` once with the reply. A malformed request returns an error, and the caller should close the connection.
 ///
-/// A peer that asks for the series of a window has seen that the two copies differ there. Its one may be the one that has more, so that is
-/// [`Notice::Suspect`] here, and both sides are equal after one round instead of two.
+/// A peer that asks for a window's series has found that the two copies differ there. The peer may be the one with more
+/// rows, so this returns [`Notice::Suspect`] to make this node pull too. Both copies then converge in a single round.
 pub fn serve(
     view: &View,
     replica: &dyn Replica,
@@ -330,7 +326,7 @@ fn look(replica: &dyn Replica, shard: Shard, ask: Ask) -> Result<Reply, Error> {
         Ask::Digests(ranges) => {
             let digests =
                 ranges.iter().map(|range| replica.digest(shard, *range)).collect::<Result<Vec<_>, _>>()?;
-            // Afterwards: what the scan itself found damaged is told.
+            // List the damage after computing the digests, to include any that the scan has just found.
             let damage = replica.damage();
             let damaged =
                 |range: &TimeRange| damage.iter().any(|d| d.shard == shard && d.range.overlaps(range));
