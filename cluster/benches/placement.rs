@@ -1,10 +1,10 @@
-//! How long placements of 100 nodes take: `cargo bench -p cluster --bench placement`.
+//! Measures placement computation for 100 nodes: `cargo bench -p cluster --bench placement`.
 
 use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, Target, compute, plan};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Instant;
 
-/// 100 nodes in 5 zones of 4 racks, of three sizes.
+/// Returns 100 nodes of three capacities, in 5 zones of 4 racks each.
 fn hundred() -> Vec<Node> {
     (0..100u32)
         .map(|i| Node {

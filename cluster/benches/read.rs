@@ -1,7 +1,7 @@
-//! What a read of a majority costs besides reading one copy: 100,000 series of an hour, 240 samples each.
+//! Measures the overhead of a majority read over reading one replica, for 100,000 series of 240 samples (one hour).
 //!
-//! Copies lie in memory, delta-coded like an open chunk, so that reading one decodes it, as an engine does. Times are of one thread:
-//! `cargo bench -p cluster --bench read`.
+//! The replicas are in memory and delta-encoded like an open chunk, so a read includes decoding, as in the engine.
+//! Times are single-threaded. Run with `cargo bench -p cluster --bench read`.
 
 use cluster::placement::NodeId;
 use cluster::read::{Bounds, Effect, Event, Plan, Select, serve};
@@ -18,7 +18,7 @@ const SHARDS: u32 = 64;
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 const STEP_MS: i64 = 15_000;
 
-/// A copy in memory. Of every `missing`-th series it lacks the last sample.
+/// An in-memory replica. Every `missing`-th series lacks its last sample.
 struct Copy {
     ids: Arc<Vec<SeriesId>>,
     labels: Arc<Vec<Labels>>,
@@ -239,7 +239,7 @@ fn ms(time: std::time::Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// The set, time spent at the other replicas, bytes they sent.
+/// Runs a majority read. Returns the result, the milliseconds spent in the other replicas, and the bytes they sent.
 fn majority(
     view: &Arc<View>,
     own: &Copy,
@@ -284,7 +284,7 @@ fn majority(
     (Box::new(select.finish().expect("a set")), replica_ms, bytes)
 }
 
-/// Three nodes, three copies.
+/// Returns the view of three nodes with replication factor 3.
 fn view() -> View {
     use cluster::placement::{Node, NodeState, Placement, Policy, compute};
     use std::num::{NonZeroU8, NonZeroU32};

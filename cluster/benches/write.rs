@@ -1,6 +1,7 @@
-//! The codec of rows and the write path without network and engine: `cargo bench -p cluster --bench write`.
+//! Measures the row codec and the write coordinator, without network or storage engine:
+//! `cargo bench -p cluster --bench write`.
 //!
-//! Times are the process's CPU time, the best of several rounds.
+//! Times are wall-clock, the best of 30 runs.
 
 use cluster::rows::{Decoder, Dictionary as Numbers, Encoder, Limits, Name, Rows, Values, sections};
 use model::{Batch, SeriesId, SeriesKey, Shard};
@@ -10,7 +11,7 @@ use std::time::Instant;
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 const SHARDS: u32 = 64;
 
-/// Numbers as a plain column.
+/// A dictionary backed by a vector.
 struct Column(Vec<SeriesId>);
 
 impl Numbers for Column {
@@ -23,7 +24,7 @@ impl Numbers for Column {
     }
 }
 
-/// The least nanoseconds that one of `count` things takes.
+/// Returns the time per item in nanoseconds for the fastest of 30 runs, each of which processes `count` items.
 fn best(count: usize, mut run: impl FnMut()) -> f64 {
     let mut best = f64::MAX;
     for _ in 0..30 {
@@ -34,7 +35,7 @@ fn best(count: usize, mut run: impl FnMut()) -> f64 {
     best
 }
 
-/// A small generator, the same numbers each time.
+/// Returns the next number from a small deterministic generator.
 fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ *state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -85,7 +86,7 @@ fn main() {
     path();
 }
 
-/// A write of 2,000 series of 100,000, one sample each, through coordinator and receiver.
+/// Measures the coordinator on 100,000 series with one sample each, written in requests of 2,000 series.
 fn path() {
     use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
     use cluster::quorum::Consistency;
