@@ -1,7 +1,8 @@
-//! The bytes of a placement, in the Raft log, in snapshots and in every node's cache. `docs/design/placement.md` draws them.
+//! Binary encoding of a placement, used in the Raft log, in snapshots and in each node's cache. The layout is in
+//! `docs/design/placement.md`.
 //!
-//! Canonical: equal placements have equal bytes, and bytes that an encoder would not write are refused. They carry no checksum of their own:
-//! what they are kept in does.
+//! The encoding is canonical: equal placements have equal bytes, and the decoder rejects anything the encoder would not
+//! write. There is no checksum, because the enclosing format has one.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -14,7 +15,6 @@ use std::collections::BTreeSet;
 const VERSION: u8 = 2;
 
 impl Placement {
-    /// The placement's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let nodes: BTreeSet<NodeId> = self.shards().iter().flatten().map(|r| r.node).collect();
         let nodes: Vec<NodeId> = nodes.into_iter().collect();
@@ -28,7 +28,7 @@ impl Placement {
             out.push(replicas.len() as u8);
             for replica in replicas {
                 let node = nodes.binary_search(&replica.node).expect("BUG: every node was collected above");
-                // A replica that initializes has its source beside it: the one that leaves.
+                // The source of an initializing replica is not stored: it is the shard's leaving replica.
                 let state = match replica.state {
                     ReplicaState::Available => 0,
                     ReplicaState::Initializing { .. } => 1,
@@ -41,7 +41,7 @@ impl Placement {
         out
     }
 
-    /// Reads what [`encode`](Self::encode) wrote, and nothing else.
+    /// Decodes the output of [`encode`](Self::encode) and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader { bytes, rest: bytes };
         let version = reader.byte("a version")?;
@@ -50,7 +50,7 @@ impl Placement {
         }
         let epoch = reader.varint("an epoch")?;
         let count = reader.varint("a number of nodes")?;
-        // 16 bytes each must follow: what is reserved is bounded by what is there.
+        // Each id takes 16 bytes. This check bounds the allocation by the input length.
         if count > (reader.rest.len() / 16) as u64 {
             return Err(reader.malformed("as many node ids as announced"));
         }
@@ -106,7 +106,7 @@ impl Reader<'_> {
     fn varint(&mut self, what: &'static str) -> Result<u64, Error> {
         let (value, rest) = varint::take(self.rest).ok_or_else(|| self.malformed(what))?;
         let taken = self.rest.len() - rest.len();
-        // A longer form of the same number would make two encodings of one placement.
+        // Accepting an overlong varint would give one placement two encodings.
         if taken > 1 && value >> (7 * (taken - 1)) == 0 {
             return Err(self.malformed("a varint in its shortest form"));
         }

@@ -1,89 +1,77 @@
-//! What can be wrong with a request to place or to move.
+//! Errors of the placement module.
 
 use super::node::NodeId;
 use model::Shard;
 
-/// Why there is no placement, or none of this kind.
+/// An error from computing, changing or decoding a placement.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A failure domain's path cannot be read.
+    /// A failure domain path is invalid.
     #[error("failure domain {path:?} {why}; write it like eu/zone-a/rack-3")]
     Domain {
-        /// What was given.
         path: String,
-        /// What is wrong with it.
         why: &'static str,
     },
-    /// A number of shards that ids cannot be divided into.
+    /// The shard count is not a power of two from 1 to 65,536.
     #[error("{got} shards: their number is a power of two from 1 to 65536")]
     ShardCount {
-        /// What was asked for.
         got: u32,
     },
-    /// A policy for another number of shards than the placement has.
+    /// The policy and the placement have different shard counts.
     #[error(
         "the placement has {have} shards and the policy {want}: their number is fixed when a cluster is made"
     )]
     ShardsDiffer {
-        /// Shards of the placement.
+        /// Shard count of the placement.
         have: u32,
-        /// Shards of the policy.
+        /// Shard count of the policy.
         want: u32,
     },
-    /// One id stands for two nodes.
+    /// Two nodes have the same id.
     #[error("node {node} is listed twice: give one of them a new data directory")]
     DuplicateNode {
-        /// The id.
         node: NodeId,
     },
-    /// More nodes than the computation is made for.
+    /// There are more nodes than the placement algorithm supports.
     #[error("{got} nodes: a cluster has at most {max}")]
     TooManyNodes {
-        /// How many were given.
         got: usize,
-        /// How many are possible.
         max: usize,
     },
-    /// The placement holds data, so that copies must be moved and not just listed elsewhere.
+    /// The placement already has replicas, so it must be changed by moves instead of being replaced.
     #[error("shard {} has copies already: change the placement by moves", shard.0)]
     NotEmpty {
-        /// The first such shard.
+        /// The first shard that has replicas.
         shard: Shard,
     },
-    /// Another move of this shard is under way; a shard has one at a time.
+    /// The shard is already moving. A shard has at most one move at a time.
     #[error("shard {} is moving already: wait for that move or cancel it", shard.0)]
     Moving {
-        /// The shard.
         shard: Shard,
     },
     /// The shard has no move to finish or to cancel.
     #[error("shard {} is not moving", shard.0)]
     NotMoving {
-        /// The shard.
         shard: Shard,
     },
-    /// A move that does not fit the placement (any more).
+    /// The change is invalid for the current placement, possibly because it is stale.
     #[error("the move of shard {} does not fit the placement: {why}; make a new plan", shard.0)]
     Unfit {
-        /// The shard.
         shard: Shard,
-        /// What does not fit.
         why: &'static str,
     },
-    /// Bytes that are no placement.
+    /// The bytes are not a valid placement.
     #[error("malformed placement at byte {offset}: {what}")]
     Malformed {
-        /// Where.
         offset: usize,
-        /// What was expected.
+        /// Description of the expected input.
         what: &'static str,
     },
-    /// A placement of a version of Sarsen that this one does not know.
+    /// The placement has a format version that this binary does not support.
     #[error("the placement's format is version {got}, this program reads up to {known}: upgrade this node")]
     Version {
-        /// The version found.
         got: u8,
-        /// The newest version known.
+        /// The newest supported version.
         known: u8,
     },
 }

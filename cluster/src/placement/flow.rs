@@ -1,38 +1,37 @@
 //! Minimum-cost flow.
 //!
-//! The primal-dual method: potentials keep every residual edge's reduced cost at 0 or above; Dijkstra's algorithm finds the next
-//! cheapest length of a path, and Dinic's moves all flow that fits on paths of that length at once. Costs here have few distinct
-//! values, so there are few such rounds.
-//! The potentials at the end prove that no flow is cheaper: a test checks them.
+//! Uses the primal-dual method. Vertex potentials keep the reduced cost of every residual edge non-negative. Each round
+//! finds the shortest path length with Dijkstra's algorithm, then saturates all paths of that length with Dinic's.
+//! Placement uses few distinct costs, so there are few rounds. The final potentials prove that the flow is optimal,
+//! and tests check them.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-/// A network: vertices with a surplus or a need, edges with bounds and costs. Every edge is stored next to its reverse.
+/// A flow network with vertex supplies and with bounds and costs on edges. Each edge is stored next to its reverse.
 pub(super) struct Network {
     to: Vec<u32>,
-    /// What still fits on the edge.
+    /// Residual capacity of each edge.
     room: Vec<u32>,
-    /// The lower bound of every edge and the cost of one unit: one each for an edge and its reverse.
+    /// Lower bound of each edge. Like `cost` (per unit of flow), it has one entry per pair of edge and reverse edge.
     least: Vec<u32>,
     cost: Vec<u32>,
-    /// What flows in from outside; out, when negative.
+    /// Supply of each vertex; negative for a demand.
     supply: Vec<i64>,
     potential: Vec<i64>,
 }
 
-/// An edge, to ask for its flow later.
+/// Handle for querying the flow on an edge.
 #[derive(Clone, Copy)]
 pub(super) struct Edge(u32);
 
-/// The bounds of the network cannot be met together.
+/// No flow satisfies all bounds and supplies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Infeasible;
 
 const FAR: i64 = i64::MAX;
 
 impl Network {
-    /// A network of so many vertices.
     pub fn new(vertices: usize) -> Self {
         Self {
             to: Vec::new(),
@@ -44,16 +43,16 @@ impl Network {
         }
     }
 
-    /// Lets `amount` flow in at a vertex, or out when it is negative.
+    /// Adds `amount` to the supply of a vertex. A negative amount is a demand.
     pub fn supply(&mut self, vertex: usize, amount: i64) {
         self.supply[vertex] += amount;
     }
 
-    /// An edge that carries at least `least` and at most `most`, each unit at this cost.
+    /// Adds an edge whose flow must be in `least..=most`, at `cost` per unit.
     pub fn edge(&mut self, from: usize, to: usize, least: u32, most: u32, cost: u32) -> Edge {
         let edge = Edge(self.least.len() as u32);
         self.to.extend([to as u32, from as u32]);
-        // The least flows in any case: it is a need here and a surplus there.
+        // Remove the lower bound by turning it into a demand at `from` and a supply at `to`.
         self.room.extend([most - least, 0]);
         self.supply[from] -= i64::from(least);
         self.supply[to] += i64::from(least);
@@ -62,12 +61,12 @@ impl Network {
         edge
     }
 
-    /// What flows on the edge.
+    /// Returns the flow on the edge, including its lower bound.
     pub fn flow(&self, edge: Edge) -> u32 {
         self.least[edge.0 as usize] + self.room[edge.0 as usize * 2 + 1]
     }
 
-    /// Finds the cheapest flow.
+    /// Computes a minimum-cost flow.
     pub fn solve(&mut self) -> Result<(), Infeasible> {
         let (source, sink) = (self.supply.len(), self.supply.len() + 1);
         let supply = std::mem::take(&mut self.supply);
@@ -94,14 +93,14 @@ impl Network {
         Ok(())
     }
 
-    /// The cost of an edge given the potentials: 0 on cheapest paths, above elsewhere.
+    /// Returns the reduced cost of an edge under the current potentials. It is 0 on shortest paths.
     fn reduced(&self, edge: usize, from: usize) -> i64 {
         let cost = i64::from(self.cost[edge / 2]);
         let cost = if edge & 1 == 0 { cost } else { -cost };
         cost + self.potential[from] - self.potential[self.to[edge] as usize]
     }
 
-    /// Raises the potentials so that the next cheapest paths cost 0. False when no path is left.
+    /// Raises the potentials so that the shortest augmenting paths have reduced cost 0. Returns false if there is none.
     fn reprice(&mut self, out: &Outgoing, source: usize, sink: usize) -> bool {
         let mut distance = vec![FAR; self.potential.len()];
         let mut queue = BinaryHeap::from([(Reverse(0), source)]);
@@ -110,7 +109,7 @@ impl Network {
             if here > distance[v] {
                 continue;
             }
-            // What is farther than the sink need not be known: see below.
+            // Distances beyond the sink's are not needed, because they are capped below.
             if v == sink {
                 break;
             }
@@ -136,7 +135,7 @@ impl Network {
         true
     }
 
-    /// How many edges of cost 0 each vertex is away from the source; `None` when the sink is out of reach.
+    /// Returns each vertex's BFS depth over residual edges of reduced cost 0, or `None` if the sink is unreachable.
     fn levels(&self, out: &Outgoing, source: usize, sink: usize) -> Option<Vec<u32>> {
         let mut level = vec![u32::MAX; self.potential.len()];
         let mut queue = VecDeque::from([source]);
@@ -157,7 +156,7 @@ impl Network {
         None
     }
 
-    /// Fills the shortest paths of cost 0 until each is blocked; returns how much that was.
+    /// Pushes a blocking flow through the level graph and returns its amount.
     fn saturate(&mut self, out: &Outgoing, mut level: Vec<u32>, source: usize, sink: usize) -> i64 {
         let mut next_edge: Vec<u32> = out.start[..self.potential.len()].to_vec();
         let mut path: Vec<usize> = Vec::new();
@@ -171,7 +170,7 @@ impl Network {
                     self.room[edge ^ 1] += amount;
                 }
                 total += i64::from(amount);
-                // Back to where the path is blocked now.
+                // Retreat to the first saturated edge.
                 let blocked = path.iter().position(|&edge| self.room[edge] == 0).unwrap_or(0);
                 v = self.to[path[blocked] ^ 1] as usize;
                 path.truncate(blocked);
@@ -201,7 +200,7 @@ impl Network {
         }
     }
 
-    /// Panics unless the potentials prove the flow to be cheapest: no edge with room has a reduced cost below 0.
+    /// Asserts that the flow is optimal: no residual edge has a negative reduced cost.
     #[cfg(test)]
     pub fn assert_cheapest(&self) {
         for edge in (0..self.to.len()).filter(|&edge| self.room[edge] > 0) {
@@ -211,7 +210,7 @@ impl Network {
     }
 }
 
-/// The edges that leave each vertex, in the order in which they were made.
+/// Adjacency lists: the outgoing edges of each vertex, in insertion order.
 struct Outgoing {
     start: Vec<u32>,
     edges: Vec<u32>,

@@ -1,4 +1,4 @@
-//! Which node holds which shard: a pure function of what was, the nodes and the policy.
+//! Assigns shards to nodes, as a pure function of the current placement, the nodes and the policy.
 //!
 //! ```text
 //!   placement + nodes + policy ── compute ──▶ Target ── plan ──▶ moves, each with its reason
@@ -7,15 +7,15 @@
 //!       └──────── begin, cut over, finish (or cancel): `Placement::change` ─┘
 //! ```
 //!
-//! [`compute`] promises, in this order, and `docs/design/placement.md` says in full:
+//! [`compute`] guarantees the following, in order of priority (details in `docs/design/placement.md`):
 //!
-//! 1. every shard has its replication factor in copies, or as many as there are nodes;
-//! 2. the copies of a shard are as spread over the failure domains as they can be, the highest level first ([`spread`]);
-//! 3. every node and every domain holds its fair share by capacity, rounded down or up ([`share`]);
-//! 4. given all that, the fewest copies are made ([`flow`] proves it);
-//! 5. the same input gives the same output, whatever the order of the nodes.
+//! 1. Every shard has as many replicas as the replication factor, or one per node if there are fewer nodes.
+//! 2. A shard's replicas are spread over failure domains as widely as possible, top level first ([`spread`]).
+//! 3. Every node and domain holds its fair share by capacity, rounded down or up ([`share`]).
+//! 4. Subject to the above, the number of new replicas is minimal ([`flow`] proves it).
+//! 5. The result is deterministic and independent of the order of the nodes.
 //!
-//! Nothing here knows a clock, randomness, files or the network.
+//! This module uses no clock, randomness, files or network.
 
 mod codec;
 mod error;

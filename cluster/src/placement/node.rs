@@ -1,4 +1,4 @@
-//! The nodes that hold copies, and the rules for it.
+//! Inputs to placement: nodes, failure domains and the policy.
 
 use super::error::Error;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::num::{NonZeroU8, NonZeroU32};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A node's identity, drawn once and kept in its data directory.
+/// A node's id, generated once and stored in its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u128);
 
@@ -22,18 +22,17 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// A failure domain: where a node stands, from the widest to the narrowest, such as `eu/zone-a/rack-3`.
+/// A failure domain path, from the widest level to the narrowest, such as `eu/zone-a/rack-3`.
 ///
-/// Paths of different nodes may differ in depth. The empty path is "nothing is known": such a node shares its fate with no
-/// other.
+/// Paths may differ in depth. A node with an empty path has an unknown location and is assumed to fail independently.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Domain(Arc<[String]>);
 
 impl Domain {
-    /// Longest path, in bytes: it is in messages and logs.
+    /// Maximum length of a path, in bytes. Paths appear in messages and logs.
     pub const BYTES_MAX: usize = 255;
 
-    /// The names on the way down.
+    /// Returns the path segments, widest first.
     pub fn segments(&self) -> &[String] {
         &self.0
     }
@@ -42,7 +41,7 @@ impl Domain {
         Self(segments.into())
     }
 
-    /// How many names two paths have in common at the start: the higher, the nearer to each other.
+    /// Returns the number of leading segments that two paths share. A higher number means that the domains are closer.
     pub fn common_depth(&self, other: &Self) -> usize {
         self.0.iter().zip(other.segments()).take_while(|(a, b)| a == b).count()
     }
@@ -82,55 +81,51 @@ impl fmt::Debug for Domain {
     }
 }
 
-/// What placement may expect of a node.
+/// A node's state for the purpose of placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NodeState {
-    /// Known, but not yet ready for copies: gets none.
+    /// A member that is not ready for replicas and is assigned none.
     Joining,
-    /// Holds copies and takes more.
+    /// Holds replicas and accepts new ones.
     Up,
-    /// Away, and expected back: keeps its share, so that a restart moves nothing. Its copies do not count as live.
+    /// Temporarily unreachable. Keeps its share, so that a restart moves no data, but its replicas are not live.
     Away,
-    /// Here, and to be emptied: its copies count as live until others have them.
+    /// Being emptied. Its replicas count as live until they have moved.
     Draining,
-    /// Away for so long that its copies are made elsewhere, and welcome when it comes back: holds no share until then.
+    /// Unreachable for so long that its replicas are rebuilt elsewhere. Has no share until it returns.
     Lost,
-    /// Lost for good, with its copies.
+    /// Permanently removed, together with its replicas.
     Gone,
 }
 
 impl NodeState {
-    /// Whether a node in this state has a share of the copies.
+    /// Returns whether a node in this state is assigned a share of the replicas.
     pub fn has_share(self) -> bool {
         matches!(self, Self::Up | Self::Away)
     }
 
-    /// Whether copies on a node in this state can be read now.
+    /// Returns whether replicas on a node in this state are currently readable.
     pub fn is_live(self) -> bool {
         matches!(self, Self::Up | Self::Draining)
     }
 }
 
-/// A member of the cluster, as placement sees it.
+/// A cluster member, reduced to the properties that placement needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The node's id.
     pub id: NodeId,
-    /// Where it stands.
     pub domain: Domain,
-    /// How much it holds in proportion to the others, in any unit common to all (such as GiB of disk). A node that shall hold
-    /// nothing is `Draining`.
+    /// Relative capacity, in any unit common to all nodes (such as GiB of disk). Use `Draining` to empty a node.
     pub capacity: NonZeroU32,
-    /// How it is.
     pub state: NodeState,
 }
 
-/// What is wanted of a placement.
+/// The parameters that a placement must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Copies of each shard.
+    /// Number of replicas per shard.
     pub replication_factor: NonZeroU8,
-    /// Number of shards: a power of two, at most 65,536, fixed when the cluster is made.
+    /// Number of shards: a power of two, at most 65,536, fixed when the cluster is created.
     pub shards: u32,
 }
 

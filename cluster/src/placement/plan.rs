@@ -1,4 +1,4 @@
-//! The way from a placement to a target: moves, in order, each with its reason. Nothing is changed here.
+//! Plans the ordered moves that lead from a placement to a target. Planning has no side effects.
 
 use super::node::{Domain, Node, NodeId, NodeState};
 use super::table::{Placement, Replica, ReplicaState};
@@ -8,83 +8,75 @@ use model::Shard;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
-/// One change of one shard: a copy is made, one goes, or both.
+/// One step for one shard: adds a replica, drops a replica, or does both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The shard.
     pub shard: Shard,
-    /// The copy that goes; it stays until the new one is complete. `None` when one is added.
+    /// The node that loses its replica once the new one is complete. `None` if the move only adds a replica.
     pub from: Option<NodeId>,
-    /// The copy that comes. `None` when one is given up.
+    /// The node that gains a replica. `None` if the move only drops a replica.
     pub to: Option<NodeId>,
-    /// Why.
     pub reason: Reason,
     /// Bytes to copy.
     pub bytes: u64,
-    /// Live copies of the shard when this move begins, and while it runs.
+    /// Number of live replicas of the shard at the start of this move and while it runs.
     pub live: usize,
-    /// Which of the moves of its shard this is, from 0: a shard makes one at a time.
+    /// Zero-based position among the moves of this shard, which run one at a time.
     pub step: usize,
-    /// It was begun already.
+    /// Whether the move has already started.
     pub under_way: bool,
-    /// The destination of this move, or of one before it in its shard, is away: it goes on when that node is back.
+    /// Whether the move is blocked because its destination, or that of an earlier move of the shard, is away.
     pub waits: bool,
 }
 
-/// Why a copy moves.
+/// The reason for a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The node is lost for good.
+    /// The source node was permanently removed.
     Gone(NodeId),
-    /// The node has been away for too long; its copy goes when another is complete.
+    /// The source node has been unreachable for too long. Its replica is dropped once the new one is complete.
     Lost(NodeId),
-    /// The node is to be emptied.
+    /// The source node is being drained.
     Draining(NodeId),
-    /// The placement names a node that is no member, or not yet.
+    /// The source node is not a member or is still joining.
     NoMember(NodeId),
-    /// Fewer copies than there should be.
+    /// The shard has too few replicas.
     TooFew {
-        /// Copies listed.
         have: usize,
-        /// Copies wanted.
         want: usize,
     },
-    /// More copies than there should be.
+    /// The shard has too many replicas.
     TooMany {
-        /// Copies listed.
         have: usize,
-        /// Copies wanted.
         want: usize,
     },
-    /// The copies of the shard can be spread better: this place has too many of them.
+    /// A failure domain holds more replicas of this shard than the optimal spread allows.
     Crowded {
-        /// The domain.
         domain: Domain,
-        /// Copies of the shard there.
+        /// Number of replicas of the shard in the domain.
         have: usize,
-        /// As many as there should be at most.
+        /// Maximum number allowed.
         most: usize,
     },
-    /// The copies of the shard can be spread better: this place should have one more.
+    /// A failure domain holds fewer replicas of this shard than the optimal spread requires.
     Missing {
-        /// The domain.
         domain: Domain,
     },
-    /// More than a fair share is here.
+    /// The source node or one of its domains holds more than its fair share.
     Over {
-        /// The domain or node, in words.
+        /// Display name of the domain or node.
         place: String,
-        /// Copies above the share, before the plan.
+        /// Number of replicas above the share before the plan runs.
         by: u64,
     },
-    /// Less than a fair share is there.
+    /// The destination node or one of its domains holds less than its fair share.
     Under {
-        /// The domain or node, in words.
+        /// Display name of the domain or node.
         place: String,
-        /// Copies below the share, before the plan.
+        /// Number of replicas below the share before the plan runs.
         by: u64,
     },
-    /// Holds its share, but must take a copy that another cannot, and passes one on.
+    /// The node is at its share and gives up this replica to accept another that no other node can take.
     MakesRoom(NodeId),
 }
 
@@ -125,30 +117,32 @@ impl fmt::Display for Move {
     }
 }
 
-/// The way to a target.
+/// The moves that lead from a placement to a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What to do: the shards with the fewest live copies first, what waits for a node after that, and copies given up last. Of one shard, in
-    /// the order of its steps.
+    /// Moves in execution order: shards with the fewest live replicas first, then moves blocked by an absent node, then
+    /// moves that only drop a replica. The moves of one shard are in step order.
     pub moves: Vec<Move>,
-    /// Shards whose move under way leads elsewhere: to be cancelled before their moves begin.
+    /// Shards whose current move does not lead to the target and must be cancelled before their new moves start.
     pub cancel: Vec<Shard>,
-    /// Shards that should change but have no live copy: nothing to copy from until a node returns, or a human gives them up.
+    /// Shards that need a change but have no live replica to copy from, until a node returns or an admin abandons them.
     pub stranded: Vec<Shard>,
-    /// Bytes to copy in all.
+    /// Total bytes to copy.
     pub bytes: u64,
-    /// The fewest live copies that any shard has at any moment of the plan, as long as no node fails.
+    /// Minimum number of live replicas of any shard during the plan, assuming that no node fails.
     pub fewest_live: usize,
 }
 
 impl Plan {
-    /// Copies to be made.
+    /// Returns the number of replicas to create.
     pub fn copies(&self) -> usize {
         self.moves.iter().filter(|step| step.to.is_some()).count()
     }
 }
 
-/// How to get from the placement to the target. A cut-over to a copy that has arrived counts as finished, since it has no way back. `size` is what a copy of a shard has in bytes.
+/// Plans the moves from `old` to `target`. `size` returns the size of one replica of a shard, in bytes.
+///
+/// A move whose new replica has arrived counts as finished, because it can no longer be cancelled.
 pub fn plan(old: &Placement, target: &Target, size: impl Fn(Shard) -> u64) -> Plan {
     let old = &old.settled();
     let planner = Planner::new(old, target);
@@ -157,7 +151,7 @@ pub fn plan(old: &Placement, target: &Target, size: impl Fn(Shard) -> u64) -> Pl
         let shard = Shard(number as u16);
         planner.shard(shard, replicas, wanted, size(shard), &mut plan);
     }
-    // Within a shard this order keeps the steps, since live copies only rise until copies are given up.
+    // This preserves each shard's step order, because its live count does not fall until replicas are dropped.
     plan.moves.sort_by_key(|step| match step.to {
         Some(_) => (false, step.waits, step.live, step.step, step.shard),
         None => (true, step.waits, 0, step.step, step.shard),
@@ -170,10 +164,10 @@ pub fn plan(old: &Placement, target: &Target, size: impl Fn(Shard) -> u64) -> Pl
 struct Planner<'a> {
     target: &'a Target,
     nodes: HashMap<NodeId, &'a Node>,
-    /// Vertices of the nodes that have a share.
+    /// Tree vertex of each node that has a share.
     leaf: HashMap<NodeId, usize>,
     tree: Tree,
-    /// What each vertex holds before the plan.
+    /// Number of replicas under each tree vertex before the plan runs.
     held: Vec<u64>,
 }
 
@@ -190,7 +184,7 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    /// How many of these nodes' copies each vertex has.
+    /// Counts the replicas under each tree vertex, given the node of each replica.
     fn count(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<u64> {
         let mut held = vec![0; self.leaf.len()];
         let first = self.tree.leaves().start;
@@ -216,11 +210,11 @@ impl<'a> Planner<'a> {
         let leaving = replicas.iter().find(|r| r.state == ReplicaState::Leaving).map(|r| r.node);
         let wants = |node: NodeId| wanted.contains(&node);
         let stays = |node: &NodeId| replicas.iter().any(|r| r.node == *node) && Some(*node) != leaving;
-        // Where one only goes, nothing may have to come.
+        // A move that only drops a replica continues only if the target needs no new replica.
         let ends = || leaving.is_some() && wanted.iter().all(stays);
         let goes_on = coming.map_or_else(ends, wants) && !leaving.is_some_and(wants);
 
-        // What the shard has once the move under way has ended, one way or the other.
+        // The shard's replicas after its current move has finished or been cancelled.
         let over = if goes_on { leaving } else { coming };
         let have: Vec<NodeId> = replicas.iter().map(|r| r.node).filter(|&node| Some(node) != over).collect();
         let gone: Vec<NodeId> = have.iter().copied().filter(|&node| !wants(node)).collect();
@@ -256,8 +250,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Which copy replaces which: near ones first, so that the spread is kept on the way. Ordered so that live copies rise first
-    /// and fall last.
+    /// Pairs each dropped replica with the nearest new one, to preserve the spread during the moves. The pairs are
+    /// ordered so that the number of live replicas rises first and falls last.
     fn pairs(&self, mut gone: Vec<NodeId>, mut added: Vec<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
         let domain = |node: &NodeId| self.nodes.get(node).map(|node| &node.domain);
         let near = |a: &NodeId, b: &NodeId| match (domain(a), domain(b)) {
@@ -267,7 +261,7 @@ impl<'a> Planner<'a> {
         let mut pairs = Vec::new();
         while !gone.is_empty() && !added.is_empty() {
             let all = (0..gone.len()).flat_map(|g| (0..added.len()).map(move |a| (g, a)));
-            // The lost ones first: a live copy for a dead one. `max_by_key` takes the last of equals, hence backwards.
+            // Replace dead replicas first. Iterate in reverse because `max_by_key` returns the last maximum.
             let best = all.rev().max_by_key(|&(g, a)| (!self.is_live(gone[g]), near(&gone[g], &added[a])));
             let Some((g, a)) = best else { break };
             pairs.push((Some(gone.remove(g)), Some(added.remove(a))));

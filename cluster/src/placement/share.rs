@@ -1,38 +1,38 @@
-//! How many copies each node and each domain should hold: its fair share of the load.
+//! Computes the fair share of each node and failure domain: the number of replicas it should hold.
 //!
-//! In proportion to capacity alone, a node's share of all copies could be more than one of each shard, or a domain's more
-//! than the spread lets it have. So the fair share is the best that *is* possible: among all ways to hold the copies within
-//! the intervals of [`spread`](super::spread), fractions of copies allowed, the one that makes the highest load relative to capacity
-//! as low as can be, then the second highest, and so on. It exists, is unique, and is what water does: a common level rises in all
-//! nodes until a node or a domain is full (or, from the other side, must take its least), and those go on without it.
+//! A share proportional to capacity may be infeasible: a node holds at most one replica per shard, and the spread
+//! limits each domain. The fair share is therefore the fractional assignment, within the intervals of
+//! [`spread`](super::spread), that minimizes the highest load relative to capacity, then the second highest, and so on.
+//! This assignment exists, is unique, and is found by water-filling: a common level rises in all nodes, and a node or
+//! domain that is held at its upper or lower bound is excluded while the others continue.
 //!
-//! A fair share is a fraction; what is demanded is the share rounded down or up, for nodes and domains alike. Since the bounds are
-//! integers on a laminar family, shares rounded that way can always be met together.
+//! The target must meet each fractional share rounded down or up, for both nodes and domains. This is always feasible,
+//! because the bounds are integers on a laminar family.
 //!
-//! All arithmetic is exact: an amount below a vertex is `fixed + slope × level` between two levels, with integer coefficients.
+//! All arithmetic is exact: a subtree's load is piecewise linear, `fixed + slope × level`, with integer coefficients.
 
 use super::tree::Tree;
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
-/// A level: copies per unit of capacity.
+/// A water level, in replicas per unit of capacity.
 #[derive(Clone, Copy, Debug)]
 struct Level {
     numerator: i128,
-    /// Above 0.
+    /// Always positive.
     denominator: i128,
 }
 
 impl Level {
     const EMPTY: Self = Self { numerator: 0, denominator: 1 };
 
-    /// Numerators are below 2^40 (copies), denominators below 2^42 (capacities): the products fit.
+    /// Cannot overflow: numerators (replicas) are below 2^40 and denominators (capacities) below 2^42.
     fn cmp(self, other: Self) -> Ordering {
         (self.numerator * other.denominator).cmp(&(other.numerator * self.denominator))
     }
 }
 
-/// What a subtree holds around some level.
+/// One linear piece of a subtree's load: `fixed + slope × level`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Amount {
     fixed: i128,
@@ -44,7 +44,7 @@ impl Amount {
         Self { fixed: self.fixed + other.fixed, slope: self.slope + other.slope }
     }
 
-    /// The level at which this reaches `target`; `None` when it does not rise.
+    /// Returns the level at which the load reaches `target`, or `None` if the load is constant.
     fn level_at(self, target: i128) -> Option<Level> {
         let rises = self.slope > 0;
         rises.then_some(Level { numerator: target - self.fixed, denominator: self.slope })
@@ -58,7 +58,7 @@ impl Amount {
     }
 }
 
-/// What a subtree holds at every level: constant at first, then changing its coefficients at certain levels.
+/// A subtree's load as a function of the level: an initial constant, then coefficient changes at given levels.
 #[derive(Default)]
 struct Curve {
     start: Amount,
@@ -66,14 +66,14 @@ struct Curve {
 }
 
 impl Curve {
-    /// Cuts the curve off below `least` and above `most`; returns at which levels it is free of either.
+    /// Clamps the curve to `least..=most` and returns the range of levels in which neither bound is active.
     fn clamp(&mut self, least: i128, most: i128) -> (Level, Option<Level>) {
         let mut now = self.start;
         let (mut from, mut to) = (None, None);
         let mut changes = Vec::new();
         let ends = self.changes.iter().map(|&(level, change)| (Some(level), change));
         for (end, change) in ends.chain([(None, Amount::default())]) {
-            // Between the last change and `end` the amount is `now`. Is a bound reached there?
+            // The load is `now` from the previous change up to `end`. Check whether it reaches a bound there.
             let reached = |bound: i128, least: Level| {
                 let flat = (now.slope == 0 && now.fixed >= bound).then_some(least);
                 let level = flat.or_else(|| now.level_at(bound))?;
@@ -82,7 +82,7 @@ impl Curve {
             if from.is_none() {
                 from = reached(least, Level::EMPTY);
                 if let Some(level) = from {
-                    // From here on what is below counts; so far it was the bound.
+                    // Below this level the load is the lower bound. Above it, the load follows the unclamped curve.
                     let below = if now.slope == 0 { now.fixed } else { least };
                     self.start = Amount { fixed: below.max(least), slope: 0 };
                     changes.push((level, Amount { fixed: now.fixed - self.start.fixed, slope: now.slope }));
@@ -103,9 +103,9 @@ impl Curve {
     }
 }
 
-/// The least and the most copies that each vertex of the tree should hold: its fair share, rounded down and up.
+/// Returns the fair share of each tree vertex in replicas, rounded down and up.
 ///
-/// `capacities` are those of the leaves; `per_shard` are the spread's intervals.
+/// `capacities` has one entry per leaf. `per_shard` has the spread interval of each vertex.
 pub(super) fn shares(
     tree: &Tree,
     capacities: &[u32],
@@ -116,7 +116,7 @@ pub(super) fn shares(
         let all = |copies: u32| i128::from(copies) * i128::from(shards);
         (all(*per_shard[v].start()), all(*per_shard[v].end()))
     };
-    // Upwards: what each subtree would hold at each level.
+    // Bottom-up: compute each subtree's load curve.
     let mut curves: Vec<Curve> = (0..tree.len()).map(|_| Curve::default()).collect();
     let mut free = vec![(Level::EMPTY, None); tree.len()];
     for v in (0..tree.len()).rev() {
@@ -134,7 +134,7 @@ pub(super) fn shares(
             above.changes.append(&mut curve.changes);
         }
     }
-    // Downwards: the level that each subtree has, and whether it is the one above.
+    // Top-down: each subtree takes its parent's level, unless one of its bounds is active there.
     let mut level = vec![free[0].0; tree.len()];
     let mut amount: Vec<Option<Amount>> = vec![None; tree.len()];
     for v in 1..tree.len() {
@@ -150,7 +150,7 @@ pub(super) fn shares(
         amount[v] = bound.map(|fixed| Amount { fixed, slope: 0 });
     }
     amount[0] = Some(Amount { fixed: bounds(0).0, slope: 0 });
-    // Upwards again: a subtree that is at the level above it holds what its parts hold there.
+    // Bottom-up: a subtree with no active bound holds the sum of its children's loads.
     let mut parts = vec![Amount::default(); tree.len()];
     let mut shares = vec![0..=0; tree.len()];
     for v in (0..tree.len()).rev() {

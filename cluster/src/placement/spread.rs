@@ -1,23 +1,24 @@
-//! How the copies of one shard spread over the failure domains.
+//! Computes the optimal spread of one shard's replicas over the failure domains.
 //!
-//! The measure is the number of pairs of copies that share a domain, at the highest level of the tree; among the ways that
-//! are best there, at the next level; and so on down. (Pairs at a level where all nodes are in one domain are equal for all
-//! ways: such a level decides nothing.) With at least as many domains as copies the best is no pair, so never two in one
-//! domain; with fewer, the copies are spread as evenly as the domains' sizes allow, and return when domains do.
+//! The objective is to minimize the number of replica pairs that share a domain, first at the top level of the tree,
+//! then at each lower level to break ties. A level with a single domain has no effect. With at least as many domains as
+//! replicas, no two replicas share a domain. With fewer, replicas are spread as evenly as the domain sizes allow, and
+//! they spread out again when domains return.
 //!
-//! The measure is a sum of strictly convex functions of the counts in a laminar family, so the best ways are *exactly* those
-//! whose count in each vertex of the tree is within an interval of length at most one. Those intervals are what the rest works with.
+//! The objective is a sum of strictly convex functions of the counts in a laminar family. The optimal assignments are
+//! therefore *exactly* those whose count at each tree vertex lies in an interval of length at most one. The rest of
+//! placement uses these intervals as constraints.
 
 use super::tree::Tree;
 use std::ops::RangeInclusive;
 
-/// How many copies of any one shard each vertex of the tree holds, at least and at most. `copies` are at most as many as there are nodes.
+/// Returns the allowed number of one shard's replicas under each tree vertex. `copies` must not exceed the node count.
 pub(super) fn intervals(tree: &Tree, copies: usize) -> Vec<RangeInclusive<u32>> {
     let paths: Vec<Vec<usize>> = tree.leaves().map(|leaf| tree.path(leaf)).collect();
     let mut count = vec![0u32; tree.len()];
     let mut chosen = vec![false; paths.len()];
-    // Each step costs, level by level, a pair with each copy that is in the domain already. For such functions taking the
-    // cheapest step is optimal.
+    // Adding a replica costs, at each level, one pair per replica already in that domain. For this objective the greedy
+    // choice is optimal.
     for _ in 0..copies {
         let cost = |node: &usize| paths[*node].iter().map(|&v| count[v]).chain(std::iter::repeat(0));
         let depth = |node: &usize| paths[*node].len();
@@ -31,7 +32,7 @@ pub(super) fn intervals(tree: &Tree, copies: usize) -> Vec<RangeInclusive<u32>> 
         count[0] += 1;
         paths[best].iter().for_each(|&v| count[v] += 1);
     }
-    // Any two best ways differ by exchanges that cost nothing each; so those show every count that is possible.
+    // Any two optimal assignments differ by zero-cost swaps, so trying every swap finds all possible counts.
     let mut bounds: Vec<(u32, u32)> = count.iter().map(|&n| (n, n)).collect();
     for from in (0..paths.len()).filter(|&node| chosen[node]) {
         for to in (0..paths.len()).filter(|&node| !chosen[node]) {

@@ -1,4 +1,4 @@
-//! The placement itself: which node holds which shard now.
+//! The placement table: the current replicas of each shard, and the state machine of a move.
 
 use super::error::Error;
 use super::node::NodeId;
@@ -7,94 +7,84 @@ use crate::faults::{Mistake, planted};
 use crate::quorum::{Consistency, readers};
 use model::Shard;
 
-/// What a replica is in the life of its shard.
+/// The lifecycle state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReplicaState {
-    /// Receives a copy and every new write; answers no reads yet.
+    /// Is copying the shard's data and receives all new writes, but serves no reads yet.
     Initializing {
-        /// The replica that goes when this one is done; `None` when this one comes in addition. (The copy is made from all that are
-        /// live.)
+        /// The replica being replaced, or `None` if this is an additional one. Data is copied from all live replicas.
         source: Option<NodeId>,
     },
-    /// Holds the shard.
+    /// Holds the complete shard and is not part of a move.
     Available,
-    /// Holds the shard until the one that initializes has it, and until enough replicas know that it goes.
+    /// Keeps the shard until the new replica is complete and enough replicas have seen the cut-over.
     Leaving,
-    /// Has become complete, and answers reads. Writes need the old replicas as well until enough of these know of it.
+    /// Is complete and serves reads. Writes also need the old replica set until enough of it has seen the cut-over.
     Arrived,
 }
 
-/// One copy of a shard.
+/// One replica of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Replica {
-    /// Where it is.
     pub node: NodeId,
-    /// What it is.
     pub state: ReplicaState,
 }
 
-/// How far the move of a shard is.
+/// The phase of a shard's move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It does not move.
+    /// No move is in progress.
     Settled,
-    /// This node makes a copy. Reads need the old replicas, writes the old and the new.
+    /// The given node is copying the shard. Reads use the old replica set; writes need both the old and the new set.
     Copying(NodeId),
-    /// Reads need the new replicas, writes the old and the new: until so many of the old ones know of it that no majority of them can answer
-    /// reads as before.
+    /// Reads use the new replica set; writes need both sets. Lasts until so many old replicas have seen the cut-over
+    /// that no majority of them can still serve reads under the previous placement.
     CutOver,
 }
 
-/// A change of one shard. `since` is [`Placement::changed`] of the shard as the proposer saw it. An outdated change is refused.
+/// A change to one shard. `since` is the proposer's value of [`Placement::changed`], used to reject stale changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Begins a move: [`Phase::Copying`], or [`Phase::CutOver`] at once if no copy comes.
+    /// Starts a move in [`Phase::Copying`], or directly in [`Phase::CutOver`] if it only drops a replica.
     Begin {
-        /// Of which shard.
         shard: Shard,
-        /// The copy that goes.
+        /// The node that loses its replica.
         from: Option<NodeId>,
-        /// The copy that comes.
+        /// The node that gains a replica.
         to: Option<NodeId>,
     },
-    /// The copy that came has everything.
+    /// Marks the new replica as complete.
     CutOver {
-        /// Of which shard.
         shard: Shard,
-        /// When the shard last changed.
         since: u64,
     },
-    /// Enough of the old replicas know of the cut-over: the move ends.
+    /// Ends the move, after enough old replicas have seen the cut-over.
     Finish {
-        /// Of which shard.
         shard: Shard,
-        /// When the shard last changed.
         since: u64,
     },
-    /// Gives a move up that has not come to its cut-over, or in which a copy only goes: all is as before it. (Until then each write was on a majority of all
-    /// the copies, and any two of those and of the ones that would stay have one in common.)
+    /// Reverts a move that has not reached its cut-over, or that only drops a replica. This is safe because every write
+    /// so far reached a majority of the old set, which intersects every majority of the replicas that would remain.
     Cancel {
-        /// Of which shard.
         shard: Shard,
-        /// When the shard last changed.
         since: u64,
     },
 }
 
-/// Which node holds which shard.
+/// The assignment of shards to nodes.
 ///
-/// Invariants: replicas of a shard are ordered by node, each node at most once; at most one initializes or has arrived; at most one leaves, and the
-/// one that initializes names it as its source. The epoch rises with every change.
+/// Invariants: a shard's replicas are sorted by node, with no node twice. At most one is initializing or has arrived.
+/// At most one is leaving, and it is the source of the initializing one. Every change increments the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     epoch: u64,
     shards: Vec<Vec<Replica>>,
-    /// By shard the epoch of its last change.
+    /// Epoch of each shard's last change.
     changed: Vec<u64>,
 }
 
 impl Placement {
-    /// The placement of a cluster that holds nothing: epoch 0, no replicas.
+    /// Returns a placement with epoch 0 and no replicas.
     pub fn empty(shards: u32) -> Result<Self, Error> {
         match shards.is_power_of_two() && shards <= 1 << 16 {
             true => Ok(Self {
@@ -106,37 +96,36 @@ impl Placement {
         }
     }
 
-    /// Builds one from its parts; the codec has checked the invariants.
+    /// Builds a placement without validation. The codec has already checked the invariants.
     pub(super) fn from_parts(epoch: u64, shards: Vec<Vec<Replica>>, changed: Vec<u64>) -> Self {
         Self { epoch, shards, changed }
     }
 
-    /// Which change this is the result of.
+    /// Returns the placement's version number.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The replicas of every shard.
+    /// Returns the replicas of every shard, indexed by shard.
     pub fn shards(&self) -> &[Vec<Replica>] {
         &self.shards
     }
 
-    /// The replicas of one shard; none for a shard that does not exist.
+    /// Returns the replicas of one shard, or an empty slice if the shard does not exist.
     pub fn replicas(&self, shard: Shard) -> &[Replica] {
         self.shards.get(usize::from(shard.0)).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a node has, or is getting, a copy of anything.
+    /// Returns whether the node has any replica, including an initializing one.
     pub fn is_held_by(&self, node: NodeId) -> bool {
         self.shards.iter().flatten().any(|replica| replica.node == node)
     }
 
-    /// The epoch at which a shard last changed. It names the move that is under way, and its phase.
+    /// Returns the epoch of the shard's last change, which identifies the current move and its phase.
     pub fn changed(&self, shard: Shard) -> u64 {
         self.changed.get(usize::from(shard.0)).copied().unwrap_or(0)
     }
 
-    /// How far the move of a shard is.
     pub fn phase(&self, shard: Shard) -> Phase {
         let replicas = self.replicas(shard);
         let coming = |r: &&Replica| matches!(r.state, ReplicaState::Initializing { .. });
@@ -147,20 +136,22 @@ impl Placement {
         }
     }
 
-    /// The shards that move.
+    /// Returns the shards that have a move in progress.
     pub fn moving(&self) -> impl Iterator<Item = Shard> {
         let shards = (0..self.shards.len()).map(|shard| Shard(shard as u16));
         shards.filter(|shard| self.phase(*shard) != Phase::Settled)
     }
 
-    /// The replicas of a shard as they were before its move.
+    /// Returns the shard's replica set from before its current move.
     pub fn old_replicas(&self, shard: Shard) -> Vec<NodeId> {
         let came = |state| matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived);
         self.replicas(shard).iter().filter(|r| !came(r.state)).map(|r| r.node).collect()
     }
 
-    /// The nodes that must have everything before the move of a shard goes on: the copy that comes; or, where one only goes, those that stay. Of
-    /// three copies two have each row that was acknowledged; when one goes, two must still.
+    /// Returns the nodes that must have all of the shard's data before its move can advance.
+    ///
+    /// This is the new replica or, if the move only drops one, all remaining replicas. For example, each acknowledged
+    /// row is on two of three replicas, and must still be on two after one is dropped.
     pub fn completing(&self, shard: Shard) -> Vec<NodeId> {
         let replicas = self.replicas(shard);
         match self.phase(shard) {
@@ -172,7 +163,7 @@ impl Placement {
         }
     }
 
-    /// The replicas of which each majority has every row that was acknowledged.
+    /// Returns the replica set of which every majority, taken together, has every acknowledged row.
     pub fn holding(&self, shard: Shard) -> Vec<NodeId> {
         match self.completing(shard).is_empty() {
             true => readers(self.replicas(shard), Consistency::Majority).0,
@@ -180,14 +171,14 @@ impl Placement {
         }
     }
 
-    /// The same with every cut-over at its end in which a copy has arrived: there is no way back from one.
+    /// Returns a copy in which every move whose new replica has arrived is finished. Such a move cannot be cancelled.
     pub(super) fn settled(&self) -> Self {
         let mut next = self.clone();
         next.shards.iter_mut().filter(|replicas| has_arrived(replicas)).for_each(settle);
         next
     }
 
-    /// Makes the target the placement at once. Only where no data can be: the caller knows that nothing was ever acknowledged.
+    /// Switches to `target` without moving data. The caller must ensure that no write has ever been acknowledged.
     pub fn adopt(&self, target: &Target) -> Self {
         let available = |&node: &NodeId| Replica { node, state: ReplicaState::Available };
         let shards: Vec<Vec<Replica>> =
@@ -198,7 +189,7 @@ impl Placement {
         Self { epoch, shards, changed }
     }
 
-    /// Makes changes, in order, in one new epoch: all, or none if one of them does not fit.
+    /// Applies the changes in order, in one new epoch. If any change is invalid, none is applied.
     pub fn change(&self, changes: &[Change]) -> Result<Self, Error> {
         let mut next = self.clone();
         next.epoch += 1;
@@ -268,12 +259,12 @@ fn begin(replicas: &mut Vec<Replica>, from: Option<NodeId>, to: Option<NodeId>) 
     Ok(())
 }
 
-/// Whether a copy has come that cannot be given up any more.
+/// Returns whether a new replica has arrived, after which the move cannot be cancelled.
 fn has_arrived(replicas: &[Replica]) -> bool {
     replicas.iter().any(|r| r.state == ReplicaState::Arrived)
 }
 
-/// The end of a move.
+/// Finishes a move: drops the leaving replica and marks the others as available.
 fn settle(replicas: &mut Vec<Replica>) {
     replicas.retain(|r| r.state != ReplicaState::Leaving);
     replicas.iter_mut().for_each(|r| r.state = ReplicaState::Available);

@@ -1,4 +1,4 @@
-//! Where every copy should be.
+//! Computes the target placement.
 
 use super::error::Error;
 use super::flow::Network;
@@ -10,36 +10,35 @@ use std::collections::HashMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// What placement is made for: the time and memory of [`compute`] grow with nodes times shards.
+/// Maximum number of nodes. The time and memory of [`compute`] grow with nodes times shards.
 const NODES_MAX: usize = 1024;
 
-/// Where every copy should be, and what that was derived from.
+/// The desired nodes of every shard, and the inputs from which they were computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The policy that it fulfils.
     pub policy: Policy,
-    /// The nodes that it was computed for, ordered by id.
+    /// The input nodes, sorted by id.
     pub nodes: Vec<Node>,
-    /// The nodes that should hold each shard, ordered by id.
+    /// The nodes that should hold each shard, sorted by id.
     pub shards: Vec<Vec<NodeId>>,
-    /// What every failure domain and then every node that takes part should hold, and does. The first is the whole cluster.
+    /// Load of each failure domain, then of each node that has a share. The first entry is the whole cluster.
     pub loads: Vec<Load>,
-    /// Copies of each shard that the nodes can hold between them: the replication factor, unless there are fewer nodes.
+    /// Achievable replicas per shard: the replication factor, or the number of nodes with a share if that is lower.
     pub copies: usize,
 }
 
-/// What a failure domain or a node holds, in copies of shards.
+/// The load of a failure domain or node, in replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// The domain, or that of the node.
+    /// The domain itself, or the node's domain.
     pub domain: Domain,
     /// The node; `None` for the domain as a whole.
     pub node: Option<NodeId>,
-    /// Its fair share of all copies, rounded down and up.
+    /// Fair share of all replicas, rounded down and up.
     pub fair: RangeInclusive<u64>,
-    /// How many copies of any one shard it should hold: the spread. Ends above 1 where there are fewer domains than copies.
+    /// Allowed number of replicas of any one shard. The upper end exceeds 1 if there are fewer domains than replicas.
     pub per_shard: RangeInclusive<u32>,
-    /// What it holds in the target.
+    /// Number of replicas assigned in the target.
     pub copies: u64,
 }
 
@@ -53,7 +52,7 @@ impl fmt::Display for Load {
 }
 
 impl Target {
-    /// Why no shard has its replication factor in copies, in words; `None` when all have.
+    /// Returns a message for the user if there are too few nodes for the replication factor.
     pub fn shortfall(&self) -> Option<String> {
         let wanted = usize::from(self.policy.replication_factor.get());
         (self.copies < wanted).then(|| {
@@ -62,7 +61,7 @@ impl Target {
         })
     }
 
-    /// The nodes that have a share of the copies, ordered by id.
+    /// Returns the nodes that have a share of the replicas, sorted by id.
     pub(super) fn holders(&self) -> Vec<&Node> {
         holders(&self.nodes)
     }
@@ -72,10 +71,10 @@ fn holders(nodes: &[Node]) -> Vec<&Node> {
     nodes.iter().filter(|node| node.state.has_share()).collect()
 }
 
-/// Where every copy should be, with the fewest copies made on the way there. See the module for what is promised.
+/// Computes the target that needs the fewest new replicas. The module documentation lists the guarantees.
 ///
-/// A replica whose node is not among `nodes` is gone for ever. Where nodes are too few for the replication factor, copies on nodes that drain
-/// or may come back stay, since giving them up would lower safety and nothing would be gained.
+/// A replica whose node is not in `nodes` is treated as permanently lost. If there are too few nodes for the
+/// replication factor, replicas on draining or lost nodes are kept, because dropping them would only reduce safety.
 pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Target, Error> {
     let policy = policy.check()?;
     let old = &old.settled();
@@ -129,11 +128,12 @@ pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Targe
     Ok(Target { policy, nodes, shards, loads, copies })
 }
 
-/// Chooses nodes (by index) for every shard: a flow from the shards down a copy of the tree each, which keeps to the spread, into the nodes, and
-/// from them up the tree once more, which keeps to the shares.
+/// Chooses the nodes (by index) of every shard by solving a minimum-cost flow problem.
 ///
-/// A unit of flow into a node is a copy there. It costs nothing where the copy exists or is being made, a little where that undoes a move under
-/// way, and more than all of those together where it must be made.
+/// Flow runs from each shard down its own copy of the domain tree, which enforces the spread, into the nodes. From
+/// there it runs up a shared tree, which enforces the fair shares. One unit of flow into a node is one replica. It
+/// costs 0 if the replica exists or is initializing, and 1 if it is leaving or its node is away. A new replica costs
+/// more than all such unit costs combined.
 fn assign(
     old: &Placement,
     holders: &[&Node],
@@ -145,7 +145,7 @@ fn assign(
     let index: HashMap<NodeId, usize> = holders.iter().enumerate().map(|(i, node)| (node.id, i)).collect();
     let (count, domains, first_leaf) = (old.shards().len(), tree.domains.len(), tree.leaves().start);
     let new_copy = (count * copies) as u32 + 1;
-    // Vertices: the tree once, then its domains again for each shard.
+    // Vertices: the shared tree, then one copy of its domain vertices per shard.
     let mut network = Network::new(tree.len() + count * domains);
     for (v, fair) in fair.iter().enumerate().skip(1) {
         network.edge(v, tree.parent[v], *fair.start() as u32, *fair.end() as u32, 0);
@@ -160,13 +160,13 @@ fn assign(
         let mut costs = vec![new_copy; holders.len()];
         for replica in replicas {
             if let Some(&node) = index.get(&replica.node) {
-                // Of equals, those stay that are there.
+                // Break ties in favor of replicas that are reachable and not already leaving.
                 let away = holders[node].state == NodeState::Away;
                 costs[node] = u32::from(away || replica.state == ReplicaState::Leaving);
             }
         }
-        // Among equals the first edges are filled first. An order of its own for each shard scatters the shards of a node over many
-        // peers, so that many help to rebuild it.
+        // Among edges of equal cost, earlier ones fill first. A different order per shard makes each node share its
+        // shards with many peers, so that many peers help to rebuild it.
         order.sort_unstable_by_key(|&v| (scatter(shard, v), v));
         for &v in &order {
             let (least, most) = (*per_shard[v].start(), *per_shard[v].end());
@@ -191,7 +191,7 @@ fn assign(
     (0..count).map(chosen).collect()
 }
 
-/// A fixed permutation of 64 bits (SplitMix64's) that looks random.
+/// Hashes a shard and a vertex with the SplitMix64 mixing function, a fixed pseudo-random permutation.
 fn scatter(shard: usize, vertex: usize) -> u64 {
     let mut z = ((shard as u64) << 32 | vertex as u64).wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,27 +1,27 @@
-//! Nodes as the leaves of the tree of their failure domains.
+//! The tree of failure domains, with nodes as its leaves.
 
 use super::node::{Domain, Node};
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// The tree. Vertex 0 is the root, everything; the other domains follow in the order of their paths; the nodes are the last
-/// vertices, in the order of their ids. So a parent's number is below its children's.
+/// The domain tree. Vertex 0 is the root, followed by the other domains in path order and then the nodes in id order.
+/// A parent's index is therefore lower than its children's.
 pub(super) struct Tree {
-    /// The parent of every vertex; the root is its own.
+    /// Parent of each vertex. The root is its own parent.
     pub parent: Vec<usize>,
-    /// The path of every vertex that is a domain.
+    /// Path of each domain vertex.
     pub domains: Vec<Domain>,
 }
 
 impl Tree {
-    /// The tree of these nodes, which are ordered by id.
+    /// Builds the tree. `nodes` must be sorted by id.
     pub fn new(nodes: &[&Node]) -> Self {
         let mut paths: Vec<&[String]> = vec![&[]];
         for node in nodes {
             let path = node.domain.segments();
             paths.extend((1..=path.len()).map(|depth| &path[..depth]));
         }
-        // Slices order by the first difference, so that a domain comes before those inside it.
+        // Lexicographic order puts a domain before its subdomains.
         paths.sort_unstable();
         paths.dedup();
         let number: HashMap<&[String], usize> =
@@ -33,22 +33,22 @@ impl Tree {
         Self { parent, domains }
     }
 
-    /// Number of vertices.
+    /// Returns the number of vertices.
     pub fn len(&self) -> usize {
         self.parent.len()
     }
 
-    /// The vertices that are nodes.
+    /// Returns the vertices that represent nodes.
     pub fn leaves(&self) -> Range<usize> {
         self.domains.len()..self.len()
     }
 
-    /// The vertex of the node with this index.
+    /// Returns the vertex of the node with the given index.
     pub fn leaf(&self, node: usize) -> usize {
         self.domains.len() + node
     }
 
-    /// The vertices from the one below the root down to `vertex`.
+    /// Returns the path from the root (exclusive) down to `vertex` (inclusive).
     pub fn path(&self, mut vertex: usize) -> Vec<usize> {
         let mut path = Vec::new();
         while vertex != 0 {
@@ -59,7 +59,7 @@ impl Tree {
         path
     }
 
-    /// Adds up what the leaves have, for every vertex.
+    /// Returns, for each vertex, the sum of the leaf values in its subtree.
     pub fn sums(&self, leaves: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let mut sums = vec![0; self.len()];
         for (vertex, amount) in self.leaves().zip(leaves) {

@@ -1,4 +1,4 @@
-//! The encoding: canonical, bounded, and as its page draws it.
+//! Tests that the encoding is canonical, rejects bad input and matches its documentation.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
-//! Each promise as a property of random clusters through random histories.
+//! Property tests of the placement guarantees on random clusters and event sequences.
 
 use super::*;
 use proptest::prelude::*;
 
-/// One thing that happens to a cluster.
+/// A change to the cluster's nodes or policy.
 #[derive(Clone, Debug)]
 enum Event {
     Add { zone: u8, rack: u8, capacity: u32 },
@@ -66,12 +66,12 @@ proptest! {
             prop_assert!(plan.moves.is_sorted_by_key(order), "the riskiest first, copies given up last");
             let bytes: u64 = plan.moves.iter().filter(|s| s.to.is_some()).map(|s| u64::from(s.shard.0) + 1).sum();
             prop_assert_eq!(plan.bytes, bytes);
-            // Without a move under way the plan makes exactly the copies that are missing.
+            // With no move in progress, the plan creates exactly the missing replicas.
             if plan.stranded.is_empty() && plan.cancel.is_empty() && plan.moves.iter().all(|s| !s.under_way) {
                 prop_assert_eq!(plan.copies(), new_copies(&now.settled(), &target));
             }
             if *interrupted && !plan.moves.is_empty() {
-                // Some moves are done, one is under way when the next event comes.
+                // Finish some moves and leave one in progress when the next event arrives.
                 let mut part = plan.clone();
                 part.moves.truncate(*choice as usize % plan.moves.len());
                 now = carry_out(&now, &target, &part);
@@ -107,7 +107,7 @@ proptest! {
     }
 }
 
-/// What the module promises of a target, one sentence after the other.
+/// Checks a target against the guarantees in the module documentation.
 fn check(old: &Placement, nodes: &[Node], policy: &Policy, target: &Target) -> Result<(), TestCaseError> {
     let wanted = usize::from(policy.replication_factor.get());
     let holders: Vec<Node> = nodes.iter().filter(|node| node.state.has_share()).cloned().collect();

@@ -1,4 +1,4 @@
-//! What placement promises, held to it.
+//! Tests of the placement guarantees, and their shared helpers.
 
 mod bytes;
 mod laws;
@@ -11,7 +11,7 @@ use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU8, NonZeroU32};
 
-/// A node that is up.
+/// Returns a node in state `Up`.
 fn node(id: u128, domain: &str, capacity: u32) -> Node {
     Node {
         id: NodeId(id),
@@ -21,7 +21,7 @@ fn node(id: u128, domain: &str, capacity: u32) -> Node {
     }
 }
 
-/// Nodes 1, 2, … of equal capacity in these domains.
+/// Returns nodes 1, 2, … of equal capacity in the given domains.
 fn nodes(domains: &[&str]) -> Vec<Node> {
     (1..).zip(domains).map(|(id, domain)| node(id, domain, 1)).collect()
 }
@@ -30,20 +30,20 @@ fn policy(replication_factor: u8, shards: u32) -> Policy {
     Policy { replication_factor: NonZeroU8::new(replication_factor).unwrap(), shards }
 }
 
-/// A new cluster's placement.
+/// Returns the initial placement of a new cluster.
 fn fresh(nodes: &[Node], policy: &Policy) -> Placement {
     let empty = Placement::empty(policy.shards).unwrap();
     empty.adopt(&compute(&empty, nodes, policy).unwrap())
 }
 
-/// Copies per node.
+/// Counts the replicas on each node.
 fn held(shards: &[Vec<NodeId>]) -> BTreeMap<u128, u64> {
     let mut held = BTreeMap::new();
     shards.iter().flatten().for_each(|node| *held.entry(node.0).or_default() += 1);
     held
 }
 
-/// Copies of each shard that the target has and the placement does not.
+/// Counts the replicas that are in the target but not in `old`.
 fn new_copies(old: &Placement, target: &Target) -> usize {
     let added = |(old, new): (&Vec<Replica>, &Vec<NodeId>)| {
         new.iter().filter(|&&node| old.iter().all(|r| r.node != node)).count()
@@ -51,7 +51,7 @@ fn new_copies(old: &Placement, target: &Target) -> usize {
     old.shards().iter().zip(&target.shards).map(added).sum()
 }
 
-/// How many of a shard's copies share a domain with another one at each level, highest first: pairs.
+/// Counts the pairs of replicas that share a domain at each level, top level first.
 fn pairs(chosen: &[NodeId], nodes: &[Node]) -> Vec<usize> {
     let levels = nodes.iter().map(|node| node.domain.segments().len()).max().unwrap_or(0);
     let path = |id: &NodeId| nodes.iter().find(|node| node.id == *id).unwrap().domain.segments();
@@ -64,13 +64,12 @@ fn pairs(chosen: &[NodeId], nodes: &[Node]) -> Vec<usize> {
     (0..levels).map(shared).collect()
 }
 
-/// Begins a move.
 fn begin(now: &Placement, step: &Move) -> Result<Placement, Error> {
     let Move { shard, from, to, .. } = *step;
     now.change(&[Change::Begin { shard, from, to }])
 }
 
-/// Ends one, from whatever phase it is in.
+/// Completes a shard's move from any phase.
 fn finish(now: &Placement, shard: Shard) -> Placement {
     let mut now = now.clone();
     if let Phase::Copying(_) = now.phase(shard) {
@@ -79,7 +78,7 @@ fn finish(now: &Placement, shard: Shard) -> Placement {
     now.change(&[Change::Finish { shard, since: now.changed(shard) }]).unwrap()
 }
 
-/// Carries a plan out, move by move, with everything checked that must hold on the way; returns where it leads.
+/// Executes a plan move by move, checks the invariants at each step, and returns the resulting placement.
 fn carry_out(old: &Placement, target: &Target, plan: &Plan) -> Placement {
     let mut now = old.clone();
     let arrived = |shard: &Shard| old.replicas(*shard).iter().any(|r| r.state == ReplicaState::Arrived);
@@ -99,7 +98,7 @@ fn carry_out(old: &Placement, target: &Target, plan: &Plan) -> Placement {
     };
     let mut waited = BTreeSet::new();
     for step in &plan.moves {
-        // What waits for a node that is away counts it as live afterwards, which it is by then; but not here.
+        // After a move to an absent node, the plan counts that node as live but `live` does not. Skip the comparison.
         let counts = !waited.contains(&step.shard.0);
         assert!(!counts || live(&now, step.shard) == step.live, "{step}");
         if step.waits {
@@ -120,12 +119,12 @@ fn carry_out(old: &Placement, target: &Target, plan: &Plan) -> Placement {
     now
 }
 
-/// The nodes of each shard.
+/// Returns the nodes of each shard.
 fn ids(placement: &Placement) -> Vec<Vec<NodeId>> {
     placement.shards().iter().map(|replicas| replicas.iter().map(|r| r.node).collect()).collect()
 }
 
-/// Makes the target the placement by moves, and checks that the plan does lead there.
+/// Plans and executes the moves to `target`, and asserts that they reach it.
 fn move_to(old: &Placement, target: &Target) -> Placement {
     let plan = plan(old, target, |_| 1);
     assert_eq!(plan.stranded, []);

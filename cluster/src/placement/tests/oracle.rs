@@ -1,14 +1,14 @@
-//! Small cases against exhaustive search that shares no code with the computation.
+//! Compares small cases with an exhaustive search that shares no code with the implementation.
 
 use super::*;
 use proptest::prelude::*;
 
-/// Every set of so many of the nodes, as bits.
+/// Returns all subsets of `copies` nodes, as bit masks.
 fn subsets(nodes: usize, copies: usize) -> Vec<u32> {
     (0..1u32 << nodes).filter(|set| set.count_ones() as usize == copies).collect()
 }
 
-/// Every best-spread way to hold one shard.
+/// Returns all optimally spread replica sets for one shard, as bit masks.
 fn best_spread(nodes: &[Node], copies: usize) -> Vec<u32> {
     let chosen = |set: &u32| -> Vec<NodeId> {
         (0..nodes.len()).filter(|i| set >> i & 1 == 1).map(|i| nodes[i].id).collect()
@@ -18,16 +18,15 @@ fn best_spread(nodes: &[Node], copies: usize) -> Vec<u32> {
     all.into_iter().filter(|set| pairs(&chosen(set), nodes) == best).collect()
 }
 
-/// The largest total that a set of nodes can hold.
+/// Returns the maximum number of replicas that the nodes in `set` can hold in total.
 fn most(ways: &[u32], set: u32, shards: u64) -> u64 {
     u64::from(ways.iter().map(|way| (way & set).count_ones()).max().unwrap()) * shards
 }
 
-/// Fair shares as exact fractions over a common denominator, by the definition of the best: the set of nodes that cannot be
-/// loaded less than the rest is cut off, greatest load first.
+/// Computes each node's fair share as an exact (numerator, denominator) pair, directly from the definition.
 ///
-/// Which sets are forced to be the most loaded: those for which (least that they must hold) / capacity is greatest. The maximal one holds exactly
-/// that least, evenly; the rest goes on with what remains.
+/// Each round finds the largest set of nodes with the highest ratio of forced load to capacity. That set gets exactly
+/// its forced load, divided in proportion to capacity. The next round continues with the remaining nodes.
 fn fair(nodes: &[Node], ways: &[u32], shards: u64) -> Vec<(u128, u128)> {
     let all = (1u32 << nodes.len()) - 1;
     let capacity = |set: u32| -> u128 {
@@ -53,11 +52,11 @@ fn fair(nodes: &[Node], ways: &[u32], shards: u64) -> Vec<(u128, u128)> {
     shares
 }
 
-/// What a move turned back counts, in the unit of a thousandth of a new copy.
+/// Cost of reverting a move in progress, in thousandths of the cost of a new replica.
 const TURNED_BACK: usize = 1;
 const NEW_COPY: usize = 1000;
 
-/// What it costs that a shard has a copy on the node.
+/// Returns the cost of assigning the shard to `node`.
 fn cost(replicas: &[Replica], node: NodeId) -> usize {
     match replicas.iter().find(|r| r.node == node).map(|r| r.state) {
         None => NEW_COPY,
@@ -66,8 +65,8 @@ fn cost(replicas: &[Replica], node: NodeId) -> usize {
     }
 }
 
-/// The fewest copies to be made, and moves under way turned back, over every placement that keeps to the spread and whose nodes and domains have their fair
-/// shares rounded down or up: by dynamic programming over what the nodes hold.
+/// Returns the minimum cost of new replicas and reverted moves over all placements that satisfy the spread and the
+/// rounded fair shares. Uses dynamic programming over the node loads.
 fn fewest(old: &Placement, nodes: &[Node], ways: &[u32], shares: &[(u128, u128)]) -> Option<usize> {
     let mut reached: BTreeMap<Vec<u64>, usize> = BTreeMap::from([(vec![0; nodes.len()], 0)]);
     for replicas in old.shards() {
@@ -126,7 +125,7 @@ proptest! {
         before in prop::collection::vec((0..1u32 << 6, prop::bool::weighted(0.3)), 8),
     ) {
         let shards = 1 << bits;
-        // Any former placement at all, on these nodes and on one that is no longer there.
+        // An arbitrary previous placement, which may include nodes that no longer exist.
         let former = before[..shards as usize].iter().map(|&(set, moving)| {
             let members = (0..6).filter(|i| set >> i & 1 == 1);
             let mut replicas: Vec<Replica> =

@@ -1,14 +1,14 @@
-//! Large clusters: proved minimal by the flow's potentials (checked in every computation under test) and by a bound that needs no flow.
+//! Tests on large clusters. Optimality is checked both by the flow's potentials (as in all tests) and by a lower bound.
 
 use super::*;
 
-/// 100 nodes in 5 zones of 4 racks, of three sizes.
+/// Returns 100 nodes of three capacities, in 5 zones of 4 racks.
 fn hundred() -> Vec<Node> {
     let place = |i: u128| format!("eu/zone-{}/rack-{}", i % 5, i / 5 % 4);
     (0..100).map(|i| node(i + 1, &place(i), [2, 3, 4][i as usize % 3])).collect()
 }
 
-/// Copies that must be made whatever one does: what the nodes below their shares lack, and what those above must pass on.
+/// Returns a lower bound on the number of new replicas, from the nodes' deficits and surpluses against their shares.
 fn bound(old: &Placement, target: &Target) -> u64 {
     let held = held(&ids(old));
     let nodes = || target.loads.iter().filter_map(|load| Some((load.node?, load)));

@@ -1,4 +1,4 @@
-//! What operators do and what happens to them, told one by one.
+//! Tests of individual admin operations and failure scenarios.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn set_state(nodes: &mut [Node], ids: &[u128], state: NodeState) {
     nodes.iter_mut().filter(|node| ids.contains(&node.id.0)).for_each(|node| node.state = state);
 }
 
-/// Shards by how many of their copies each zone holds, zones ordered.
+/// Counts the shards by their number of replicas in each zone, with zones in name order.
 fn zones(shards: &[Vec<NodeId>], nodes: &[Node]) -> BTreeMap<Vec<usize>, usize> {
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.domain.segments()[1].as_str()).collect();
     let zone = |id: &NodeId| nodes.iter().find(|node| node.id == *id).unwrap().domain.segments()[1].as_str();
@@ -214,7 +214,7 @@ fn uneven_zones_hold_a_copy_each_all_the_same() {
 
 #[test]
 fn capacities_that_the_spread_forbids_give_the_best_that_is_possible() {
-    // Node 1 alone could hold all that the others cannot, but only one copy of each shard.
+    // By capacity node 1 would hold almost everything, but it can hold only one replica of each shard.
     let nodes = [node(1, "", 100), node(2, "", 1), node(3, "", 1), node(4, "", 2)];
     let held = held(&ids(&fresh(&nodes, &policy(2, 64))));
     assert_eq!(held.values().copied().collect::<Vec<_>>(), [64, 16, 16, 32]);
