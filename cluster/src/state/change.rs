@@ -1,4 +1,4 @@
-//! What each command does.
+//! Applies commands to the state.
 
 use super::*;
 use crate::faults::{Mistake, planted};
@@ -140,7 +140,7 @@ impl State {
         }
         let (member, state) = match known {
             Some(node) if node.incarnation == incarnation => (node.member, node.state),
-            // It has lost its Raft log, not its data: what is expected of it stays.
+            // The node lost its Raft log but not its data, so it keeps its state.
             Some(node) => (self.members_given + 1, node.state),
             None => (self.members_given + 1, NodeState::Joining),
         };
@@ -186,7 +186,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Whether a node that is known has its own directory, the newest copy of it, and no other process has it open.
+    /// Checks that a known node is not removed and uses its own data directory, not a stale or duplicated copy.
     fn same_directory(&self, id: NodeId, node: &Node, disk: u128, profile: &Profile) -> Result<(), Refusal> {
         let (known, said) = (&node.profile, profile);
         let (reason, text) = if node.state == NodeState::Gone {
@@ -236,7 +236,7 @@ impl State {
         }
     }
 
-    /// A request from before the job began no longer counts.
+    /// Rejects setting a node to `Up` or `Lost` while a job empties it, since such a request may predate the job.
     fn is_not_leaving(&self, id: NodeId, state: NodeState) -> Result<(), Refusal> {
         let empties = |job: &Job| job.is_active() && job.kind.empties() == Some(id);
         let mut jobs = self.jobs.all.iter().filter(|(_, job)| empties(job));
@@ -277,7 +277,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// A shard that could not be healed without this node: a new copy must be made from so many of those that hold it that no majority is without one.
+    /// Returns a shard that could not be healed without this node, if any. A new replica must be copied from enough
+    /// holders to intersect every majority.
     fn depends_on(&self, id: NodeId) -> Option<Shard> {
         let gone = |node: NodeId| {
             let is_away = |node: &Node| matches!(node.state, NodeState::Gone | NodeState::Lost);

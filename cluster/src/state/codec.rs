@@ -1,6 +1,6 @@
-//! The bytes of the state and of commands. `docs/format/control-state.md` draws them.
+//! Binary encoding of the state and of commands. The layout is in `docs/format/control-state.md`.
 //!
-//! Canonical: equal states have equal bytes.
+//! The encoding is canonical: equal states have equal bytes.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -14,11 +14,11 @@ use crate::wire::{Malformed, Reader, Writer};
 use model::Shard;
 
 const VERSION: u8 = 1;
-/// A refusal for what the directory is has this number and, added to it, that of the reason.
+/// Base tag of `Fault::Directory`. The reason's number is added to it.
 const DIRECTORY: u8 = 32;
 
 impl State {
-    /// The state's bytes, for a snapshot or for a node that joins.
+    /// Encodes the state for a snapshot or a joining node.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -72,10 +72,10 @@ impl State {
         out.0
     }
 
-    /// Reads what [`State::encode`] wrote.
+    /// Decodes the output of [`State::encode`].
     ///
     /// # Errors
-    /// When it is anything else, or of a version that this program does not know.
+    /// Fails if the input is malformed or has an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<State, Malformed> {
         let mut reader = Reader::new(bytes, "control state");
         if reader.u8()? != VERSION {
@@ -146,7 +146,7 @@ impl State {
 }
 
 impl Request {
-    /// The request's bytes, for the Raft log and for the leader.
+    /// Encodes the request for the Raft log or for forwarding to the leader.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -262,10 +262,10 @@ impl Request {
         out.0
     }
 
-    /// Reads what [`Request::encode`] wrote.
+    /// Decodes the output of [`Request::encode`].
     ///
     /// # Errors
-    /// When it is anything else, or of a version that this program does not know.
+    /// Fails if the input is malformed or has an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
         let mut reader = Reader::new(bytes, "command of the control plane");
         let r = &mut reader;
@@ -330,7 +330,7 @@ impl Request {
     }
 }
 
-/// A map from a list in ascending order, as the encoder writes it.
+/// Converts a list to a map. Fails unless the keys are strictly ascending, as the encoder writes them.
 fn ordered<K: Ord, V>(list: Vec<(K, V)>) -> Result<BTreeMap<K, V>, Malformed> {
     match list.is_sorted_by(|(a, _), (b, _)| a < b) {
         true => Ok(list.into_iter().collect()),
@@ -370,7 +370,7 @@ fn put_change(out: &mut Writer, change: &Change) {
     out.varint(u64::from(shard.0));
     match change {
         Change::Begin { from, to, .. } => {
-            // No node has the id 0.
+            // 0 encodes `None`, since it is never a node id.
             out.u128(from.map_or(0, |node| node.0));
             out.u128(to.map_or(0, |node| node.0));
         }

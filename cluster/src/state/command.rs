@@ -1,4 +1,4 @@
-//! What can be asked of the state, and what it answers.
+//! Commands that change the state, and their results.
 
 use super::Profile;
 use crate::jobs;
@@ -6,220 +6,195 @@ use crate::placement::{Change, NodeId, NodeState, Placement};
 use crate::stop::Reason;
 use crate::view::Namespace;
 
-/// A command with the token of its proposer. The same token means the same wish.
+/// A command with an idempotency token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Random.
+    /// Random token chosen by the proposer and reused for retries.
     pub token: u128,
-    /// The wish.
     pub command: Command,
 }
 
-/// A change of the state.
+/// A change to the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// A node joins, or joins again because it lost its Raft log and nothing else. Gives [`Outcome::Member`].
+    /// Adds a node, or re-adds one that lost only its Raft log. Returns [`Outcome::Member`].
     AddNode {
-        /// Drawn once, kept in its directory.
         id: NodeId,
-        /// Of its data directory.
+        /// Id of the node's data directory.
         disk: u128,
-        /// Of the Raft log that it has made or will make; never zero.
+        /// Id of the Raft log that the node has created or will create. Never zero.
         incarnation: u64,
-        /// The cluster that its directory belongs to; 0 if it belongs to none.
+        /// Id of the cluster that the data directory belongs to, or 0 if none.
         cluster: u128,
-        /// The rest.
         profile: Profile,
     },
-    /// A node has started.
+    /// Records that a node has started, and updates its profile.
     RegisterStart {
-        /// Which.
         node: NodeId,
-        /// Of its data directory.
+        /// Id of the node's data directory.
         disk: u128,
-        /// The rest.
         profile: Profile,
     },
-    /// A node said to others that it has started, and has not registered that itself: it may have ended before. Changes nothing if that
-    /// start, or a later one, is registered.
+    /// Records a start that a node announced to peers but did not register, perhaps because it exited first. Has no
+    /// effect if that start or a later one is already registered.
     NoteStart {
-        /// Which.
         node: NodeId,
-        /// Which start of its data directory.
+        /// Start count of the node's data directory.
         starts: u64,
-        /// Drawn by its process.
+        /// Random id of the node's process.
         boot: u128,
     },
-    /// Something else is expected of a node. Gone is for ever.
+    /// Changes a node's state. `Gone` is irreversible.
     SetNodeState {
-        /// Which.
         id: NodeId,
-        /// What.
         state: NodeState,
     },
-    /// Makes a namespace or changes it.
+    /// Creates or updates a namespace.
     ApplyNamespace {
-        /// Its name.
         name: String,
-        /// How its samples are kept.
         namespace: Namespace,
     },
-    /// Removes a namespace.
     DeleteNamespace {
-        /// Its name.
         name: String,
     },
-    /// Replaces the placement at once. Gives [`Outcome::Epoch`].
+    /// Replaces the placement without moving data. Returns [`Outcome::Epoch`].
     AdoptPlacement {
-        /// The epoch that it was computed from.
+        /// Epoch from which the new placement was computed.
         from_epoch: u64,
-        /// The next placement.
         placement: Placement,
     },
-    /// Begins moves of shards, takes them a step further, or gives them up; all in one epoch, or none. Gives [`Outcome::Epoch`].
+    /// Starts, advances or cancels shard moves atomically, in one new epoch. Returns [`Outcome::Epoch`].
     MoveShards {
-        /// The epoch that this was computed from.
+        /// Epoch from which the changes were computed.
         from_epoch: u64,
-        /// What changes, in order.
+        /// Applied in order.
         changes: Vec<Change>,
     },
-    /// From now on there may be data.
+    /// Records that the cluster may hold data from now on.
     NoteData,
-    /// Another number of copies is wanted.
     SetReplicationFactor {
-        /// From 1.
+        /// At least 1.
         factor: u8,
     },
-    /// Whether the autopilot declares nodes lost.
+    /// Stops or resumes the autopilot's declaring nodes lost.
     PauseAutopilot {
-        /// Not any more, or again.
         paused: bool,
     },
-    /// An external operator, such as the one for Kubernetes, heals this cluster and will renew the lease in time. The autopilot stands by meanwhile.
+    /// Acquires or renews the lease under which an external operator, such as the Kubernetes one, heals the cluster
+    /// instead of the autopilot.
     HoldLease {
-        /// The holder's name.
         holder: String,
-        /// For how long this holds; 0 gives it up.
+        /// Lease duration in milliseconds. 0 releases the lease.
         ttl_ms: u64,
     },
-    /// The lease was not renewed in time.
+    /// Ends a lease that was not renewed in time.
     EndLease {
-        /// As the leader knows it; a later one goes on.
+        /// Renewal counter as seen by the leader. The command has no effect if the lease was renewed since.
         renewals: u64,
     },
-    /// Bytes a second of blocks that each node may fetch for the copies that it makes.
+    /// Limits the rate at which each node fetches blocks for new replicas.
     ThrottleMoves {
-        /// 0 for what the nodes are configured with.
+        /// 0 restores each node's configured limit.
         bytes_per_second: u64,
     },
-    /// All nodes know the features of this version. There is no way back.
+    /// Raises the feature version once all nodes support it. Irreversible.
     RaiseFeatures {
-        /// The version.
         version: u32,
     },
-    /// Begins a job, with its first effect, unless another job contradicts it. Gives [`Outcome::Record`]; of what is at work or was done before, that
-    /// of the job then.
+    /// Starts a job and applies its initial effect, unless it conflicts with another job. Returns [`Outcome::Record`].
+    /// A repeated request for an active or completed job returns that job's record.
     StartJob {
-        /// What.
         kind: jobs::Kind,
-        /// The node that goes never comes back: it is gone at once. One that is healed is lost from now on.
+        /// Marks the outgoing node `Gone` immediately. For a heal job, marks the node `Lost`.
         lost: bool,
-        /// The placement from which this follows; none if it follows from any.
+        /// Placement epoch that the request is conditional on, if any.
         epoch: Option<u64>,
-        /// Now, in milliseconds since 1970.
+        /// Current Unix time in milliseconds.
         at_ms: u64,
         /// The requester, for display.
         by: String,
-        /// Copies to be made, as the proposer computed them.
+        /// Number of replicas to create, as computed by the proposer.
         copies: u64,
-        /// Bytes of these.
+        /// Total size of those replicas, in bytes.
         bytes: u64,
     },
-    /// Takes a job further, or gives it up. Gives [`Outcome::Record`].
+    /// Pauses, resumes or ends a job. Returns [`Outcome::Record`].
     ChangeJob {
-        /// Its number.
         id: u64,
-        /// The revision that was seen.
+        /// Expected current revision of the job.
         revision: u64,
-        /// What shall become of it.
         step: jobs::Step,
-        /// Now, in milliseconds since 1970.
+        /// Current Unix time in milliseconds.
         at_ms: u64,
     },
-    /// Writes a record. Gives [`Outcome::Record`].
+    /// Creates or replaces a record. Returns [`Outcome::Record`].
     Put {
-        /// Where.
         table: Table,
-        /// Its number; 0 for a new one.
+        /// Record id, or 0 to create a record.
         id: u64,
-        /// The revision that is replaced; 0 for a new one.
+        /// Expected current revision, or 0 for a new record.
         revision: u64,
-        /// Its owner's.
+        /// Opaque payload.
         bytes: Vec<u8>,
     },
-    /// Deletes samples, and begins a new epoch. Gives [`Outcome::Record`]. Programs that do not know it stop here.
+    /// Deletes samples and starts a new epoch. Returns [`Outcome::Record`]. Older binaries stop at this command.
     DeleteSeries {
-        /// A [`model::Deletion`] without its number.
+        /// An encoded [`model::Deletion`], without its number.
         deletion: Vec<u8>,
     },
     /// Removes a record.
     Delete {
-        /// Where.
         table: Table,
-        /// Its number.
         id: u64,
-        /// The revision that is removed.
+        /// Expected current revision.
         revision: u64,
     },
 }
 
-/// Which records.
+/// A table of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Table {
-    /// Deletions; the number is the generation.
+    /// Deletions. The record id is the deletion's generation.
     Tombstones,
 }
 
-/// What came of a command.
+/// The result of a successful command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is so now.
+    /// Success without a value.
     Done,
-    /// The node's number as a member.
+    /// The node's Raft member id.
     Member(u64),
-    /// The placement's epoch.
+    /// The new placement epoch.
     Epoch(u64),
-    /// The record's number and revision.
+    /// The id and revision of a record or job.
     Record {
-        /// Number.
         id: u64,
-        /// Revision.
         revision: u64,
     },
 }
 
-/// Of what kind a refusal is.
+/// The category of a [`Refusal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It can never be so.
+    /// The command is invalid.
     Invalid,
-    /// What it is about is not there.
+    /// The node, job, namespace or record does not exist.
     NotFound,
-    /// It was computed from something that has changed; look again.
+    /// The command is stale or conflicts with the current state.
     Conflict,
-    /// There is too much already.
+    /// A size or count limit would be exceeded.
     Limit,
-    /// The data directory of the node that asks cannot be used (any more), and why.
+    /// The requesting node's data directory cannot be used.
     Directory(Reason),
 }
 
-/// Why a command changed nothing, and what to do about it.
+/// The error for a rejected command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Refusal {
-    /// Its kind.
     pub fault: Fault,
-    /// For people.
+    /// Message for the user, with the cause and the remedy.
     pub text: String,
 }
 

@@ -1,4 +1,4 @@
-//! What jobs change: their first effect, and what their end or their cancellation does to nodes.
+//! Effects of starting, finishing and cancelling jobs on the state.
 
 use super::*;
 use crate::faults::{Mistake, planted};
@@ -20,7 +20,7 @@ impl State {
         if by.len() > TEXT_BYTES_MAX {
             return Err(Refusal::invalid(format!("who asks has at most {TEXT_BYTES_MAX} bytes")));
         }
-        // Before the epoch is looked at: it may have gone on because of what was asked for.
+        // Check for a retry before checking the epoch, which the original request may itself have advanced.
         if let Some(answer) = self.asked_before(kind, lost)
             && !planted(Mistake::BeginTwice)
         {
@@ -32,7 +32,7 @@ impl State {
                 "this was decided on under epoch {seen} of the placement, which is at {now} by now; look again and decide anew"
             )));
         }
-        // All of it or nothing.
+        // `begin` can fail halfway, so keep a copy to roll back to.
         let before = (self.nodes.clone(), self.jobs.clone());
         let id = match self.begin(kind, lost, at_ms) {
             Ok(id) => id,
@@ -64,14 +64,15 @@ impl State {
         Ok(Outcome::Record { id, revision })
     }
 
-    /// The answer to a request for a job that is running, or is done and still in effect. A client repeats its request when it does not know whether it arrived.
+    /// Returns the result for a repeated request, if the job is active or is done and still in effect. Clients retry
+    /// when they do not know whether a request arrived.
     pub(crate) fn asked_before(&self, kind: &Kind, lost: bool) -> Option<Result<Outcome, Refusal>> {
         let is = |node: NodeId, state: NodeState| self.node_state(node) == Ok(state);
         let same = |job: &Job| match (job.kind, *kind) {
             (Kind::ReplicationFactor { to, .. }, Kind::ReplicationFactor { to: wanted, .. }) => to == wanted,
             (known, wanted) => known == wanted,
         };
-        // What it would do at once has been done.
+        // Whether the job's initial effect is already in place.
         let is_so = match *kind {
             Kind::Add(node) => self.node_state(node).is_ok_and(NodeState::has_share),
             Kind::Drain(node) => is(node, NodeState::Draining),
@@ -85,7 +86,7 @@ impl State {
         };
         let stands = |job: &Job| match job.stage {
             Stage::Running | Stage::Paused => true,
-            // Each of these begins anew when it is wanted anew.
+            // A new request for a rebalance or a heal starts a new job.
             Stage::Done => !matches!(job.kind, Kind::Rebalance | Kind::Heal(_)),
             Stage::Cancelled | Stage::Failed(_) => false,
         };
@@ -93,7 +94,7 @@ impl State {
         if let Some((id, job)) = found {
             return Some(Ok(Outcome::Record { id: *id, revision: job.revision }));
         }
-        // Jobs are forgotten. Removed nodes and their replacements are not.
+        // Old jobs are pruned, but removed nodes and their replacements are remembered.
         let (Kind::Remove(node) | Kind::Replace { old: node, .. }) = *kind else { return None };
         let heir = self.nodes.get(&node).filter(|node| node.state == NodeState::Gone)?.gone.heir;
         match (kind, heir) {
@@ -105,8 +106,8 @@ impl State {
         }
     }
 
-    /// Checks whether a job may begin and performs its first effect, without the job itself. Gives the number of the one that is at work and becomes this
-    /// one, if there is such a one. May have changed something when it fails.
+    /// Checks that a job may start and applies its initial effect, without recording the job. Returns the id of an
+    /// active job that takes over the request, if any. May leave partial changes on failure.
     pub(crate) fn begin(&mut self, kind: &Kind, lost: bool, at_ms: u64) -> Result<Option<u64>, Refusal> {
         let becomes = |(_, job): &(&u64, &Job)| lost && job.is_active() && kind.is_lost_form_of(&job.kind);
         if let Some((id, job)) = self.jobs.all.iter().find(becomes) {
@@ -121,12 +122,12 @@ impl State {
         for id in outdone.iter().filter(|_| !planted(Mistake::KeepOutdone)) {
             let Some(job) = self.jobs.all.get_mut(id) else { continue };
             (job.stage, job.revision, job.finished_ms) = (Stage::Cancelled, job.revision + 1, at_ms);
-            // Its planned replacement is no longer wanted. The node that goes, goes.
+            // The superseded job's replacement node is no longer needed. Its outgoing node still leaves.
             if let Some(node) = job.kind.coming().filter(|node| kind.coming() != Some(*node)) {
                 self.give_up(node)?;
             }
         }
-        // They are over, also where that was planted not to be so: else they would refuse what takes their place.
+        // Exclude superseded jobs even if the injected fault left them active, or they would block their successor.
         let active = self.jobs.all.iter().filter(|(id, job)| job.is_active() && !outdone.contains(id));
         if active.clone().count() >= ACTIVE_MAX {
             return Err(Refusal::new(
@@ -147,7 +148,7 @@ impl State {
         Ok(None)
     }
 
-    /// The first effect of a job.
+    /// Applies a job's initial effect.
     fn perform(&mut self, kind: &Kind, lost: bool, at_ms: u64) -> Result<(), Refusal> {
         match *kind {
             Kind::Add(node) => self.take_in(node),
@@ -190,7 +191,7 @@ impl State {
             .ok_or_else(|| Refusal::new(Fault::NotFound, format!("there is no node {id}")))
     }
 
-    /// The node shall have a share.
+    /// Sets the node to `Up`, so that it gets a share of the replicas.
     fn take_in(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Up | NodeState::Away => Err(conflict(format!(
@@ -203,7 +204,7 @@ impl State {
         }
     }
 
-    /// The node shall be empty; others must be there to take what it has.
+    /// Starts draining the node. Fails if no other node can take its replicas.
     fn empty(&mut self, id: NodeId, kind: &Kind) -> Result<(), Refusal> {
         let state = self.node_state(id)?;
         if state == NodeState::Lost {
@@ -223,7 +224,7 @@ impl State {
         self.set_node_state(id, NodeState::Draining).map(drop)
     }
 
-    /// The requester knows that the node will not return soon, so the cluster does not wait for it.
+    /// Marks the node as lost without the usual delay, because the requester knows that it will not return soon.
     fn lose(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Lost => Ok(()),
@@ -240,7 +241,7 @@ impl State {
         }
     }
 
-    /// The node was to come, and shall not any more: it is emptied, if others are there.
+    /// Drains an incoming node that is no longer needed, provided that other nodes can take its replicas.
     fn give_up(&mut self, id: NodeId) -> Result<(), Refusal> {
         let others = self.nodes.iter().any(|(other, node)| *other != id && node.state.has_share());
         match self.node_state(id)? {
@@ -249,7 +250,7 @@ impl State {
         }
     }
 
-    /// The node is gone for ever.
+    /// Marks the node as permanently removed and records its replacement.
     fn end_for_ever(&mut self, id: NodeId, kind: &Kind, at_ms: u64) -> Result<(), Refusal> {
         if self.node_state(id)? == NodeState::Gone {
             return Ok(());
@@ -316,7 +317,8 @@ impl State {
         Ok(Outcome::Record { id, revision })
     }
 
-    /// A node that was to go stays, one that was to come goes. A removed node stays removed.
+    /// Reverts a cancelled job: its outgoing node stays and its incoming node drains. Fails if the job's node has
+    /// already been removed or, for a heal job, is still lost.
     fn undo(&mut self, id: u64, kind: &Kind) -> Result<(), Refusal> {
         if let Kind::Remove(node) | Kind::Replace { old: node, .. } = kind
             && self.node_state(*node)? == NodeState::Gone
@@ -336,7 +338,7 @@ impl State {
         if let Kind::ReplicationFactor { from, .. } = kind {
             self.change(&Command::SetReplicationFactor { factor: *from })?;
         }
-        // Whatever else has happened to a node since counts more.
+        // Revert only nodes that are still in the state that the job set. Later changes take precedence.
         let is = |state: &State, node: NodeId, expected| state.node_state(node) == Ok(expected);
         let leaving = kind.leaving().filter(|node| is(self, *node, NodeState::Draining));
         let coming = kind.coming().filter(|node| is(self, *node, NodeState::Up));
@@ -357,7 +359,7 @@ impl State {
         }
     }
 
-    /// Only the last jobs that are over are remembered.
+    /// Prunes finished jobs down to the most recent `OVER_MAX`.
     fn forget_jobs(&mut self) {
         let over = self.jobs.all.iter().filter(|(_, job)| !job.is_active());
         let mut over: Vec<(u64, u64)> = over.map(|(id, job)| (job.finished_ms, *id)).collect();

@@ -1,20 +1,21 @@
-//! What the cluster has agreed on: a state that changes only by commands, in the order in which Raft delivers them.
+//! The replicated state machine of the control plane. It changes only through commands, in Raft log order.
 //!
-//! Pure and deterministic: equal commands in equal order give equal states, and equal states have equal bytes
-//! ([`State::encode`]; `docs/format/control-state.md`). No clock: who proposes a command puts the time into it.
+//! It is pure and deterministic: the same commands give the same state, and equal states have equal bytes
+//! ([`State::encode`]; `docs/format/control-state.md`). It has no clock; the proposer puts the time in the command.
 //!
-//! What must stay true:
+//! Invariants:
 //!
-//! * The epoch of the placement grows by one with every change of it; a command that was computed from another epoch is refused.
-//! * Once anything may have been acknowledged ([`State::has_data`], which never goes back), a placement is not adopted any more: copies
-//!   have to be moved.
-//! * A command with a token that was taken before changes nothing and is answered as then: a proposer that does not know what
-//!   became of a command sends it again. The last [`TOKENS_MAX`] tokens are remembered.
-//! * The number of a Raft member is given once. A node whose incarnation changed has lost its Raft log and gets a new number.
-//! * The starts of a node only grow, and each belongs to one run: of two processes with a copy of one directory at most one is registered.
-//! * A job and its first effect are agreed on at once ([`crate::jobs`]); of two that contradict each other the second is refused.
-//! * A deletion begins a new epoch. A node accepts that after it has made the deletion, and takes nothing from before it then.
-//! * A refusal changes nothing but the remembered token.
+//! * Every placement change increments the epoch by one. A command computed from another epoch is rejected.
+//! * Once a write may have been acknowledged ([`State::has_data`], never reset), the placement changes only by moves.
+//! * Requests are idempotent, so proposers can retry: a repeated token changes nothing and gets the original result.
+//!   The last [`TOKENS_MAX`] tokens are remembered.
+//! * Raft member ids are never reused. A node with a new incarnation has lost its Raft log and gets a new member id.
+//! * A node's start count never decreases, and each count belongs to one process. Of two processes that start from
+//!   copies of one data directory, at most one is registered.
+//! * A job and its initial effect commit atomically ([`crate::jobs`]). A job that conflicts with another is rejected.
+//! * A deletion starts a new epoch. A node accepts that epoch only after applying the deletion, and then rejects data
+//!   from earlier epochs.
+//! * A rejected command changes nothing, except that its token is remembered.
 
 mod change;
 pub(crate) mod codec;
@@ -31,122 +32,116 @@ use model::SeriesKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::{NonZeroU8, NonZeroU32};
 
-/// How many answers are remembered. A proposer tries again for seconds, and there are a few commands a second.
+/// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
-/// The newest features that this program knows.
+/// Highest feature version that this binary supports.
 pub const FEATURES: u32 = 2;
-/// The features of a new cluster. The first request that needs more raises them, if all nodes know them.
+/// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
 const FEATURES_AT_FIRST: u32 = 1;
-/// From these on series can be deleted.
+/// Minimum feature version for deleting series.
 pub const DELETING: u32 = 2;
-/// Nodes that were not removed for good.
+/// Maximum number of nodes, excluding permanently removed ones.
 const NODES_MAX: usize = 256;
-/// Copies of each shard.
 const REPLICATION_FACTOR_MAX: u8 = 9;
-/// Namespaces.
 const NAMESPACES_MAX: usize = 256;
-/// The longest address or name.
+/// Maximum length of an address or name, in bytes.
 const TEXT_BYTES_MAX: usize = 255;
-/// The longest record.
 const RECORD_BYTES_MAX: usize = 64 << 10;
-/// The longest time between two renewals of a lease.
+/// Maximum lease duration, in milliseconds.
 const LEASE_MS_MAX: u64 = 3_600_000;
-/// All records of one table together: a snapshot must fit into a message.
+/// Maximum total size of one table's records, in bytes. A snapshot must fit in one message.
 const RECORDS_BYTES_MAX: usize = 8 << 20;
 
-/// Whose data this is, for ever.
+/// The cluster's immutable identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// Random, drawn when the cluster was made.
+    /// Random id, generated when the cluster was created.
     pub id: u128,
-    /// How many shards there are.
+    /// Number of shards.
     pub shards: u32,
 }
 
 impl Cluster {
-    /// With which ids follow from labels.
+    /// Returns the key for hashing labels to series ids.
     pub fn key(&self) -> SeriesKey {
         SeriesKey::of_cluster(self.id)
     }
 }
 
-/// What a node says of itself when it joins or starts.
+/// The properties that a node reports when it joins or starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// `host:port` where other nodes reach it.
+    /// `host:port` for connections from other nodes.
     pub address: String,
-    /// `host:port` of its HTTP API; may be empty.
+    /// `host:port` of the HTTP API. May be empty.
     pub http_address: String,
-    /// Where it stands.
+    /// Failure domain.
     pub zone: Domain,
-    /// Its share of the data relative to others, at least 1.
+    /// Capacity relative to other nodes, at least 1.
     pub capacity: u32,
-    /// Joins, but takes no copies until it is told to.
+    /// Whether the node joins without taking replicas until it is explicitly added.
     pub standby: bool,
-    /// Which start of its data directory this is, from 1.
+    /// Number of times the data directory has been started, including this start.
     pub starts: u64,
-    /// Random, drawn by the process: tells apart two that use copies of one directory.
+    /// Random process id that distinguishes processes running on copies of one data directory.
     pub boot: u128,
 }
 
-/// A node.
+/// The replicated record of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// As it said at its last registered start.
+    /// Profile from the node's last registered start.
     pub profile: Profile,
-    /// Of its data directory: one that was wiped has another.
+    /// Id of the node's data directory. A wiped directory gets a new id.
     pub disk: u128,
-    /// Of its Raft log.
+    /// Id of the node's Raft log.
     pub incarnation: u64,
-    /// Its number as a Raft member.
+    /// Raft member id.
     pub member: u64,
-    /// What is expected of it.
     pub state: NodeState,
-    /// What is remembered when it is gone for ever.
+    /// Meaningful only if `state` is `Gone`.
     pub gone: Gone,
 }
 
-/// What is remembered of a node that is gone for ever.
+/// Details of a node's permanent removal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gone {
-    /// Since when, in milliseconds since 1970 by the proposer's clock; 0 if it was never set.
+    /// Unix time of the removal in milliseconds, by the proposer's clock, or 0 if unknown.
     pub at_ms: u64,
-    /// The node that took its place, if it was replaced.
+    /// The replacement node, if any.
     pub heir: Option<NodeId>,
 }
 
-/// Something that a later step relies on, in its own bytes: a tombstone.
+/// An opaque, versioned value in a table. Currently used only for tombstones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Grows with every change. A command that changes it names the revision that it is based on.
+    /// Incremented on every change. Commands must name the current revision (compare-and-swap).
     pub revision: u64,
-    /// Its owner's.
     pub bytes: Vec<u8>,
 }
 
-/// What was asked of the control plane itself.
+/// Runtime settings of the control plane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The autopilot declares no node lost.
+    /// If set, the autopilot does not declare nodes lost.
     pub autopilot_paused: bool,
-    /// An external operator heals this cluster; the autopilot stands by.
+    /// If set, an external operator heals the cluster instead of the autopilot.
     pub lease: Option<Lease>,
-    /// Bytes a second of blocks that each node may fetch for copies; 0 for what it is configured with.
+    /// Per-node limit on fetching blocks for new replicas, or 0 to use each node's configured limit.
     pub move_bytes_per_second: u64,
 }
 
-/// The external operator that heals this cluster instead of the autopilot.
+/// The lease of an external operator that heals the cluster instead of the autopilot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its name.
     pub holder: String,
-    /// It ends when it was not renewed for so long, by the leader's clock.
+    /// Time without renewal after which the lease expires, in milliseconds by the leader's clock.
     pub ttl_ms: u64,
-    /// Grows with every renewal.
+    /// Counter that increases with every renewal.
     pub renewals: u64,
 }
 
-/// Everything that is agreed on.
+/// The replicated state of the control plane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     cluster: Cluster,
@@ -160,19 +155,19 @@ pub struct State {
     placement: Placement,
     jobs: Jobs,
     tombstones: Records,
-    /// The place of the last command.
+    /// Log index of the last applied command.
     applied: u64,
     answers: VecDeque<(u128, Result<Outcome, Refusal>)>,
 }
 
-/// Jobs by a number that is given once.
+/// Jobs by id. `given` is the last id assigned; ids are never reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Jobs {
     given: u64,
     all: BTreeMap<u64, Job>,
 }
 
-/// Records by a number that is given once.
+/// Records by id. `given` is the last id assigned; ids are never reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Records {
     given: u64,
@@ -180,10 +175,10 @@ struct Records {
 }
 
 impl State {
-    /// Of a new cluster: its first node is member 1 and holds every shard.
+    /// Creates the state of a new cluster, whose first node is Raft member 1 and holds every shard.
     ///
     /// # Errors
-    /// When there cannot be such a cluster.
+    /// Fails if the shard count, the replication factor or the node is invalid.
     pub fn create(
         cluster: Cluster,
         replication_factor: u8,
@@ -218,74 +213,69 @@ impl State {
         Ok(state)
     }
 
-    /// Whose data this is.
     pub fn cluster(&self) -> Cluster {
         self.cluster
     }
 
-    /// Copies of each shard that are wanted.
     pub fn replication_factor(&self) -> u8 {
         self.replication_factor
     }
 
-    /// Which features all nodes may use.
+    /// Returns the feature version that all nodes may use.
     pub fn feature_version(&self) -> u32 {
         self.feature_version
     }
 
-    /// Whether anything may have been acknowledged.
+    /// Returns whether any write may have been acknowledged.
     pub fn has_data(&self) -> bool {
         self.has_data
     }
 
-    /// What was asked of the control plane itself.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// All nodes, those that are gone too.
+    /// Returns all nodes, including removed ones.
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
         &self.nodes
     }
 
-    /// All namespaces.
     pub fn namespaces(&self) -> &BTreeMap<String, Namespace> {
         &self.namespaces
     }
 
-    /// Which node holds which shard.
     pub fn placement(&self) -> &Placement {
         &self.placement
     }
 
-    /// Tombstones, by their number.
+    /// Returns the table's records by id.
     pub fn records(&self, table: Table) -> &BTreeMap<u64, Record> {
         match table {
             Table::Tombstones => &self.tombstones.all,
         }
     }
 
-    /// The number of the last deletion.
+    /// Returns the number of the latest deletion.
     pub fn deleted(&self) -> i64 {
         self.tombstones.given as i64
     }
 
-    /// The jobs at work and the last ones that are over, by their number.
+    /// Returns the active and the most recently finished jobs, by id.
     pub fn jobs(&self) -> &BTreeMap<u64, Job> {
         &self.jobs.all
     }
 
-    /// The place of the last command that was applied.
+    /// Returns the log index of the last applied command.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// The node whose number as a member this is.
+    /// Returns the node with the given Raft member id.
     pub fn node_of_member(&self, member: u64) -> Option<NodeId> {
         self.nodes.iter().find(|(_, node)| node.member == member).map(|(id, _)| *id)
     }
 
-    /// The command that gives the nodes there are their shares; `None` when they have them, or when there may be data.
+    /// Returns a command that replaces the placement with the target, or `None` if they match or data may need moving.
     pub fn adoption(&self) -> Option<Command> {
         if self.has_data && self.nodes.len() > 1 && !planted(Mistake::AdoptOverData) {
             return None;
@@ -297,18 +287,18 @@ impl State {
         (differs && target.copies > 0).then_some(Command::AdoptPlacement { from_epoch, placement })
     }
 
-    /// Where every copy should be.
+    /// Computes the target placement.
     pub fn target(&self) -> Option<Target> {
         self.target_without(&BTreeSet::new())
     }
 
-    /// The same, known that these nodes do not answer now: it says which copies are live.
+    /// Computes the target placement, treating the replicas on the `away` nodes as not live.
     pub fn target_without(&self, away: &BTreeSet<NodeId>) -> Option<Target> {
         let placed = |(id, node): (&NodeId, &Node)| {
             let mut placed = node.placed(*id)?;
             placed.state = match placed.state {
                 NodeState::Up if away.contains(id) => NodeState::Away,
-                // It has no share as it is.
+                // `Away` would give the draining node a share; `Lost` does not.
                 NodeState::Draining if away.contains(id) => NodeState::Lost,
                 other => other,
             };
@@ -320,10 +310,10 @@ impl State {
         compute(&self.placement, &nodes, &policy).ok()
     }
 
-    /// Applies the command at a place in the order. A token that was taken before changes nothing and is answered as then.
+    /// Applies the request at log position `index`. A repeated token changes nothing and gets the original result.
     ///
     /// # Errors
-    /// When the command makes no sense in this state; the text says what to do.
+    /// Fails if the command is not valid in the current state.
     pub fn apply(&mut self, index: u64, request: &Request) -> Result<Outcome, Refusal> {
         assert!(index > self.applied, "BUG: place {index} is applied again; this is at {}", self.applied);
         self.applied = index;
@@ -340,7 +330,7 @@ impl State {
 }
 
 impl Node {
-    /// As placement sees it; `None` when it is gone.
+    /// Converts the node to placement input, or returns `None` if it was removed.
     fn placed(&self, id: NodeId) -> Option<crate::placement::Node> {
         let capacity = NonZeroU32::new(self.profile.capacity)?;
         let domain = match planted(Mistake::IgnoreDomains) {

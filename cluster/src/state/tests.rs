@@ -31,7 +31,7 @@ fn first(has_data: bool) -> State {
     State::create(cluster, 3, NodeId(1), (101, 1001), profile(1, 1, 1), has_data).unwrap()
 }
 
-/// Applies it at the next place, with a token of its own.
+/// Applies a command at the next log index, with a unique token.
 fn apply(state: &mut State, command: Command) -> Result<Outcome, Refusal> {
     let index = state.applied() + 1;
     state.apply(index, &Request { token: u128::from(index), command })
@@ -99,7 +99,7 @@ fn a_token_that_was_taken_is_answered_as_then() {
     apply(&mut state, Command::SetNodeState { id: NodeId(2), state: NodeState::Gone }).unwrap();
     assert_eq!(state.apply(9, &request), Ok(Outcome::Member(2)));
     assert_eq!((state.nodes()[&NodeId(2)].state, state.applied()), (NodeState::Gone, 9));
-    // Tokens are forgotten in the end, so that memory is bounded.
+    // Old tokens are evicted, which bounds memory.
     for _ in 0..TOKENS_MAX {
         apply(&mut state, Command::NoteData).unwrap();
     }
@@ -138,9 +138,9 @@ fn a_start_that_only_others_tell_of_counts_as_one_that_was_registered() {
     apply(&mut state, note(2, 7)).unwrap();
     refused(&mut state, start(2, 8), Fault::Directory(Reason::Copied), "two use copies");
     refused(&mut state, start(1, 1), Fault::Directory(Reason::Stale), "old copy");
-    // It was only slow.
+    // The process whose start was noted can still register it.
     apply(&mut state, start(2, 7)).unwrap();
-    // What is told late changes nothing.
+    // A late notice has no effect.
     let before = state.nodes().clone();
     apply(&mut state, note(2, 9)).unwrap();
     apply(&mut state, note(1, 9)).unwrap();
@@ -202,7 +202,7 @@ fn start(kind: Kind, lost: bool) -> Command {
     Command::StartJob { kind, lost, epoch: None, at_ms: 5, by: "ada".into(), copies: 7, bytes: 900 }
 }
 
-/// Starts a job and gives its number.
+/// Starts a job and returns its id.
 fn start_job(state: &mut State, kind: Kind) -> u64 {
     match apply(state, start(kind, false)) {
         Ok(Outcome::Record { id, revision: 1 }) => id,
@@ -219,7 +219,7 @@ fn stepped(state: &mut State, id: u64, step: Step) {
     apply(state, change).unwrap();
 }
 
-/// Data on nodes 1 to 3, each with every shard; node 4 joins.
+/// Returns a cluster with data, in which nodes 1 to 3 hold every shard and node 4 is joining.
 fn settled() -> State {
     let mut state = first(false);
     for n in [2, 3] {
@@ -250,7 +250,7 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     apply(&mut state, cancel.clone()).unwrap();
     assert_eq!(node_state(&state, 4), NodeState::Draining);
     refused(&mut state, cancel, Fault::Conflict, "is cancelled already");
-    // The node that was to be emptied takes copies again.
+    // The draining node can be added again.
     start_job(&mut state, Kind::Add(N(4)));
     assert_eq!(node_state(&state, 4), NodeState::Up);
 
@@ -312,11 +312,11 @@ fn of_two_jobs_that_contradict_each_other_the_second_is_refused_with_the_number_
     start_job(&mut state, Kind::ReplicationFactor { from: 3, to: 2 });
     let again = Kind::ReplicationFactor { from: 2, to: 1 };
     refused(&mut state, start(again, false), Fault::Conflict, "does the same");
-    // A job for another node conflicts with none of these.
+    // A job for another node conflicts with none of the active jobs.
     start_job(&mut state, Kind::Drain(N(3)));
 }
 
-/// The job that a command is answered with.
+/// Applies a command and returns the job id in its result.
 fn answered(state: &mut State, command: Command) -> u64 {
     match apply(state, command) {
         Ok(Outcome::Record { id, revision }) => {
@@ -327,7 +327,7 @@ fn answered(state: &mut State, command: Command) -> u64 {
     }
 }
 
-/// Takes every copy from a node, as moves would have done.
+/// Moves all replicas of node `from` to node `to`.
 fn emptied(state: &mut State, from: u128, to: u128) {
     for shard in (0..4).map(Shard) {
         if state.placement().replicas(shard).iter().any(|replica| replica.node == N(from)) {
@@ -361,7 +361,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
     assert_eq!(node_state(&state, 2), NodeState::Gone);
     assert_eq!(answered(&mut state, first), id, "it is done");
     assert_eq!(answered(&mut state, start(replace, true)), id);
-    // Another node has taken the place. That holds even if the job is forgotten.
+    // Node 2 already has a replacement. This is remembered even after the job is pruned.
     apply(&mut state, add(5)).unwrap();
     let other = Kind::Replace { old: N(2), new: N(5) };
     refused(&mut state, start(other, true), Fault::Conflict, "node 4 has taken its place");
@@ -388,7 +388,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
 
 #[test]
 fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_that_goes_further() {
-    // As it was begun, for lost.
+    // Repeating the request with `lost` continues the same job.
     let mut state = settled();
     let replace = Kind::Replace { old: N(2), new: N(4) };
     let id = start_job(&mut state, replace);
@@ -397,12 +397,12 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
     assert_eq!(state.nodes()[&N(2)].gone, Gone { at_ms: 5, heir: Some(N(4)) });
     assert_eq!(answered(&mut state, start(replace, true)), id, "again");
     assert_eq!(state.jobs()[&id].revision, 2);
-    // Removed, while it was being replaced: the replacement stays wanted.
+    // Removing a node that is being replaced keeps its replacement.
     let mut state = settled();
     let id = start_job(&mut state, replace);
     assert_eq!(answered(&mut state, start(Kind::Remove(N(2)), true)), id);
     assert_eq!((node_state(&state, 2), node_state(&state, 4)), (NodeState::Gone, NodeState::Up));
-    // A drain ends in the replacement of the node, or in its removal.
+    // Replacing or removing a lost node supersedes its drain job.
     for kind in [replace, Kind::Remove(N(2))] {
         let mut state = settled();
         let drain = start_job(&mut state, Kind::Drain(N(2)));
@@ -411,7 +411,7 @@ fn a_node_that_dies_while_it_is_emptied_is_given_up_by_the_same_job_or_by_one_th
         assert_eq!((&state.jobs()[&drain].stage, state.jobs()[&drain].finished_ms), (&Stage::Cancelled, 5));
         assert!(next != drain && node_state(&state, 2) == NodeState::Gone);
     }
-    // What cannot be is refused as a whole.
+    // A rejected request leaves no partial changes.
     let mut state = settled();
     apply(&mut state, Command::SetNodeState { id: N(1), state: NodeState::Lost }).unwrap();
     let drain = start_job(&mut state, Kind::Drain(N(2)));
@@ -426,21 +426,21 @@ fn who_comes_and_dies_is_replaced_by_another_whether_the_old_node_is_there_or_th
     let mut state = settled();
     apply(&mut state, add(5)).unwrap();
     let first = start_job(&mut state, Kind::Replace { old: N(2), new: N(4) });
-    // Another comes instead; the one that died gets nothing more, and the old one goes as before.
+    // A second replacement supersedes the first. Node 4 is drained, and node 2 still leaves.
     let second = start_job(&mut state, Kind::Replace { old: N(2), new: N(5) });
     assert_eq!(state.jobs()[&first].stage, Stage::Cancelled);
     assert_eq!(
         [2, 4, 5].map(|n| node_state(&state, n)),
         [NodeState::Draining, NodeState::Draining, NodeState::Up]
     );
-    // A chain: the latest replacement is replaced itself, and has not everything yet.
+    // A chain: the replacement is itself replaced before it is complete.
     apply(&mut state, add(6)).unwrap();
     let third = start_job(&mut state, Kind::Replace { old: N(5), new: N(6) });
     assert_eq!([5, 6].map(|n| node_state(&state, n)), [NodeState::Draining, NodeState::Up]);
     assert!([second, third].iter().all(|id| state.jobs()[id].is_active()));
     assert_eq!(answered(&mut state, start(Kind::Replace { old: N(5), new: N(6) }, true)), third);
     assert_eq!((node_state(&state, 5), state.nodes()[&N(5)].gone.heir), (NodeState::Gone, Some(N(6))));
-    // The first of the chain dies, too.
+    // The first node of the chain is lost too.
     assert_eq!(answered(&mut state, start(Kind::Replace { old: N(2), new: N(5) }, false)), second);
     assert_eq!(answered(&mut state, start(Kind::Remove(N(2)), true)), second);
     assert_eq!(node_state(&state, 2), NodeState::Gone);
@@ -491,7 +491,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     refused(&mut state, finish, Fault::Conflict, "node 2 holds copies still");
     stepped(&mut state, remove, Step::Cancel);
 
-    // Lost: replaced at once, or not at all.
+    // A lost node is removed immediately, so its replacement cannot be cancelled.
     let lost = Kind::Replace { old: N(2), new: N(4) };
     let id = match apply(&mut state, start(lost, true)) {
         Ok(Outcome::Record { id, .. }) => id,
@@ -502,7 +502,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     refused(&mut state, cancel, Fault::Conflict, "gone for good");
     refused(&mut state, start(Kind::Remove(N(3)), true), Fault::Conflict, "too few copies of shard 0");
 
-    // The replacement is lost, too: it held nothing yet, and another takes its place.
+    // The replacement is lost too. It held nothing yet, so another node can replace it.
     apply(&mut state, add(5)).unwrap();
     apply(&mut state, start(Kind::Replace { old: N(4), new: N(5) }, true)).unwrap();
     assert_eq!((node_state(&state, 4), node_state(&state, 5)), (NodeState::Gone, NodeState::Up));
@@ -525,7 +525,7 @@ fn the_last_jobs_that_are_over_are_remembered_and_the_numbers_go_on() {
     let kept: Vec<u64> = state.jobs().keys().copied().collect();
     assert_eq!(kept, (4..=count).collect::<Vec<_>>());
     assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&state));
-    // Healing may be wanted of as many nodes as there are.
+    // There can be one heal job per node, up to the limit on active jobs.
     let mut state = first(true);
     for n in 0..=ACTIVE_MAX as u16 {
         apply(&mut state, add(n + 2)).unwrap();
@@ -538,7 +538,7 @@ fn the_last_jobs_that_are_over_are_remembered_and_the_numbers_go_on() {
     }
 }
 
-/// Moves one shard one step further.
+/// Applies one change to the placement at the current epoch.
 fn move_on(state: &mut State, change: impl Fn(&dyn Fn(Shard) -> u64) -> Change) -> Result<Outcome, Refusal> {
     let placement = state.placement();
     let (from_epoch, change) = (placement.epoch(), change(&|shard| placement.changed(shard)));
@@ -572,7 +572,7 @@ fn moves_change_the_epoch_once_and_all_or_nothing_and_an_old_wish_is_refused() {
         Fault::Conflict,
         "is not moving",
     );
-    // Given up, and begun again: what was reported of the first does not end the second.
+    // After a move is cancelled and restarted, a report for the first attempt must not advance the second.
     let again = [Change::Cancel { shard: Shard(0), since }, begin(0)];
     assert_eq!(apply(&mut state, ask(2, &again)), Ok(Outcome::Epoch(3)));
     refused(
@@ -581,7 +581,7 @@ fn moves_change_the_epoch_once_and_all_or_nothing_and_an_old_wish_is_refused() {
         Fault::Conflict,
         "that is over",
     );
-    // The other has waited meanwhile, and its report still counts.
+    // Shard 1 has not changed since, so its report is still valid.
     assert_eq!(
         apply(&mut state, ask(3, &[Change::CutOver { shard: Shard(1), since }])),
         Ok(Outcome::Epoch(4))
@@ -664,7 +664,7 @@ fn a_lease_has_one_holder_and_ends_only_if_nobody_renewed_it() {
     assert_eq!(state.settings(), &Settings::default());
 }
 
-/// One of everything.
+/// Returns a state with an example of each kind of content.
 fn example() -> State {
     let mut state = first(true);
     apply(&mut state, add(2)).unwrap();
@@ -800,13 +800,13 @@ fn any_command() -> impl Strategy<Value = Command> {
 }
 
 proptest! {
-    /// Whatever is agreed on: bytes go round, equal commands give equal states, and what never goes back does not.
+    /// For any commands, encoding round-trips, applying is deterministic, and monotonic values never decrease.
     #[test]
     fn any_commands_keep_the_invariants(commands in prop::collection::vec((any_command(), 0u8..4), 0..60)) {
         let (mut state, mut other) = (first(false), first(false));
         for (at, (command, token)) in commands.into_iter().enumerate() {
             let before = state.clone();
-            // The leader's choice now and then instead.
+            // Occasionally adopt the target placement instead, as the leader would.
             let command = if token == 0 { state.adoption().unwrap_or(command) } else { command };
             let token = if token == 1 { 1 } else { at as u128 + 2 };
             let request = Request { token, command };
