@@ -1,4 +1,4 @@
-//! A job, what it concerns, and its bytes.
+//! The job record, the rules for conflicts between jobs, and the encoding.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -10,88 +10,79 @@ use std::fmt;
 
 const VERSION: u8 = 1;
 
-/// Work that outlives the client that asked for it.
+/// A durable cluster operation that outlives the client that requested it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Grows with every change. A command that changes the job names the revision that it is based on.
+    /// Incremented on every change. Commands must name the current revision (compare-and-swap).
     pub revision: u64,
-    /// What.
     pub kind: Kind,
-    /// How it stands.
     pub stage: Stage,
-    /// When it was asked for, in milliseconds since 1970 by the clock of the node that was asked.
+    /// Unix time of the request in milliseconds, by the clock of the node that received it.
     pub created_ms: u64,
-    /// When it was over; 0 until then.
+    /// Unix time at which the job ended, in milliseconds, or 0 while it is active.
     pub finished_ms: u64,
     /// The requester, for display.
     pub by: String,
-    /// Copies to be made, as it was computed when the job began.
+    /// Number of replicas to create, as computed when the job started.
     pub copies: u64,
-    /// Bytes of these, roughly.
+    /// Estimated total size of those replicas, in bytes.
     pub bytes: u64,
 }
 
-/// What a job is for.
+/// The operation that a job performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A node gets its share.
+    /// Gives a node its share of the replicas.
     Add(NodeId),
-    /// A node is emptied, and stays a member.
+    /// Empties a node, which remains a member.
     Drain(NodeId),
-    /// A node is emptied and then removed for ever; one that is lost is removed at once and its copies are made anew.
+    /// Empties a node and removes it permanently. A lost node is removed immediately and its replicas are rebuilt.
     Remove(NodeId),
-    /// As [`Kind::Remove`] and [`Kind::Add`] in one: a node that holds little or nothing takes the place of another.
+    /// Combines [`Kind::Remove`] and [`Kind::Add`]: a node that holds little or no data takes over from another.
     Replace {
-        /// The node that goes.
         old: NodeId,
-        /// The node that comes.
         new: NodeId,
     },
-    /// Copies move to where the spread and the shares want them.
+    /// Moves replicas to satisfy the failure domain spread and the fair shares.
     Rebalance,
-    /// Every shard gets another number of copies.
+    /// Changes the number of replicas per shard.
     ReplicationFactor {
-        /// As many as before.
         from: u8,
-        /// As many as wanted.
         to: u8,
     },
-    /// The copies of a node that is lost are made anew on others.
+    /// Rebuilds the replicas of a lost node on other nodes.
     Heal(NodeId),
 }
 
-/// How a job stands.
+/// The status of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Its moves are made.
     Running,
-    /// No move of it begins; those under way end.
+    /// None of the job's moves start. Moves in progress run to completion.
     Paused,
-    /// Nothing of it is left to do.
     Done,
-    /// It was given up, and undone as far as it could be.
+    /// The job was cancelled and reverted as far as possible.
     Cancelled,
-    /// It can never be done.
+    /// The job cannot complete, for the given reason.
     Failed(String),
 }
 
-/// What shall become of a job.
+/// A requested change of a job's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Begin no more moves of it.
+    /// Stops starting the job's moves.
     Pause,
-    /// Go on.
     Resume,
-    /// Give it up, and undo what can be undone.
+    /// Cancels the job and reverts it as far as possible.
     Cancel,
-    /// Nothing of it is left: for the leader only.
+    /// Marks the job as done. Only the leader proposes this.
     Finish,
-    /// It can never be done, and why: for the leader only.
+    /// Marks the job as failed, with the reason. Only the leader proposes this.
     Fail(String),
 }
 
 impl Kind {
-    /// One word.
+    /// Returns the kind's short name.
     pub fn word(&self) -> &'static str {
         match self {
             Kind::Add(_) => "add",
@@ -104,7 +95,7 @@ impl Kind {
         }
     }
 
-    /// The node that shall be empty.
+    /// Returns the node that the job moves replicas away from.
     pub fn leaving(&self) -> Option<NodeId> {
         match *self {
             Kind::Drain(node) | Kind::Remove(node) | Kind::Heal(node) | Kind::Replace { old: node, .. } => {
@@ -114,12 +105,12 @@ impl Kind {
         }
     }
 
-    /// The node that the job is to empty, whether it answers or not.
+    /// Returns the node that the job empties even if it is reachable. Unlike `leaving`, this excludes heal jobs.
     pub fn empties(&self) -> Option<NodeId> {
         self.leaving().filter(|_| !matches!(self, Kind::Heal(_)))
     }
 
-    /// The node that shall have its share.
+    /// Returns the node that the job gives a share of the replicas.
     pub fn coming(&self) -> Option<NodeId> {
         match *self {
             Kind::Add(node) | Kind::Replace { new: node, .. } => Some(node),
@@ -127,7 +118,7 @@ impl Kind {
         }
     }
 
-    /// Whether a move is made because of such a job. A move may belong to several.
+    /// Returns whether the move belongs to a job of this kind. A move may belong to several jobs.
     pub fn owns(&self, step: &Move) -> bool {
         let leaves = self.leaving().is_some_and(|node| step.from == Some(node));
         let comes = self.coming().is_some_and(|node| step.to == Some(node));
@@ -148,7 +139,7 @@ impl Kind {
         leaves || comes || why
     }
 
-    /// Whether another job becomes this one when the node that goes is found to be lost: what it was doing, it goes on doing.
+    /// Returns whether this request, made for a lost node, continues the job `other` instead of starting a new job.
     pub fn is_lost_form_of(&self, other: &Kind) -> bool {
         match (self, other) {
             (Kind::Remove(node), Kind::Remove(old) | Kind::Replace { old, .. }) => node == old,
@@ -157,7 +148,8 @@ impl Kind {
         }
     }
 
-    /// Whether another job is given up for this one, which empties the same node and goes further: for good, or into another node.
+    /// Returns whether this job supersedes `other`: both empty the same node, and this one removes it as lost or names
+    /// a different replacement.
     pub fn outdoes(&self, lost: bool, other: &Kind) -> bool {
         let same = self.empties().is_some() && self.empties() == other.empties() && self != other;
         same && match (self, other) {
@@ -167,9 +159,9 @@ impl Kind {
         }
     }
 
-    /// Why this cannot begin while `other` is at work, in words; `None` if it can.
+    /// Returns the reason why this job cannot start while `other` is active, or `None` if there is no conflict.
     ///
-    /// A node that was to come and is lost can be replaced or removed at once: what it was to take over goes to others then.
+    /// The incoming node of another job may be replaced or removed, in case it fails. Other nodes then take its share.
     pub fn clashes(&self, other: &Kind) -> Option<String> {
         let nodes = |kind: &Kind| [kind.leaving(), kind.coming()].into_iter().flatten().collect::<Vec<_>>();
         let replaces = matches!(self, Kind::Remove(_) | Kind::Replace { .. });
@@ -204,7 +196,7 @@ impl fmt::Display for Kind {
 }
 
 impl Stage {
-    /// One word.
+    /// Returns the stage's short name.
     pub fn word(&self) -> &'static str {
         match self {
             Stage::Running => "running",
@@ -217,12 +209,11 @@ impl Stage {
 }
 
 impl Job {
-    /// Whether it is not over.
     pub fn is_active(&self) -> bool {
         matches!(self.stage, Stage::Running | Stage::Paused)
     }
 
-    /// Its bytes, without the revision: that is the record's.
+    /// Encodes the job without its revision, which the enclosing record stores.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -246,7 +237,7 @@ impl Job {
         out.0
     }
 
-    /// Reads what [`Job::encode`] wrote.
+    /// Decodes the output of [`Job::encode`].
     pub(crate) fn decode(revision: u64, bytes: &[u8]) -> Result<Job, Malformed> {
         let mut reader = Reader::new(bytes, "job");
         if reader.u8()? != VERSION {
@@ -268,7 +259,7 @@ impl Job {
     }
 }
 
-/// A text that is not too long.
+/// Reads a string of at most `TEXT_BYTES_MAX` bytes.
 pub(crate) fn short(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     let text = codec::text(reader)?;
     if text.len() > TEXT_BYTES_MAX { Err(reader.malformed()) } else { Ok(text) }

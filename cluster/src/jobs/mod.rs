@@ -1,18 +1,18 @@
-//! Operations on the cluster as durable work: what was asked for, whether it is done, how far it is, and what it would do.
+//! Cluster operations as durable jobs: their records, progress and dry runs.
 //!
 //! ```text
-//!   a client ── StartJob ──▶ state: the job and its first effect, at once      (state::jobs)
+//!   a client ── StartJob ──▶ state: the job and its initial effect, atomically (state::jobs)
 //!                              │
 //!                  target ── plan ──▶ moves, which the regular autopilot makes (control::autopilot)
 //!                              │
-//!   leader ── Finish ◀── nothing of it is left                                 (control::jobs)
+//!   leader ── Finish ◀── none of the job's moves remain                        (control::jobs)
 //! ```
 //!
-//! A job makes no moves. It changes what is wanted (a node shall be empty), and the moves that follow from that are made as all others
-//! are. A job says which of them are its own ([`Kind::owns`]), so that they can be counted, held back and waited for. So
-//! no work is lost when a node dies, and two jobs cannot contradict each other.
+//! A job does not move shards itself. It changes the desired state (for example, marks a node as draining), and the
+//! autopilot makes the resulting moves like any others. [`Kind::owns`] attributes moves to a job, so that they can be
+//! counted, paused and awaited. As a result, no work is lost when a node dies, and jobs cannot issue conflicting moves.
 //!
-//! Pure: no clock, no I/O.
+//! This module uses no clock or I/O.
 
 pub(crate) mod job;
 mod outlook;
@@ -25,11 +25,11 @@ pub use outlook::{Filling, Outlook, Progress};
 pub use pace::Pace;
 pub use preview::{Preview, preview, sizes};
 
-/// Jobs that are not over, at a time.
+/// Maximum number of active jobs.
 pub const ACTIVE_MAX: usize = 64;
-/// Jobs that are over and remembered.
+/// Maximum number of finished jobs that are kept.
 pub const OVER_MAX: usize = 64;
-/// The longest text in a job, in bytes.
+/// Maximum length of a string in a job, in bytes.
 pub const TEXT_BYTES_MAX: usize = 255;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How far everything is. The leader's belief, told to all nodes with the answers to their heartbeats; not agreed on.
+//! The leader's progress estimates. They reach all nodes in heartbeat responses and are not part of the Raft log.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -7,69 +7,67 @@ use super::{ACTIVE_MAX, TEXT_BYTES_MAX};
 use crate::placement::NodeId;
 use crate::wire::{Malformed, Reader, Writer};
 
-/// What is left to be copied, in all and by job, and what that waits for.
+/// The remaining copy work, in total and per job, and the reasons why it is blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outlook {
-    /// Copies that are still to be made.
+    /// Number of replicas still to create.
     pub copies: u64,
-    /// Bytes of these, roughly.
+    /// Estimated bytes still to copy.
     pub bytes: u64,
-    /// Of these, what was copied a second lately; 0 if that is not known.
+    /// Recent copy rate, or 0 if unknown.
     pub bytes_per_s: u64,
-    /// The jobs that are not over.
+    /// Progress of each active job.
     pub jobs: Vec<Progress>,
-    /// What stands in the way, with what would help.
+    /// Messages that explain blocked moves and suggest a remedy.
     pub waits: Vec<String>,
-    /// Why no node is taken for lost although one has been away for too long; empty if there is none.
+    /// Reason why a node that is past the timeout has not been declared lost. Empty if there is no such node.
     pub held: String,
-    /// The nodes that get copies.
+    /// Progress of each node that is receiving replicas.
     pub filling: Vec<Filling>,
 }
 
-/// What is left to be copied to a node.
+/// The remaining copy work for one destination node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filling {
-    /// Which.
     pub node: NodeId,
-    /// Copies that are still to be made there.
+    /// Number of replicas still to create on the node.
     pub copies: u64,
-    /// Bytes of these, roughly.
+    /// Estimated bytes still to copy.
     pub bytes: u64,
-    /// When nothing will be left, as it goes now.
+    /// Estimated seconds until completion at the current rate.
     pub eta_s: Option<u64>,
 }
 
-/// How far a job is.
+/// The progress of one job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Which.
     pub id: u64,
-    /// Copies that are still to be made.
+    /// Number of replicas still to create.
     pub copies: u64,
-    /// Bytes of these, roughly.
+    /// Estimated bytes still to copy.
     pub bytes: u64,
-    /// Done, in thousandths.
+    /// Completed fraction, in thousandths.
     pub permille: u32,
-    /// What was copied a second lately; 0 if that is not known.
+    /// Recent copy rate, or 0 if unknown.
     pub bytes_per_s: u64,
-    /// When nothing will be left, as it goes now.
+    /// Estimated seconds until completion at the current rate.
     pub eta_s: Option<u64>,
-    /// What it waits for, with what would help; empty if it goes on.
+    /// Reason why the job is blocked, with a remedy. Empty if it is not blocked.
     pub waits: String,
 }
 
 impl Outlook {
-    /// Reasons for waiting that are told.
+    /// Maximum number of entries in `waits`.
     pub const WAITS_MAX: usize = 8;
-    /// Nodes that get copies.
+    /// Maximum number of entries in `filling`.
     pub const FILLING_MAX: usize = 1024;
 
-    /// What is left to be copied to a node; nothing if it gets none.
+    /// Returns the remaining work for a node, or `None` if it is not receiving replicas.
     pub fn to(&self, node: NodeId) -> Option<&Filling> {
         self.filling.iter().find(|filling| filling.node == node)
     }
 
-    /// Of a job, if it is not over.
+    /// Returns the progress of a job, or `None` if it is not active.
     pub fn of(&self, id: u64) -> Option<&Progress> {
         self.jobs.iter().find(|progress| progress.id == id)
     }
@@ -121,7 +119,7 @@ impl Outlook {
     }
 }
 
-/// As much of a text as fits.
+/// Truncates `text` to at most `TEXT_BYTES_MAX` bytes, at a character boundary.
 pub(crate) fn cut(mut text: String) -> String {
     while text.len() > TEXT_BYTES_MAX {
         text.pop();

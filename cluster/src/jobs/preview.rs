@@ -1,4 +1,4 @@
-//! What a job would do, before anything happens.
+//! Dry runs of jobs.
 
 use super::Kind;
 use crate::placement::{Move, NodeId, Placement, ReplicaState, plan};
@@ -6,31 +6,31 @@ use crate::state::{Refusal, State};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a job would do.
+/// The predicted effect of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
-    /// Its moves, in order.
+    /// The job's moves, in execution order.
     pub moves: Vec<Move>,
-    /// Copies to be made.
+    /// Number of replicas to create.
     pub copies: u64,
-    /// Bytes of these, roughly.
+    /// Estimated total bytes to copy.
     pub bytes: u64,
-    /// Bytes that the node which gets most of them gets: copies to different nodes are made side by side.
+    /// Largest number of bytes to copy to a single node. Copies to different nodes run in parallel.
     pub bytes_to_one: u64,
-    /// The fewest live copies that any shard has at any moment, as long as no node fails.
+    /// Minimum number of live replicas of any shard during the plan, assuming that no node fails.
     pub fewest_live: usize,
-    /// Moves of other jobs, or of none, that are made as well.
+    /// Number of planned moves that do not belong to this job.
     pub others: usize,
-    /// Shards that should change and have no live copy.
+    /// Shards that need a change but have no live replica.
     pub stranded: Vec<Shard>,
-    /// Why shards will not have all the copies that are wanted.
+    /// Message for the user if there will be too few nodes for the replication factor.
     pub shortfall: Option<String>,
 }
 
-/// What a job would do. `size` is what a copy of a shard has in bytes; the nodes that are `away` do not answer now.
+/// Predicts the effect of a job. `away` lists the unreachable nodes, and `size` returns a replica's size in bytes.
 ///
 /// # Errors
-/// When it would be refused, with the same words.
+/// Returns the refusal that starting the job would get.
 pub fn preview(
     state: &State,
     kind: &Kind,
@@ -40,7 +40,7 @@ pub fn preview(
 ) -> Result<Preview, Refusal> {
     let mut then = state.clone();
     match state.asked_before(kind, lost) {
-        // Nothing more would be done for it.
+        // A repeated request has no further effect.
         Some(answer) => drop(answer?),
         None => drop(then.begin(kind, lost, 0)?),
     }
@@ -65,8 +65,10 @@ pub fn preview(
     })
 }
 
-/// The bytes of a copy of each shard, roughly: series are spread over the shards by their hash, so that each of a node's whole copies has an equal
-/// part of its data. What a node has besides (copies that were moved away, or that are being made) makes its part too large, hence the smallest.
+/// Estimates the size of one replica of each shard, in bytes.
+///
+/// Series are sharded by hash, so a node's data is divided evenly among its complete replicas. Data of moved or
+/// initializing replicas inflates a node's estimate, so the smallest estimate among a shard's holders is used.
 pub fn sizes(placement: &Placement, data_bytes: impl Fn(NodeId) -> u64) -> Vec<u64> {
     let whole = |state: ReplicaState| !matches!(state, ReplicaState::Initializing { .. });
     let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();

@@ -79,7 +79,7 @@ fn the_pace_is_what_it_was_lately_and_more_work_is_no_step_back() {
         left -= 2.0;
     }
     assert!((pace.per_s().unwrap() - 2.0).abs() < 1e-9, "{pace:?}");
-    // More to do is known at once, and changes the pace not at all.
+    // Added work changes the estimated time immediately, but not the rate.
     pace.note(60_000, 4_000.0);
     assert_eq!(pace.eta_s(), Some(2_000));
     for second in 61..400u64 {
@@ -101,10 +101,10 @@ fn place(nodes: &[Node], copies: u8) -> Placement {
 #[test]
 fn a_copy_is_as_large_as_the_smallest_part_that_a_holder_has() {
     let placement = place(&[node(1, NodeState::Up), node(2, NodeState::Up)], 2);
-    // Node 2 still has what was moved away from it.
+    // Node 2 still stores shards that have moved away.
     let bytes = |node: NodeId| if node.0 == 1 { 8_000 } else { 80_000 };
     assert_eq!(sizes(&placement, bytes), [1_000; 8]);
-    // A node that reports no size does not count. Neither does a copy under way.
+    // Nodes that report no size and initializing replicas are ignored.
     assert_eq!(sizes(&placement, |node| if node.0 == 2 { 80_000 } else { 0 }), [10_000; 8]);
     let begin = Change::Begin { shard: Shard(0), from: None, to: Some(NodeId(3)) };
     let moving = placement.change(&[begin]).unwrap();
@@ -112,7 +112,7 @@ fn a_copy_is_as_large_as_the_smallest_part_that_a_holder_has() {
     assert_eq!(sizes(&placement, |_| 0), [0; 8]);
 }
 
-/// Nodes 1 to 3 hold all shards, node 4 joins.
+/// Returns a cluster in which nodes 1 to 3 hold all shards and node 4 is joining.
 fn state() -> State {
     let profile = |n: u128| Profile {
         address: format!("n{n}:7421"),
@@ -156,13 +156,13 @@ fn a_preview_says_what_would_be_done_and_changes_nothing() {
     assert!(replaced.moves.iter().all(|step| step.reason == Reason::Draining(NodeId(2))));
     let lost = preview(Kind::Replace { old: NodeId(2), new: NodeId(4) }, true).unwrap();
     assert_eq!((lost.copies, lost.fewest_live), (8, 2));
-    // No node is left for the third copy.
+    // No node is left for the third replica.
     let drained = preview(Kind::Drain(NodeId(2)), false).unwrap();
     assert_eq!(drained.copies, 0);
     assert!(drained.shortfall.unwrap().contains("add 1"));
     let fewer = preview(Kind::ReplicationFactor { from: 3, to: 2 }, false).unwrap();
     assert_eq!((fewer.copies, fewer.moves.len(), fewer.fewest_live), (0, 8, 2));
-    // What is away counts for nothing, and is said to.
+    // Replicas on an unreachable node do not count as live.
     let away = super::preview(&state, &Kind::Add(NodeId(4)), false, &[NodeId(3)].into(), |_| 100).unwrap();
     assert_eq!(away.fewest_live, 2);
     assert_eq!(preview(Kind::Drain(NodeId(9)), false).unwrap_err().fault, Fault::NotFound);
