@@ -1,4 +1,4 @@
-//! The log in memory, as the library reads it: a mirror of the records that have been handed out to be persisted.
+//! The in-memory log that the Raft library reads. It mirrors the records that have been submitted for persistence.
 
 use super::record::{Durable, Snapshot};
 use raft::eraftpb::Entry;
@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 pub(super) struct History {
     pub durable: Durable,
-    /// A member needs a newer snapshot than the present one.
+    /// Set when a follower needs a newer snapshot than the current one.
     pub snapshot_wanted: Cell<bool>,
 }
 
@@ -40,7 +40,7 @@ impl History {
 
 impl Storage for History {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        // The membership of the snapshot, where delivery begins: later changes are delivered again.
+        // Use the snapshot's membership: delivery restarts there, so later changes are applied again.
         Ok(RaftState::new(self.durable.hard_state.clone(), self.durable.snapshot.members.clone()))
     }
 
@@ -80,7 +80,7 @@ impl Storage for History {
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<raft::eraftpb::Snapshot> {
         let snapshot = &self.durable.snapshot;
         let members = &snapshot.members;
-        // A receiver ignores a snapshot from before it became a member.
+        // A follower ignores a snapshot whose membership does not include it.
         let includes = members.voters.contains(&to) || members.learners.contains(&to);
         if !includes || snapshot.index < request_index {
             self.snapshot_wanted.set(true);

@@ -1,4 +1,4 @@
-//! A member: events in, effects out.
+//! One Raft member, as a state machine that takes events and returns effects.
 
 use super::history::History;
 use super::message::{self, Refused};
@@ -10,28 +10,27 @@ use raft::eraftpb::{
 use raft::{Config, RawNode, ReadState, SnapshotStatus, StateRole};
 use std::collections::BTreeMap;
 
-/// The longest command.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// Commands that wait to be agreed on, in bytes.
+/// Maximum total size of uncommitted commands, in bytes.
 const UNCOMMITTED_BYTES_MAX: u64 = 32 << 20;
-/// Reads that wait at a time.
+/// Maximum number of pending reads.
 const READS_MAX: usize = 4096;
 
-/// How a member behaves.
+/// Timeouts and other settings of a member.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Ticks without a leader until an election; the real number is drawn between this and twice this.
+    /// Minimum election timeout, in ticks. The actual timeout is random, between this value and twice this value.
     pub election_ticks: usize,
-    /// Ticks between a leader's heartbeats.
+    /// Interval between the leader's heartbeats, in ticks.
     pub heartbeat_ticks: usize,
-    /// Ticks after which a read is asked for again.
+    /// Interval between retries of a read-index request, in ticks.
     pub read_retry_ticks: u32,
-    /// Ticks after which a read fails.
+    /// Timeout for a read, in ticks.
     pub read_timeout_ticks: u32,
-    /// Delivered entries after which a snapshot is wanted.
+    /// Number of entries delivered since the last snapshot that triggers [`Effect::SnapshotWanted`].
     pub snapshot_entries: u64,
-    /// Where random numbers come from. Must differ from start to start of one member: it also tells the reads of
-    /// this run from those of earlier ones.
+    /// Random seed. Must differ on each start of a member, because it also distinguishes this run's read requests from
+    /// those of earlier runs.
     pub seed: u64,
 }
 
@@ -48,55 +47,51 @@ impl Default for Options {
     }
 }
 
-/// A change of the membership, one at a time.
+/// A membership change. Only one can be in progress at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a member that gets the whole log and has no vote, or takes only the vote from a voter.
+    /// Adds a learner, which replicates the log but does not vote, or demotes a voter to learner.
     AddLearner {
-        /// The number, never used before for another.
+        /// Member id, which must never have been used by a different member.
         member: u64,
-        /// Of the log that the member has made for itself.
+        /// Id of the member's Raft log.
         incarnation: u64,
     },
-    /// A learner gets a vote.
+    /// Promotes a learner to voter.
     Promote {
-        /// The number.
         member: u64,
     },
-    /// Removes a member for good.
+    /// Removes a member permanently.
     Remove {
-        /// The number.
         member: u64,
     },
 }
 
-/// Why a proposal got no place in the order, or none that is known.
+/// The reason why a proposal, membership change or read failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
-    /// Ask the leader.
+    /// This member is not the leader.
     #[error("this node does not lead; ask {}", leader.map_or("again when there is a leader".into(), |id| format!("member {id}")))]
     NotLeader {
-        /// If one is known.
+        /// The leader's member id, if known.
         leader: Option<u64>,
     },
-    /// Too much is waiting, another membership change is under way, or leadership is being handed over.
+    /// Too many requests are pending, or a membership change or leadership transfer is in progress.
     #[error("the control plane is busy; try again")]
     Busy,
-    /// Leadership was lost on the way. The command may or may not be agreed on: send it again with the same token.
+    /// Leadership was lost, so the command may or may not commit. Retry it with the same idempotency token.
     #[error("leadership was lost before it was agreed on; send it again, with the same token")]
     Unknown,
-    /// Empty or too long.
+    /// The command is empty or too long.
     #[error("a command has 1 to {max} bytes and this one {got}")]
     Size {
-        /// The longest.
         max: usize,
-        /// Its length.
         got: usize,
     },
-    /// A membership change that makes no sense now.
+    /// The membership change is not valid in the current configuration.
     #[error("{0}")]
     Change(&'static str),
-    /// A read that no leader confirmed in time.
+    /// No leader confirmed the read in time.
     #[error("no leader confirmed the read in time; try again")]
     TimedOut,
 }
@@ -104,9 +99,9 @@ pub enum Dropped {
 /// The members of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The voters, in order.
+    /// Sorted ids of the voting members.
     pub voters: Vec<u64>,
-    /// The members without a vote, in order.
+    /// Sorted ids of the non-voting members.
     pub learners: Vec<u64>,
 }
 
@@ -119,71 +114,66 @@ impl Membership {
     }
 }
 
-/// What the owner of a member has to do, in order.
+/// An action that the member's owner must perform. Effects must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Write this to the log, then say so with [`Member::persisted`].
+    /// Write the batch to the log, then call [`Member::persisted`].
     Persist(Batch),
-    /// Send this; it may get lost.
+    /// Send a message. Delivery need not be reliable.
     Send {
-        /// The member.
+        /// The recipient's member id.
         to: u64,
-        /// For its [`Member::receive`].
+        /// Input for the recipient's [`Member::receive`].
         bytes: Vec<u8>,
     },
-    /// Apply this command to the state machine.
+    /// Apply a committed command to the state machine.
     Commit {
-        /// Its place in the order; places may be skipped.
+        /// Log index. Indexes of consecutive commands may have gaps.
         index: u64,
-        /// What was proposed.
         command: Vec<u8>,
-        /// Given if it was proposed here, in this term.
+        /// The proposal's token, if this member proposed the command in the current term.
         token: Option<u64>,
     },
-    /// Replace the state machine.
+    /// Replace the state machine with a snapshot.
     Restore {
-        /// Everything up to this place is in it.
+        /// Last log index included in the snapshot.
         index: u64,
-        /// What a [`Member::snapshot`] was given somewhere.
+        /// The bytes that some member passed to [`Member::snapshot`].
         state: Vec<u8>,
     },
-    /// The state machine, as it is now, contains everything that was agreed on before the read was asked for.
+    /// A read may proceed: the state machine now contains everything committed before the read was requested.
     Read {
-        /// The read's.
         token: u64,
     },
-    /// A proposal, change or read came to nothing.
+    /// A proposal, membership change or read failed.
     Dropped {
-        /// Its token.
         token: u64,
-        /// Why.
         why: Dropped,
     },
-    /// A membership change was made.
+    /// The membership has changed or was restored from a snapshot.
     Changed {
-        /// Given if it was asked for here, in this term.
+        /// The change's token, if this member proposed it in the current term.
         token: Option<u64>,
-        /// The members of the group from now on.
+        /// The new membership.
         membership: Membership,
     },
-    /// There is another leader, or none, or another term.
+    /// The leader or the term has changed.
     Leader {
-        /// The term.
         term: u64,
-        /// The leader's number, perhaps one's own.
+        /// The leader's member id, if known. May be this member.
         leader: Option<u64>,
     },
-    /// The log is long, or a member is far behind: [`Member::snapshot`] would help.
+    /// The owner should call [`Member::snapshot`], because the log is long or a follower needs a snapshot.
     SnapshotWanted {
-        /// What has been delivered so far.
+        /// Last delivered log index.
         index: u64,
     },
 }
 
-/// What must be on disk before the member goes on.
+/// A batch that must be durable before the member continues, with the work that is deferred until then.
 struct Waiting {
     sequence: u64,
-    /// The library's number of it.
+    /// Number of the Raft library's corresponding `Ready`.
     number: u64,
     messages: Vec<Message>,
     restore: Option<Snapshot>,
@@ -193,7 +183,7 @@ struct Read {
     token: u64,
     context: [u8; 24],
     age: u32,
-    /// Delivery must have come so far, once that is known.
+    /// The read index, once known. The read completes when this index has been delivered.
     index: Option<u64>,
 }
 
@@ -202,36 +192,36 @@ pub struct Member {
     identity: Identity,
     options: Options,
     node: RawNode<History>,
-    /// A copy of the library's, which is slow to read.
+    /// Cache of the library's configuration, which is slow to read.
     membership: Membership,
     lots: u64,
     sequence: u64,
     waiting: Option<Waiting>,
     delivered: u64,
-    /// The delivered place at which a snapshot was last wanted.
+    /// Value of `delivered` at the last [`Effect::SnapshotWanted`].
     wanted: u64,
     incarnations: BTreeMap<u64, u64>,
-    /// Proposals under way: place, then term and token.
+    /// Pending proposals: log index to (term, token).
     proposals: BTreeMap<u64, (u64, u64)>,
     reads: Vec<Read>,
     read_count: u64,
-    /// Ticks that peers have been waited for to install a snapshot.
+    /// For each peer that is installing a snapshot, the number of ticks waited so far.
     installing: BTreeMap<u64, usize>,
     leader: (u64, u64),
     effects: Vec<Effect>,
 }
 
 impl Member {
-    /// The first member of a new cluster, alone in it, whose state machine begins as `state`.
+    /// Creates the first and only member of a new cluster, with `state` as the initial state machine.
     pub fn create(identity: Identity, state: Vec<u8>, options: Options) -> (Member, Vec<Effect>) {
-        // As a snapshot, not as an empty log: a member that joins later cannot begin with the entries and must get this first.
+        // Start from a snapshot instead of an empty log, so that later members must receive the initial state first.
         let members = ConfState { voters: vec![identity.member], ..ConfState::default() };
         let incarnations = BTreeMap::from([(identity.member, identity.incarnation)]);
         let snapshot = Snapshot { index: 1, term: 1, members, incarnations, state };
         Member::begin(identity, snapshot, options)
     }
 
-    /// A member of an existing cluster that knows nothing yet. It stays silent until a leader has taken it in.
+    /// Creates a member with an empty log for an existing cluster. It sends nothing until a leader contacts it.
     pub fn join(identity: Identity, options: Options) -> (Member, Vec<Effect>) {
         Member::begin(identity, Snapshot::default(), options)
     }
@@ -249,8 +239,8 @@ impl Member {
         (member, effects)
     }
 
-    /// A member as its log tells it. `None` if nothing was ever written, or nothing but an identity: then creating or joining
-    /// was interrupted before it had any effect, and has to be done again.
+    /// Restores a member from its log. Returns `None` if the log is empty or holds only an identity. In that case
+    /// creating or joining was interrupted before it had any effect, and must be repeated.
     pub fn open(durable: Durable, options: Options) -> Option<(Member, Vec<Effect>)> {
         let identity = durable.identity?;
         if durable.last_index() == 0 && durable.hard_state.term == 0 {
@@ -266,7 +256,7 @@ impl Member {
             id: identity.member,
             election_tick: options.election_ticks,
             heartbeat_tick: options.heartbeat_ticks,
-            // Delivery begins at the snapshot, which is never beyond what is committed.
+            // Delivery starts at the snapshot, which never exceeds the commit index.
             applied: durable.snapshot.index,
             max_size_per_msg: 1 << 20,
             max_inflight_msgs: 64,
@@ -303,50 +293,50 @@ impl Member {
         member
     }
 
-    /// This member's identity.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Whether this member leads, as far as it knows.
+    /// Returns whether this member believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// The current term, and its leader if it is known.
+    /// Returns the current term and its leader, if known.
     pub fn leader(&self) -> (u64, Option<u64>) {
         (self.node.raft.term, Some(self.node.raft.leader_id).filter(|id| *id != 0))
     }
 
-    /// Everything up to this place has been delivered.
+    /// Returns the last log index delivered to the state machine.
     pub fn delivered(&self) -> u64 {
         self.delivered
     }
 
-    /// Whether this member leads and has delivered its whole log. Its next proposal then meets the present state, or is dropped.
+    /// Returns whether this member is the leader and has delivered its whole log. If so, its next proposal is either
+    /// applied directly to the current state or dropped.
     pub fn is_settled(&self) -> bool {
         self.leads() && self.delivered == self.node.raft.raft_log.last_index()
     }
 
-    /// The members of the group, as far as delivery has come.
+    /// Returns the membership as of the last delivered entry.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// Whether a member has all but the newest entries, as far as the leader knows.
+    /// Returns whether a member is known to have all committed entries. Always false on a follower.
     pub fn is_caught_up(&self, member: u64) -> bool {
         let raft = &self.node.raft;
         self.leads() && raft.prs().get(member).is_some_and(|peer| peer.matched >= raft.raft_log.committed)
     }
 
-    /// Time goes by.
+    /// Advances the logical clock by one tick.
     pub fn tick(&mut self) -> Vec<Effect> {
         if self.node.raft.election_elapsed == 0 {
-            // Instead of the library's own choice, which nothing could repeat.
+            // Override the library's random timeout, which is not reproducible.
             let timeout = self.options.election_ticks + self.draw() as usize % self.options.election_ticks;
             self.node.raft.set_randomized_election_timeout(timeout);
         }
-        // A member that waits for the disk is no candidate: the library relies on a candidate's log being on disk.
+        // Start no election while a sync is pending: the library assumes that a candidate's log is durable.
         if self.waiting.is_none() || self.leads() {
             self.node.tick();
         }
@@ -367,17 +357,17 @@ impl Member {
         self.finish()
     }
 
-    /// A message came from the member `from`.
+    /// Handles a message from member `from`.
     ///
     /// # Errors
-    /// When it is not from a member that is well; nothing has changed then.
+    /// Fails, without changing anything, if the message is malformed, misaddressed or inconsistent with the log.
     pub fn receive(&mut self, from: u64, bytes: &[u8]) -> Result<Vec<Effect>, Refused> {
         let message = message::open(&self.identity, &self.incarnations, &self.node, from, bytes)?;
-        // For the same reason as in `tick`.
+        // As in `tick`, start no election while a sync is pending.
         let campaign_now = message.get_msg_type() == MessageType::MsgTimeoutNow;
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if self.waiting.is_none() || !campaign_now {
-            // What the library refuses is late or from a removed member.
+            // The library rejects only stale messages and those from removed members.
             let _ = self.node.step(message);
         }
         if is_snapshot {
@@ -386,13 +376,13 @@ impl Member {
         Ok(self.finish())
     }
 
-    /// A message to this member could not be delivered.
+    /// Reports that a message to `member` could not be delivered.
     pub fn unreachable(&mut self, member: u64) -> Vec<Effect> {
         self.node.report_unreachable(member);
         self.finish()
     }
 
-    /// Asks for a place in the order. Answered by [`Effect::Commit`] or [`Effect::Dropped`] with the token.
+    /// Proposes a command. Completes with an [`Effect::Commit`] or [`Effect::Dropped`] that has the token.
     pub fn propose(&mut self, command: Vec<u8>, token: u64) -> Vec<Effect> {
         let got = command.len();
         if got == 0 || got > COMMAND_BYTES_MAX {
@@ -404,7 +394,7 @@ impl Member {
         self.finish()
     }
 
-    /// Asks for a change of the membership. Answered by [`Effect::Changed`] or [`Effect::Dropped`] with the token.
+    /// Proposes a membership change. Completes with an [`Effect::Changed`] or [`Effect::Dropped`] that has the token.
     pub fn change(&mut self, change: Change, token: u64) -> Vec<Effect> {
         if self.may_propose(token) {
             if self.node.raft.has_pending_conf() {
@@ -457,18 +447,18 @@ impl Member {
         }
     }
 
-    /// Leads at once if this member is the only voter, since there is no vote to wait for. Does nothing otherwise, or while something has to reach the disk.
+    /// Campaigns without waiting for the election timeout if this member is the only voter and no sync is pending.
     pub fn lead_alone(&mut self) -> Vec<Effect> {
         let raft = &self.node.raft;
         let alone = self.membership.voters == [self.identity.member];
         if alone && raft.state == StateRole::Follower && self.waiting.is_none() {
-            // Refused only to members that may not campaign.
+            // Fails only for a member that is not allowed to campaign.
             let _ = self.node.campaign();
         }
         self.finish()
     }
 
-    /// Hands leadership to another voter, if this member leads and the other one is well.
+    /// Starts a leadership transfer. Does nothing unless this member is the leader and `to` is a voter.
     pub fn hand_over(&mut self, to: u64) -> Vec<Effect> {
         if self.leads() && self.membership().voters.contains(&to) {
             self.node.transfer_leader(to);
@@ -476,7 +466,7 @@ impl Member {
         self.finish()
     }
 
-    /// Asks when the state machine here will contain everything agreed on so far. Answered by [`Effect::Read`] or [`Effect::Dropped`].
+    /// Requests a linearizable read. Completes with an [`Effect::Read`] or [`Effect::Dropped`] that has the token.
     pub fn read(&mut self, token: u64) -> Vec<Effect> {
         if self.reads.len() >= READS_MAX {
             self.drop_one(token, Dropped::Busy);
@@ -487,7 +477,7 @@ impl Member {
         self.finish()
     }
 
-    /// The batch with this sequence, and all before, are on disk.
+    /// Reports that all batches up to and including `sequence` are durable.
     pub fn persisted(&mut self, sequence: u64) -> Vec<Effect> {
         if let Some(waiting) = self.waiting.take_if(|waiting| waiting.sequence <= sequence) {
             self.node.on_persist_ready(waiting.number);
@@ -501,8 +491,7 @@ impl Member {
         self.finish()
     }
 
-    /// Takes the state machine as it is after everything that was delivered up to `index`, so that the log can be shortened.
-    /// Does nothing if more has been delivered since.
+    /// Compacts the log, given the state machine as of `index`. Does nothing if later entries have been delivered.
     pub fn snapshot(&mut self, index: u64, state: Vec<u8>) -> Vec<Effect> {
         let history = self.node.store();
         if index == self.delivered && index > history.durable.snapshot.index {
@@ -539,7 +528,7 @@ impl Member {
         self.effects.push(Effect::Dropped { token, why });
     }
 
-    /// Asks the leader, with a context that was never used before, in any run.
+    /// Sends a read-index request for `reads[place]`, with a context that is unique across restarts.
     fn ask(&mut self, place: usize) {
         self.read_count += 1;
         let parts = [self.identity.member, self.options.seed, self.read_count];
@@ -551,7 +540,8 @@ impl Member {
         self.node.read_index(context);
     }
 
-    /// Takes it for lost when a snapshot was sent and nothing came back for an election's time; else nothing else would be sent.
+    /// Marks a snapshot transfer as failed after one election timeout without a response. Otherwise the leader would
+    /// never resume replication to that peer.
     fn unstick(&mut self) {
         let raft = &self.node.raft;
         let mut installing = BTreeMap::new();
@@ -587,13 +577,13 @@ impl Member {
         self.incarnations = snapshot.incarnations;
         self.effects.push(Effect::Restore { index: snapshot.index, state: snapshot.state });
         self.effects.push(Effect::Changed { token: None, membership: self.membership.clone() });
-        // What was proposed at places that the snapshot covers was agreed on or not.
+        // The outcome of proposals at indexes covered by the snapshot is unknown.
         let later = self.proposals.split_off(&(self.delivered + 1));
         let covered = std::mem::replace(&mut self.proposals, later);
         covered.into_values().for_each(|(_, token)| self.drop_one(token, Dropped::Unknown));
     }
 
-    /// Lets the library go on as far as it can without waiting, and returns all effects so far.
+    /// Processes the library's `Ready`s until one needs a sync, and returns the accumulated effects.
     fn finish(&mut self) -> Vec<Effect> {
         self.note_leader();
         while self.waiting.is_none() && self.node.has_ready() {
@@ -619,10 +609,10 @@ impl Member {
         if let Some(state) = ready.hs() {
             let known = &history.durable.hard_state;
             voted = state.term != known.term || state.vote != known.vote;
-            // Nothing waits for it, but a member that restarts alone shall know what it knew.
+            // Sync a new commit index without waiting for it, so that a member that restarts alone recovers its state.
             committed_more = state.commit > known.commit;
             history.durable.hard_state = state.clone();
-            // Behind the entries that it may call committed.
+            // The hard state must follow the entries that its commit index may cover.
             records.push(record::hard_state(state));
         }
         let restore = (!ready.snapshot().is_empty()).then(|| {
@@ -638,7 +628,7 @@ impl Member {
         let mut messages = ready.take_messages();
         let mut held = ready.take_persisted_messages();
         if voted {
-            // The only voter leads without asking another member: the term in its messages is not on disk yet.
+            // A sole voter becomes leader immediately, so its messages may carry a term that is not yet durable.
             held.append(&mut messages);
             sync = true;
         }
@@ -674,7 +664,7 @@ impl Member {
             };
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {
-                    // The first entry of a leader, or a membership change that came too close behind another.
+                    // A new leader's no-op entry, or a membership change discarded because another was pending.
                     if let Some(token) = token {
                         self.drop_one(token, Dropped::Busy);
                     }
@@ -693,7 +683,7 @@ impl Member {
 
     fn apply_change(&mut self, entry: &Entry, token: Option<u64>) {
         let mut changes = ConfChangeV2::default();
-        // What makes no sense makes none to any member.
+        // An invalid change fails identically on every member, so it is safe to ignore.
         if changes.merge_from_bytes(&entry.data).is_ok() && self.node.apply_conf_change(&changes).is_ok() {
             for change in changes.get_changes() {
                 match change.get_change_type() {
@@ -709,7 +699,7 @@ impl Member {
         }
         self.membership = Membership::of(&self.node);
         if self.leads() && !self.membership.voters.contains(&self.identity.member) {
-            // An earlier leader began this. The library would go on to lead a group that it is not in.
+            // An earlier leader proposed this member's removal or demotion. The library would not step down by itself.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, 0);
         }
@@ -743,7 +733,7 @@ impl Member {
         }
     }
 
-    /// splitmix64 (Steele, Lea and Flood 2014).
+    /// Returns the next SplitMix64 random number (Steele, Lea and Flood 2014).
     fn draw(&mut self) -> u64 {
         self.lots = self.lots.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.lots ^ (self.lots >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -752,7 +742,8 @@ impl Member {
     }
 }
 
-/// Records that say everything. The snapshot first: it keeps of earlier segments what still matters, should the rest not be reached.
+/// Returns records that contain the member's complete state. The snapshot precedes the entries, so that if the write is
+/// cut short, replay still keeps the later entries from earlier segments.
 pub(super) fn whole(identity: &Identity, durable: &Durable) -> Vec<Vec<u8>> {
     let mut records = vec![record::identity(identity)];
     if durable.snapshot.index > 0 {

@@ -1,7 +1,8 @@
-//! Messages between members: sender and receiver, and the library's bytes. `docs/format/raft.md` draws them.
+//! Raft messages: an envelope that identifies sender and recipient, around the library's encoding. The layout is in
+//! `docs/format/raft.md`.
 //!
-//! The library takes it for a bug, and panics, when a message says what cannot be. What is opened here has been looked at:
-//! whatever a peer sends, a message is refused or harmless.
+//! The library panics on messages that violate its invariants. This module therefore validates every incoming message,
+//! so that any input from a peer is either rejected or harmless.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -14,55 +15,51 @@ use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
 const VERSION: u8 = 1;
-/// The longest message that is opened.
+/// Maximum size of an incoming message, in bytes.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
-/// Why a message was not taken. Nothing has changed.
+/// The reason why a message was rejected. A rejected message has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Not a message.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// From another cluster.
+    /// The message is from another cluster.
     #[error(
         "a message of cluster {0:032x}; this node belongs to another, take one of them out of the other's --join"
     )]
     Cluster(u128),
-    /// For another member, or for one that had this number before.
+    /// The message is for another member, or for another incarnation of this one.
     #[error(
         "a message for member {member} with incarnation {incarnation:016x}, which this node is not; if its Raft log was lost, it must join again as a new member"
     )]
     Addressee {
-        /// The number.
         member: u64,
-        /// The incarnation.
         incarnation: u64,
     },
-    /// The sender uses the number of a member but does not have its log.
+    /// The sender uses a known member id with a different incarnation, so it does not have that member's log.
     #[error(
         "a message from member {member} with incarnation {got:016x}, which is known as {known:016x}; its Raft log was lost or copied, and it must join again as a new member"
     )]
     Impostor {
-        /// The number.
         member: u64,
-        /// The incarnation of the member.
+        /// The incarnation on record.
         known: u64,
-        /// The sender's.
+        /// The sender's incarnation.
         got: u64,
     },
-    /// It contradicts what is known to be agreed on: this member or the sender has lost what it once acknowledged.
+    /// The message is impossible, for example because this member or the sender has lost acknowledged entries.
     #[error(
         "a message from member {member} that cannot be true ({what}); one of the two has lost part of its Raft log and must join again as a new member"
     )]
     Contradiction {
         /// The sender.
         member: u64,
-        /// What it says.
+        /// Description of the contradiction.
         what: &'static str,
     },
 }
 
-/// Wraps what the library wants to send.
+/// Encodes a library message inside an envelope.
 pub(super) fn seal(own: &Identity, incarnations: &BTreeMap<u64, u64>, message: &Message) -> Vec<u8> {
     let mut out = Writer::default();
     out.u8(VERSION);
@@ -70,14 +67,14 @@ pub(super) fn seal(own: &Identity, incarnations: &BTreeMap<u64, u64>, message: &
     out.u64(own.member);
     out.u64(own.incarnation);
     out.u64(message.to);
-    // 0: not known yet, as of a leader before the first snapshot from it.
+    // 0 means unknown, such as for the leader before its first snapshot has arrived.
     out.u64(incarnations.get(&message.to).copied().unwrap_or(0));
-    // Writing to memory fails only for messages beyond 4 GiB, which the limits on entries and snapshots exclude.
+    // Encoding fails only above 4 GiB, which the limits on entries and snapshots rule out.
     out.0.extend_from_slice(&message.write_to_bytes().unwrap_or_default());
     out.0
 }
 
-/// Opens what came, and refuses what could not have been sent by a member that is well.
+/// Decodes a message, and rejects it if a correctly working member could not have sent it.
 pub(super) fn open(
     own: &Identity,
     incarnations: &BTreeMap<u64, u64>,
@@ -151,7 +148,7 @@ fn contradiction(node: &RawNode<History>, message: &Message) -> Option<&'static 
             let possible = Snapshot::from_message(message.get_snapshot()).is_ok_and(|s| s.is_possible());
             (!possible).then_some("a snapshot without a possible membership")
         }
-        // Members never forward proposals; the rest is for the library's own use within a process.
+        // Members never forward proposals. The other types are local to a process.
         MessageType::MsgPropose
         | MessageType::MsgHup
         | MessageType::MsgBeat

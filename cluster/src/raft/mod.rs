@@ -1,4 +1,4 @@
-//! Agreement on one order of commands among the nodes that vote, by the Raft algorithm.
+//! Raft consensus, which orders the commands of the control plane.
 //!
 //! ```text
 //!   tick, receive, propose, read, change, persisted            Effect::{Persist, Send, Commit, Restore, Read, …}
@@ -7,20 +7,20 @@
 //!                                                                                           a Store ◄──────┘
 //! ```
 //!
-//! A [`Member`] decides, its owner does. Effects are carried out in the order in which they come. A [`Store`] keeps the
-//! records of [`Effect::Persist`] in a segment log of its own; `docs/format/raft.md` draws them. Only this module knows which
-//! library does the agreeing: messages and records are opaque bytes outside.
+//! A [`Member`] returns effects, and its owner performs them in order. A [`Store`] writes the records of
+//! [`Effect::Persist`] to a dedicated segment log (layout in `docs/format/raft.md`). Only this module depends on the
+//! Raft library; elsewhere, messages and records are opaque bytes.
 //!
-//! What must stay true:
+//! Invariants:
 //!
-//! * A message that promises something (a vote, that entries are held) leaves only after [`Member::persisted`] for the records
-//!   that keep the promise. At most one `Persist` that must be synced is under way.
-//! * Commands are delivered in order, each once in the life of a `Member`. A restarted one begins at its newest snapshot,
-//!   [`Effect::Restore`], and gets everything behind that again. The state machine keeps nothing of its own on disk, so there is no second record of
-//!   how far it is that could disagree.
-//! * A member is a number and a random incarnation, which is in the first record of its log and nowhere else. A node that loses the log loses the
-//!   incarnation. All members that knew it refuse it. It can come back only as a new member with a new number.
-//! * Timeouts are drawn from the seed in [`Options`], so that equal inputs have equal effects.
+//! * A vote or an acknowledgement of entries is sent only after [`Member::persisted`] confirms the records behind it.
+//!   The member waits for at most one `Persist` at a time.
+//! * Commands are delivered in order, once each per `Member` instance. After a restart, delivery begins with the latest
+//!   snapshot ([`Effect::Restore`]) and repeats all later commands. The state machine persists nothing itself, so there
+//!   is no second applied index that could disagree with the log.
+//! * A member is identified by an id and a random incarnation, which is stored in the first record of its log. A node
+//!   that loses its log needs a new incarnation, which existing members reject, so it must rejoin under a new id.
+//! * Timeouts derive from the seed in [`Options`], so the same inputs give the same effects.
 
 mod history;
 mod member;

@@ -1,6 +1,7 @@
-//! What a member keeps: records of a segment log, replayed when it is opened. `docs/format/raft.md` draws them.
+//! A member's persistent state: segment log records that are replayed on open. The layout is in `docs/format/raft.md`.
 //!
-//! Later records supersede earlier ones: an entry removes all entries from its index on, a snapshot all that it covers.
+//! Later records supersede earlier ones. An entry replaces all entries from its index on, and a snapshot replaces the
+//! entries that it covers.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -8,10 +9,10 @@ use crate::wire::{Malformed, Reader, Writer};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The version of all record layouts here.
+/// Format version of all record types.
 const VERSION: u8 = 1;
 
-/// No place and no term is as large: nothing counts so far, and sums with such numbers overflow.
+/// Exclusive upper bound on indexes and terms. Real values never reach it, and larger ones could overflow in sums.
 pub(super) const COUNT_MAX: u64 = 1 << 62;
 
 const IDENTITY: u8 = b'I';
@@ -22,41 +23,40 @@ const SNAPSHOT: u8 = b'S';
 /// The identity of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// Cluster id.
     pub cluster: u128,
-    /// The member's number, never zero and never given twice in a cluster.
+    /// Member id. Never zero and never reused within a cluster.
     pub member: u64,
-    /// Random, drawn when the member's log was made, never zero.
+    /// Random id, generated when the member's log is created. Never zero.
     pub incarnation: u64,
 }
 
-/// Records for the log.
+/// A group of records to append to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// What [`super::Member::persisted`] wants to hear when this and everything before is on disk.
+    /// The value to pass to [`super::Member::persisted`] once this batch and all earlier ones are durable.
     pub sequence: u64,
-    /// In order.
     pub records: Vec<Vec<u8>>,
-    /// Whether it has to reach the disk now. If not, it may do so with the next one that has to.
+    /// Whether the batch must be synced now. Otherwise it may be synced with a later batch.
     pub sync: bool,
-    /// Whether it says everything that must be known, so that it begins a new segment and older ones can go.
+    /// Whether the batch holds the complete state. If so, it starts a new segment and older segments are deleted.
     pub whole: bool,
 }
 
-/// A snapshot of the state machine and of the membership at the same point.
+/// A snapshot of the state machine and the membership at one log index.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Snapshot {
     pub index: u64,
     pub term: u64,
     pub members: ConfState,
-    /// Number and incarnation of every member.
+    /// Incarnation of each member, by member id.
     pub incarnations: BTreeMap<u64, u64>,
-    /// The state machine's.
+    /// The encoded state machine.
     pub state: Vec<u8>,
 }
 
 impl Snapshot {
-    /// The part that travels beside index, term and membership.
+    /// Encodes the snapshot's payload: everything except the index, term and membership.
     pub fn data(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -78,12 +78,12 @@ impl Snapshot {
         Ok(Snapshot { index, term, members, incarnations, state: reader.rest().to_vec() })
     }
 
-    /// Whether there can be such a snapshot. The library relies on that.
+    /// Returns whether the snapshot satisfies the invariants that the Raft library assumes.
     pub fn is_possible(&self) -> bool {
         let ConfState { voters, learners, voters_outgoing, learners_next, .. } = &self.members;
         let mut seen = BTreeSet::new();
         let single = voters.iter().chain(learners).all(|id| *id != 0 && seen.insert(*id));
-        // Members change one by one.
+        // Membership changes one member at a time, so joint configurations never occur.
         let joint = !voters_outgoing.is_empty() || !learners_next.is_empty() || self.members.auto_leave;
         let counted = (1..COUNT_MAX).contains(&self.index) && self.term < COUNT_MAX;
         !voters.is_empty() && single && !joint && counted
@@ -156,31 +156,31 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> Vec<u8> {
     out.0
 }
 
-/// What a log says when all of its records have been read.
+/// The state recovered by replaying a log.
 #[derive(Clone, Debug, Default)]
 pub struct Durable {
     pub(super) identity: Option<Identity>,
     pub(super) hard_state: HardState,
     pub(super) snapshot: Snapshot,
-    /// Those behind the snapshot, without gaps.
+    /// The entries after the snapshot, without gaps.
     pub(super) entries: Vec<Entry>,
 }
 
-/// Reads the records of a log in order.
+/// Replays the records of a log in order.
 ///
-/// Older segments are removed one by one, so that a crash may leave the last of them: it begins in the middle of what is not there any more. All of it is said
-/// anew in the segment behind it, as a whole, or it would not have been removed.
+/// Obsolete segments are deleted one at a time, so a crash may leave a segment that depends on a deleted one. Errors in
+/// it are tolerated if a complete rewrite of the state follows, which is always written before deletion starts.
 #[derive(Default)]
 pub(super) struct Replay {
     durable: Durable,
-    /// What makes no sense, as long as it was not said anew.
+    /// A replay error that no complete rewrite has superseded yet.
     broken: Option<Malformed>,
-    /// It is being said anew; the hard state is the end of that.
+    /// Whether a rewrite is being read after an error. A rewrite starts with an identity and ends with a hard state.
     begun: bool,
 }
 
 impl Replay {
-    /// Takes in the next record.
+    /// Applies the next record.
     pub fn take(&mut self, record: &[u8]) {
         let kind = record.first();
         if self.broken.is_some() && kind == Some(&IDENTITY) {
@@ -197,10 +197,10 @@ impl Replay {
         }
     }
 
-    /// What the log says.
+    /// Returns the recovered state.
     ///
     /// # Errors
-    /// When something is missing.
+    /// Fails if a record is malformed or missing.
     pub fn finish(mut self) -> Result<Durable, Malformed> {
         match self.broken {
             Some(error) => Err(error),
@@ -210,17 +210,17 @@ impl Replay {
 }
 
 impl Durable {
-    /// Whose log it is; `None` as long as nothing was written.
+    /// Returns the identity of the log's owner, or `None` if the log is empty.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
-    /// Whether it holds a state machine: its owner was taken in, or made the group.
+    /// Returns whether the log has a snapshot, which means that its owner created the group or was admitted to it.
     pub fn has_state(&self) -> bool {
         self.snapshot.index > 0
     }
 
-    /// Takes in the next record.
+    /// Applies the next record.
     pub fn replay(&mut self, record: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(record, "record of the Raft log");
         let kind = reader.u8()?;
@@ -293,7 +293,7 @@ impl Durable {
         Ok(())
     }
 
-    /// Entries behind the snapshot stay only if the log goes through the snapshot's last entry.
+    /// Installs a newer snapshot. Later entries are kept only if the log contains the snapshot's index and term.
     pub(super) fn install(&mut self, snapshot: Snapshot) {
         if snapshot.index <= self.snapshot.index {
             return;
@@ -306,13 +306,13 @@ impl Durable {
         self.snapshot = snapshot;
     }
 
-    /// The last entry there is, or the snapshot's.
+    /// Returns the index of the last entry, or of the snapshot if there are no entries.
     pub(super) fn last_index(&self) -> u64 {
         self.snapshot.index + self.entries.len() as u64
     }
 
-    /// Completes what was replayed. What a snapshot covers is committed whether or not a hard state says so; an entry that a
-    /// hard state calls committed was written before it, so it must be there.
+    /// Completes the replay. Everything in the snapshot counts as committed, whatever the hard state says. Fails if a
+    /// committed entry is missing, since entries are written before the hard state that commits them.
     pub(super) fn finish(&mut self) -> Result<(), Malformed> {
         self.hard_state.commit = self.hard_state.commit.max(self.snapshot.index);
         self.hard_state.term = self.hard_state.term.max(self.snapshot.term);

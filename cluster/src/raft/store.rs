@@ -1,4 +1,4 @@
-//! A member's log on disk: does what [`super::Effect::Persist`] says, one after the other, and waits for it.
+//! A member's on-disk log. Performs each [`super::Effect::Persist`] in order, with blocking I/O.
 
 use super::record::{Batch, Durable, Identity, Replay};
 use crate::faults::{Mistake, planted};
@@ -8,37 +8,33 @@ use disk::log::{Log, Options};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Small: the log is rewritten long before this is much to read.
+/// Segment size. It can be small, because snapshots compact the log frequently.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Why a member's log cannot be used.
+/// An error from opening or writing a member's log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk.
     #[error(transparent)]
     Disk(#[from] disk::Error),
-    /// A promise that was given may be missing from it: going on could break what the others rely on.
+    /// The log is corrupt. It may lack a vote or an acknowledged entry, so continuing could violate Raft's safety.
     #[error(
         "the Raft log in {} is damaged ({what}); move the folder away and let this node join again as a new member",
         dir.display()
     )]
     Damaged {
-        /// The log's folder.
         dir: PathBuf,
-        /// What is wrong.
         what: String,
     },
-    /// The log belongs to another member, or is gone.
+    /// The log belongs to another member or is missing.
     #[error(
         "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",
         dir.display()
     )]
     Foreign {
-        /// The log's folder.
         dir: PathBuf,
         /// The identity that the node claims.
         expected: Identity,
-        /// Whose log this is; `None` if it is empty.
+        /// The identity in the log, or `None` if the log is empty.
         found: Option<Identity>,
     },
 }
@@ -60,8 +56,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the log in `dir` and reads it. `expected` is the identity that the node remembers, if any. An empty log, or that of another member, is
-    /// then refused. The caller makes sure that no other process has the folder open.
+    /// Opens and replays the log in `dir`. If `expected` is given, an empty log or another member's log is rejected.
+    /// The caller must ensure that no other process has the directory open.
     pub fn open(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -89,10 +85,11 @@ impl Store {
         }
     }
 
-    /// Appends a batch. When this returns and the batch asked for it, the batch and all before it are durable.
+    /// Appends a batch. If it has `sync` or `whole` set, it and all earlier batches are durable on return.
     ///
     /// # Errors
-    /// After the first failure the log takes nothing more, and the member must stop: what it remembers is ahead of what it keeps.
+    /// After the first failure the log rejects all writes. The member must then stop, because its in-memory state is
+    /// ahead of its durable state.
     pub fn persist(&self, batch: &Batch) -> Result<(), Error> {
         let first = if batch.whole { Some(self.log.rotate()?) } else { None };
         for record in &batch.records {

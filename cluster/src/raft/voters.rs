@@ -1,42 +1,40 @@
-//! The choice of voters: up to five nodes, far from each other, with as few changes as possible.
+//! Chooses up to five voters, spread over failure domains, with as few membership changes as possible.
 
 use super::{Change, Membership};
 use crate::placement::Domain;
 use std::cmp::Reverse;
 
-/// More voters make every agreement slower and are not needed: five survive two.
+/// Maximum number of voters. Five tolerate two failures, and more would slow down every commit.
 const VOTERS_MAX: usize = 5;
 
-/// A node as the leader sees it.
+/// A node as seen by the leader when choosing voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its number as a member.
+    /// Raft member id.
     pub member: u64,
-    /// Its incarnation as a member.
     pub incarnation: u64,
-    /// Its failure domain, widest first: region, zone, rack.
+    /// Failure domain, widest level first: region, zone, rack.
     pub zone: Domain,
-    /// Gone for ever.
+    /// Whether the node was permanently removed.
     pub gone: bool,
-    /// Away for so long that another shall vote instead of it, if there is one; it goes on as a learner when it is back.
+    /// Whether the node was declared lost. It is demoted to learner if another node can take over its vote.
     pub lost: bool,
-    /// The node is being drained, and then goes. It must lose its vote first, or no quorum might be left to take the vote away.
+    /// Whether the node is drained and may shut down. It must be demoted first, while a quorum can still commit that.
     pub leaves: bool,
-    /// Answers, and as a learner has caught up: it may be given a vote. A voter keeps its vote until it is gone.
+    /// Whether the node is up and caught up, as required for promotion. A voter is not demoted for this alone.
     pub well: bool,
 }
 
-/// What to do next, and why.
+/// A membership change and its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The change to propose.
     pub change: Change,
-    /// For people.
+    /// Human-readable reason.
     pub why: &'static str,
 }
 
-/// The next single step towards the best voters, or `None` when there is nothing to do. Every node follows at least as a learner;
-/// `leader` keeps its vote.
+/// Returns the next membership change towards the best voter set, or `None` if none is needed. Every node becomes at
+/// least a learner, and `leader` remains a voter.
 pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> Option<Step> {
     let step = |change, why| Some(Step { change, why });
     let is_member = |id: u64| current.voters.contains(&id) || current.learners.contains(&id);
@@ -44,7 +42,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     nodes.sort_by_key(|node| node.member);
     let known = |id: u64| nodes.iter().find(|node| node.member == id);
     let lost = |id: &&u64| **id != leader && known(**id).is_none_or(|node| node.gone);
-    // A dead voter first: while it counts, every living one is needed the more.
+    // Remove gone members first: a dead voter counts towards the quorum size and so reduces fault tolerance.
     if let Some(id) = current.voters.iter().chain(&current.learners).find(lost) {
         return step(Change::Remove { member: *id }, "it is gone");
     }
@@ -53,7 +51,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
         return step(change, "it is new, and every node follows");
     }
     let votes = |node: &Candidate| current.voters.contains(&node.member);
-    // Without this one, the others can still agree on something.
+    // Whether the remaining voters have a healthy majority without `old`.
     let spared = |old: &Candidate| {
         let rest = || nodes.iter().filter(|node| votes(node) && node.member != old.member);
         2 * rest().filter(|node| node.well || node.member == leader).count() > rest().count()
@@ -69,7 +67,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     let stays = |node: &Candidate| !node.leaves || node.member == leader;
     let eligible: Vec<&Candidate> = nodes.iter().copied().filter(|node| fit(node) && stays(node)).collect();
     let first = *eligible.iter().find(|node| node.member == leader)?;
-    // An even number survives no more than the odd one below.
+    // An even number of voters tolerates no more failures than one voter fewer.
     let count = (eligible.len() - 1 + eligible.len() % 2).min(VOTERS_MAX);
     let mut best = vec![first];
     while best.len() < count {
@@ -85,7 +83,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     let voters: Vec<&Candidate> = eligible.iter().copied().filter(|node| votes(node)).collect();
     let missing = best.iter().find(|node| !votes(node));
     let spare = voters.iter().rev().find(|node| best.iter().all(|chosen| chosen.member != node.member));
-    // It goes before a spare voter does: its machine may be switched off at any moment.
+    // Demote a leaving voter before a surplus one, because its machine may be switched off at any moment.
     let leaving = nodes.iter().copied().find(|node| votes(node) && !stays(node) && spared(node));
     match (missing, spare) {
         (Some(new), _) if voters.len() < count => {
@@ -94,7 +92,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
         (Some(new), Some(_)) if voters.len() == count && nearness(&best) < nearness(&voters) => {
             step(Change::Promote { member: new.member }, "the voters would be farther from each other")
         }
-        // Two stay two: with one voter there would be a single copy that counts.
+        // Never reduce two voters to one here, since commits would then rest on a single copy.
         (_, Some(old)) if leaving.is_none() && voters.len() > count.max(2) && spared(old) => {
             let change = Change::AddLearner { member: old.member, incarnation: old.incarnation };
             step(change, "there are enough voters without it")
@@ -121,7 +119,7 @@ mod tests {
 
     #[test]
     fn no_step_leaves_the_voters_that_answer_without_a_majority() {
-        // Every choice of voters that are silent, and of voters that leave.
+        // Try every combination of unresponsive and leaving voters.
         for (count, silent, leaving) in
             (3..=6u64).flat_map(|count| (0..1024).map(move |bits| (count, bits % 32, bits / 32)))
         {

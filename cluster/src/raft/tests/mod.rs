@@ -1,4 +1,4 @@
-//! A group of members under faults, and what each of them refuses.
+//! Tests of a Raft group under faults, and of input validation.
 
 mod network;
 
@@ -29,7 +29,7 @@ fn what_is_acknowledged_survives_every_storm() {
         reads += network.reads_done;
         restored += network.restored;
     }
-    // A storm in which nothing gets done would prove nothing.
+    // The runs prove nothing unless they make progress.
     assert!(acknowledged as u64 > 20 * count, "{acknowledged} commands");
     assert!(reads > 20 * count, "{reads} reads");
     assert!(restored > count, "{restored} snapshots");
@@ -64,7 +64,7 @@ fn a_follower_far_behind_gets_a_snapshot() {
     }
     let before = network.restored;
     network.heal_and_check();
-    // Once from its own disk, once from the leader.
+    // One restore from the follower's own disk, and one from the leader.
     assert!(network.restored >= before + 2);
 }
 
@@ -151,7 +151,7 @@ fn what_a_crash_leaves_of_segments_that_are_removed_is_read_over() {
         let entry = Entry { index: durable.last_index() + 1, term: 1, ..Entry::default() };
         Batch { sequence: 2, records: vec![record::entry(&entry)], sync: true, whole: false }
     };
-    // How much of a snapshot that failed on the way is in the segment that remains: nothing, or its beginning.
+    // The failed rewrite leaves either nothing or a prefix in the surviving segment.
     for fails in [Fault::Eio, Fault::Short] {
         let vfs = std::sync::Arc::new(disk::FaultVfs::new(disk::CrashVfs::new()));
         let open = || Store::open(vfs.clone(), dir, Some(identity(1)));
@@ -189,7 +189,7 @@ fn bytes_that_no_member_sent_change_nothing() {
     }
     for _ in 0..20_000 {
         let mut bytes = if lots.percent(80) { valid.clone() } else { Vec::new() };
-        // Type, to and from of a real message, then noise: the deep ends of the decoder.
+        // A valid type, recipient and sender before the noise, to reach deep into the decoder.
         if lots.percent(70) {
             bytes.extend_from_slice(&[8, lots.below(20) as u8, 16, 1, 24, 2]);
         }
@@ -302,13 +302,13 @@ fn voters_are_added_spread_and_replaced_step_by_step() {
         current.voters.iter().filter(|id| zones[**id as usize - 1].starts_with(zone)).count()
     };
     assert!(["a", "b", "c"].iter().all(|zone| (1..=2).contains(&zone_counts(&current, zone))));
-    // A voter that only does not answer keeps its vote, one that is gone is replaced.
+    // An unresponsive voter keeps its vote.
     let victim = current.voters[4] as usize - 1;
     nodes[victim].well = false;
     let before = current.clone();
     settle(&nodes, &mut current);
     assert_eq!(current, before);
-    // One that has been away for too long becomes a learner, as long as there is another to vote; and it is needed no more when it is back.
+    // A lost voter is demoted if another node can take over its vote. It stays a learner when it returns.
     nodes[victim].lost = true;
     settle(&nodes, &mut current);
     let member = victim as u64 + 1;
@@ -328,7 +328,7 @@ fn voters_are_added_spread_and_replaced_step_by_step() {
     assert!(
         current.voters.len() == 5 && !current.voters.contains(&member) && !current.learners.contains(&member)
     );
-    // A draining node loses its vote before it goes, also where one voter is left. The leader first lets another lead.
+    // A leaving node is demoted even if only one voter remains. A leaving leader must transfer leadership first.
     let mut nodes = vec![node(1, "a"), node(2, "b")];
     let mut current = Membership { voters: vec![1, 2], learners: vec![] };
     nodes[1].leaves = true;
@@ -339,7 +339,7 @@ fn voters_are_added_spread_and_replaced_step_by_step() {
     current = before.clone();
     settle(&nodes, &mut current);
     assert_eq!(current, before);
-    // Three in one zone move apart when other zones come.
+    // Three voters in one zone are spread out when another zone appears.
     let mut nodes: Vec<Candidate> = (1..=3).map(|id| node(id, "a/1")).collect();
     let mut current = Membership { voters: vec![1], learners: vec![] };
     settle(&nodes, &mut current);

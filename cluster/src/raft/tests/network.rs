@@ -1,5 +1,5 @@
-//! Members over disks that lose power and a network that loses, delays, repeats, reorders and cuts, in an order that follows from
-//! a seed. Whatever happens, what must never happen is looked for at every step.
+//! A seeded simulation of Raft members. Disks lose power, and the network drops, delays, duplicates, reorders and
+//! partitions. Safety invariants are checked at every step.
 
 use super::super::*;
 use disk::CrashVfs;
@@ -12,7 +12,7 @@ pub const CLUSTER: u128 = 0xc1;
 const DIR: &str = "/raft";
 const TICK: u64 = 10;
 
-/// splitmix64.
+/// The SplitMix64 random number generator.
 pub struct Lots(pub u64);
 
 impl Lots {
@@ -42,7 +42,7 @@ enum Event {
 pub struct Node {
     pub identity: Identity,
     vfs: CrashVfs,
-    /// `None` while it is down.
+    /// `None` while the node is down.
     running: Option<(Store, Member)>,
     disk: VecDeque<Batch>,
     run: u64,
@@ -62,23 +62,23 @@ pub struct Network {
     count: u64,
     queue: BTreeMap<(u64, u64), Event>,
     pub nodes: BTreeMap<u64, Node>,
-    /// Directions in which nothing passes.
+    /// Blocked links, as (from, to).
     pub cut: BTreeSet<(u64, u64)>,
     pub loss: u64,
     pub delay: u64,
     tokens: u64,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// What was agreed on.
+    /// Committed commands, by log index.
     pub agreed: BTreeMap<u64, Vec<u8>>,
-    /// Commands whose proposer was told that they are agreed on.
+    /// Commands whose commit was reported to the proposer.
     pub acknowledged: BTreeSet<u64>,
-    /// Reads under way: node, and what must be seen.
+    /// Pending reads by token: the node, and the commands that the read must observe.
     reads: BTreeMap<u64, (u64, BTreeSet<u64>)>,
     pub reads_done: u64,
     pub refused: u64,
     pub restored: u64,
-    /// Everything that happened, as one number.
+    /// Hash of the event history, for checking determinism.
     pub trace: u64,
 }
 
@@ -134,7 +134,7 @@ impl Network {
         self.queue.insert((self.now + after, self.count), event);
     }
 
-    /// A machine with an empty disk.
+    /// Starts a node with an empty disk.
     pub fn add(&mut self, identity: Identity, first: bool) {
         let id = identity.member;
         let vfs = CrashVfs::new();
@@ -264,7 +264,7 @@ impl Network {
         }
     }
 
-    /// Power goes, perhaps in the middle of a write.
+    /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, id: u64) {
         let survivors = Survivors::Lots(self.lots.next());
         let writes = self.lots.percent(50);
@@ -294,7 +294,7 @@ impl Network {
         let options = options(node.run, id);
         let opened = Member::open(durable, options);
         let identity = node.identity;
-        // An interrupted beginning is begun again; only a first member's that was alone.
+        // Repeat an interrupted create or join. Only member 1 creates the group.
         let (member, effects) = opened.unwrap_or_else(|| match id {
             1 => Member::create(identity, Vec::new(), options),
             _ => Member::join(identity, options),
@@ -303,7 +303,7 @@ impl Network {
         self.perform(id, effects);
     }
 
-    /// Time goes on until `until`, or until nothing is left to do.
+    /// Advances simulated time by `ticks`.
     pub fn run(&mut self, ticks: u64) {
         let until = self.now + ticks * TICK;
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
@@ -336,7 +336,7 @@ impl Network {
         }
     }
 
-    /// Waits, for a bounded time, until something is so.
+    /// Runs until the condition holds, and panics after a time limit.
     pub fn until(&mut self, what: &str, mut so: impl FnMut(&mut Network) -> bool) {
         for _ in 0..3000 {
             if so(self) {
@@ -347,7 +347,7 @@ impl Network {
         panic!("it never came to be: {what}");
     }
 
-    /// Makes a node a voter and waits for that.
+    /// Adds a node and waits until it is a voter.
     pub fn admit(&mut self, id: u64) {
         self.add(identity(id), false);
         self.vote(id);
@@ -371,7 +371,7 @@ impl Network {
         });
     }
 
-    /// Everything works again: all must come to agree, on everything that was acknowledged.
+    /// Removes all faults, and checks that the members converge on a state with every acknowledged command.
     pub fn heal_and_check(&mut self) {
         self.cut.clear();
         self.loss = 0;
@@ -405,7 +405,7 @@ impl Network {
         self.until("a read is answered after all is healed", |network| network.reads_done > before);
     }
 
-    /// A run with everything that can go wrong.
+    /// Runs a random sequence of faults and membership changes, then heals and checks the group.
     pub fn storm(seed: u64) -> Network {
         let mut network = Network::new(seed);
         let size = 3 + network.lots.below(3);
@@ -420,7 +420,7 @@ impl Network {
                 0 | 1 => network.crash(id),
                 2 | 3 => ids.iter().for_each(|id| network.start(*id)),
                 4 => {
-                    // One direction only, or a side of its own.
+                    // Block one link in one direction.
                     let other = network.lots.pick(&ids).unwrap();
                     network.cut.insert((id, other));
                 }
