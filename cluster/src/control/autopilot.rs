@@ -1,4 +1,4 @@
-//! What the leader does by itself, one thing at a time.
+//! The autopilot: commands and voter changes that the leader proposes on its own, one at a time.
 
 use super::controller::Controller;
 use super::event::Effect;
@@ -13,22 +13,22 @@ use crate::view::Health;
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two changes of the placement. A request that meets another epoch must be repeated, so one change advances many moves at once.
+/// Minimum interval between placement changes. Each new epoch forces requests to retry, so moves are batched.
 const MOVES_EVERY_MS: u64 = 1_000;
-/// Copies under way to one node, and from one. A write of a shard that moves has one replica more; when a node dies, what was copied to it
-/// was for nothing; and the shards that need it most come first.
+/// Maximum number of concurrent moves to or from one node. Each move adds a replica to the shard's writes, a node's
+/// failure wastes its unfinished copies, and the limit lets the most urgent shards go first.
 const MOVES_PER_NODE: usize = 16;
 
-/// What it remembers.
+/// The autopilot's in-memory state.
 #[derive(Default)]
 pub(super) struct Autopilot {
-    /// Why no node is declared lost although one is overdue.
+    /// The reason why an overdue node is not being declared lost, if any.
     pub held: Option<Brake>,
-    /// The lease as it was renewed last, and when that was seen.
+    /// The lease's latest renewal counter, and the time when this node first saw it.
     lease: Option<(u64, u64)>,
-    /// The placement is not changed before.
+    /// Earliest time of the next placement change.
     moves_due_ms: u64,
-    /// The state was looked at, after this place in the order, and needed no other placement.
+    /// Applied index at which the state was last found to need no adoption of a new placement.
     settled_at: Option<u64>,
 }
 
@@ -48,8 +48,8 @@ impl Controller {
         }
     }
 
-    /// A deletion that every node has made needs not be remembered. A node has made all if it has accepted the newest placement and tells of its disk,
-    /// which it does while its data is open.
+    /// Returns a command that removes the oldest tombstone once every node has applied it. A node has applied all
+    /// deletions if it has accepted the latest epoch and reports a disk size, which shows that its storage is open.
     fn old_deletion(&self, state: &State) -> Option<Command> {
         let (id, record) = state.records(Table::Tombstones).first_key_value()?;
         let epoch = state.placement().epoch();
@@ -67,7 +67,7 @@ impl Controller {
 
     fn next_command(&mut self) -> Option<Command> {
         let state = self.state.as_ref()?;
-        // Every node may have noticed that it has data, or that another was started; the rest is the leader's.
+        // Any node may propose `NoteData` and `NoteStart`. Only the leader proposes the other commands.
         if self.report.has_data && !state.has_data() {
             return Some(Command::NoteData);
         }
@@ -76,7 +76,7 @@ impl Controller {
             known.is_some_and(|known| known.profile.starts < *starts)
         };
         self.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
-        // A live node registers itself, with more details.
+        // Wait one heartbeat interval, because a live node registers itself, with its full profile.
         let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + self.options.heartbeat_ms;
         if let Some((node, (_, starts, boot))) = self.unregistered.iter().find(|(_, start)| dead(start)) {
             return Some(Command::NoteStart { node: *node, starts: *starts, boot: *boot });
@@ -113,7 +113,7 @@ impl Controller {
         adoption
     }
 
-    /// The next node to declare lost, or found again.
+    /// Returns a command that ends an expired lease, declares a node lost, or marks a lost node as up again.
     fn next_loss(&mut self) -> Option<Command> {
         let is_lost = |state: &State| state.nodes().values().any(|node| node.state == NodeState::Lost);
         let ahead = if is_lost(self.state.as_ref()?) { self.ahead() } else { None };
@@ -134,7 +134,7 @@ impl Controller {
             None => None,
         };
         let moves = ahead.iter().flat_map(|ahead| &ahead.plan.moves);
-        // A destination that is away itself may be what the next verdict is about.
+        // Ignore moves blocked by an absent destination, because that node may be the next to be declared lost.
         let healing: BTreeSet<NodeId> =
             moves.filter(|step| !step.waits).filter_map(|step| step.from).collect();
         let member = |(id, node): (&NodeId, &Node)| {
@@ -169,13 +169,13 @@ impl Controller {
         }
     }
 
-    /// The members that do not answer now, as this node sees it.
+    /// Returns the nodes that this node considers down.
     pub(super) fn away(&self) -> BTreeSet<NodeId> {
         let nodes = self.state.iter().flat_map(|state| state.nodes().keys()).copied();
         nodes.filter(|id| self.is_down(*id)).collect()
     }
 
-    /// The next step towards where every copy should be. Nodes that are only away move nothing, until they are
+    /// Returns the next batch of placement changes towards the target. An unreachable node causes no moves until it is
     /// [`NodeState::Lost`] or [`NodeState::Gone`].
     fn next_moves(&mut self) -> Option<Command> {
         let state = self.state.as_ref()?;
@@ -210,7 +210,8 @@ impl Controller {
         node != self.file.node && self.watch.health(self.now_ms, node, true, &self.options) == Health::Down
     }
 
-    /// Whether a move needs a node that is down, and so blocks writes or reads that the shard could serve without the move. It can begin again.
+    /// Returns whether the shard is unavailable only because its move depends on a node that is down. Such a move is
+    /// cancelled and can be restarted later.
     fn is_in_the_way(&self, placement: &Placement, shard: Shard) -> bool {
         let replicas = placement.replicas(shard);
         let works = |replicas: &[Replica]| is_available(replicas, |node| !self.is_down(node));
@@ -226,26 +227,26 @@ impl Controller {
         works(&before)
     }
 
-    /// What a shard that moves is ready for.
+    /// Returns the change that advances a shard's move to its next phase, if the move is ready for it.
     fn next_step(&self, placement: &Placement, shard: Shard) -> Option<Change> {
         let since = placement.changed(shard);
         let copied = |node: &NodeId| match *node == self.file.node {
             true => self.copies.complete.contains(&(shard, since)),
             false => self.watch.has_copied(*node, shard, since),
         };
-        // The last report of a node that is down does not count.
+        // Ignore the last report of a node that is down.
         let complete = placement.completing(shard).iter().all(|node| copied(node) && !self.is_down(*node));
         match placement.phase(shard) {
             Phase::Settled => None,
             Phase::Copying(_) => {
-                // So many of the old ones have to accept it then.
+                // Enough old replicas must be reachable to accept the cut-over afterwards.
                 let old = placement.old_replicas(shard);
                 let there = old.iter().filter(|node| !self.is_down(**node)).count() >= blocking(old.len());
                 (complete && there).then_some(Change::CutOver { shard, since })
             }
             Phase::CutOver => {
-                // A node that has accepted it answers no more reads as before. Removed nodes are not asked. Once all remaining nodes have accepted it, only
-                // removed nodes that still run could agree on the earlier placement.
+                // A node that has accepted the cut-over serves no reads under the old placement. Removed nodes are not
+                // awaited: once all others have accepted, only removed nodes that still run could serve such a read.
                 let accepted = |node: &NodeId| match *node == self.file.node {
                     true => self.accepted() >= since,
                     false => self.watch.last_beat(*node).is_some_and(|beat| beat.epoch >= since),
@@ -263,7 +264,7 @@ impl Controller {
         }
     }
 
-    /// Moves that can begin, the most urgent first.
+    /// Appends the moves that can start now to `changes`, most urgent first.
     fn begin_moves(&self, state: &State, plan: &Plan, changes: &mut Vec<Change>) {
         let placement = state.placement();
         let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -279,7 +280,7 @@ impl Controller {
                 .flatten()
                 .all(|node| busy.get(&node).is_none_or(|n| *n < MOVES_PER_NODE));
             let is_well = |id: NodeId| state.nodes().get(&id).is_some_and(|node| self.is_well(id, node));
-            // Where a copy only goes, those that stay have to do something first.
+            // A move that only drops a replica needs all remaining replicas to be healthy, since they must catch up.
             let there = match to {
                 Some(to) => is_well(to),
                 None => {
@@ -294,7 +295,7 @@ impl Controller {
         }
     }
 
-    /// Whether a node is there, in the run that is registered, and knows what is agreed on.
+    /// Returns whether a node is up, is caught up with the log, and is running as its registered process.
     fn follows(&self, id: NodeId, node: &Node) -> bool {
         let own = id == self.file.node;
         let here = own || self.watch.last_beat(id).is_some_and(|beat| beat.boot == node.profile.boot);
@@ -307,7 +308,7 @@ impl Controller {
         up && self.member.as_ref().is_some_and(|member| member.is_caught_up(node.member))
     }
 
-    /// The next step towards the voters that should be.
+    /// Proposes the next change to the Raft membership, if any.
     fn next_change(&mut self) {
         let (Some(state), Some(member)) = (&self.state, &self.member) else { return };
         let candidate = |(id, node): (&NodeId, &Node)| Candidate {
@@ -323,7 +324,7 @@ impl Controller {
         let Some(step) = choose_voters(&candidates, member.membership(), member.identity().member) else {
             return;
         };
-        // The removal of another voter may be on its way, and the majority would then need this one.
+        // Demote only when the log is fully applied. A pending removal of another voter could make this one essential.
         let takes_vote = matches!(step.change, raft::Change::AddLearner { member: id, .. } if member.membership().voters.contains(&id));
         if takes_vote && !member.is_settled() {
             return;

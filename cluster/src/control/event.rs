@@ -1,4 +1,4 @@
-//! What goes into a controller and what comes out.
+//! The controller's options, events and effects.
 
 use super::file::{Directory, NodeFile};
 use super::health::Sighting;
@@ -12,28 +12,29 @@ use crate::view::View;
 use model::Shard;
 use std::sync::Arc;
 
-/// How a controller behaves.
+/// Timeouts and policies of a controller.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Without a sign of life for so long, a node is suspect.
+    /// Time without contact after which a node is suspect.
     pub suspect_ms: u64,
-    /// And after so long it is down.
+    /// Time without contact after which a node is down.
     pub down_ms: u64,
-    /// Of a node that was silent for so many ticks it is asked whether it is there.
+    /// Interval between pings to a silent peer, in ticks.
     pub ask_after_ticks: u64,
-    /// After so many it is shown as suspect. People and reads learn of it so early; what is decided about a node follows from the times above.
+    /// Ticks of silence after which the view shows a peer as suspect. This warns users and reads early. The leader's
+    /// decisions use `suspect_ms` and `down_ms` instead.
     pub silent_ticks: u64,
-    /// When a node that does not answer is lost, so that its copies are made elsewhere.
+    /// Policy for declaring an unreachable node lost, so that its replicas are rebuilt elsewhere.
     pub loss: super::loss::Policy,
-    /// Between two heartbeats of a node.
+    /// Interval between a node's heartbeats to the leader.
     pub heartbeat_ms: u64,
-    /// Between two tries to join, or to register or propose where there was no leader.
+    /// Delay before retrying a join, a registration or a proposal.
     pub retry_ms: u64,
-    /// What a call to another node may take.
+    /// Timeout for a call to another node.
     pub call_timeout_ms: u64,
-    /// After which a proposal of this node fails.
+    /// Timeout for a proposal from this node.
     pub propose_timeout_ms: u64,
-    /// Of the Raft member. A tick is an [`Event::Tick`]. The seed is set by the controller, from the boot id.
+    /// Options of the Raft member, whose tick is [`Event::Tick`]. The controller derives the seed from the boot id.
     pub raft: crate::raft::Options,
 }
 
@@ -43,7 +44,7 @@ impl Default for Options {
             suspect_ms: 3_000,
             down_ms: 10_000,
             ask_after_ticks: 4,
-            // As long as it takes until followers miss a leader.
+            // About as long as followers take to detect a failed leader.
             silent_ticks: 15,
             loss: super::loss::Policy { grace_ms: 900_000, dead_percent_max: 40 },
             heartbeat_ms: 1_000,
@@ -55,170 +56,156 @@ impl Default for Options {
     }
 }
 
-/// What happened.
+/// An input to the controller.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// 100 ms have gone by.
+    /// Sent every 100 ms.
     Tick,
-    /// A Raft message, see [`Effect::Send`].
+    /// A Raft message from a peer's [`Effect::Send`].
     Message {
-        /// The sender.
         from: NodeId,
-        /// As it was sent.
         bytes: Vec<u8>,
     },
-    /// The batch with this sequence, and all before, are on disk.
+    /// All batches up to and including this sequence number are durable.
     Persisted(u64),
-    /// Another node calls. Answered by [`Effect::Respond`] with the same number, now or later, or never.
+    /// A call from another node. An [`Effect::Respond`] with the same id may follow immediately, later or never.
     Request {
-        /// The caller. `None` if it has only the token, as a joining node does.
+        /// The caller, or `None` if it presented only the join token.
         from: Option<NodeId>,
-        /// Chosen by the node.
+        /// Request id, chosen by the receiving node.
         id: u64,
-        /// As in [`Effect::Call`].
+        /// The body of the caller's [`Effect::Call`].
         body: Vec<u8>,
     },
-    /// An answer to a call.
+    /// The response to an [`Effect::Call`].
     Reply {
-        /// The call's number.
         id: u64,
-        /// As in [`Effect::Respond`].
+        /// The body of the peer's [`Effect::Respond`].
         body: Vec<u8>,
     },
-    /// A call came to nothing.
+    /// An [`Effect::Call`] failed or timed out.
     Failed {
-        /// The call's number.
         id: u64,
-        /// Why, for people.
+        /// Human-readable error message.
         why: String,
     },
-    /// A peer refused this node for good: it knows of a later start of it, or that it was removed.
+    /// A peer rejected this node permanently, because it knows of a later start or of the node's removal.
     Unwelcome(Stop),
-    /// A caller on this node wants a change. Answered by [`Effect::Done`].
+    /// A local caller proposes a command. Completes with [`Effect::Done`].
     Local {
-        /// Chosen by the node.
+        /// Chosen by the caller.
         token: u64,
-        /// What.
         command: Command,
     },
-    /// A caller wants this node, which waits for a cluster to join, to make one instead. Answered by [`Effect::Done`].
+    /// A caller asks this node to create a cluster instead of waiting to join one. Completes with [`Effect::Done`].
     Create {
-        /// Chosen by the node, not in use otherwise.
+        /// Chosen by the caller. Must be unique among pending tokens.
         token: u64,
-        /// 128 random bits: the cluster, if it is made.
+        /// Random id for the new cluster.
         cluster: u128,
     },
-    /// A caller on this node wants to read what was agreed on before now. Answered by [`Effect::Done`]; the view is up to date then.
+    /// A local caller requests a linearizable read. Completes with [`Effect::Done`] once the view is up to date.
     Read {
-        /// Chosen by the node, not in use for a [`Event::Local`].
+        /// Chosen by the caller. Must differ from the tokens of pending [`Event::Local`]s.
         token: u64,
     },
-    /// How this node is; the last one is told to the leader.
+    /// This node's latest status, to be included in heartbeats.
     Report(NodeReport),
-    /// The copies of shards that move here which are complete: [`crate::repair::Copied`]. Told to the leader.
+    /// The shard copies that this node has completed ([`crate::repair::Copied`]), to be included in heartbeats.
     Copied(Vec<(Shard, u64)>),
-    /// How far each copy is that this node makes: [`crate::bootstrap::Bootstrap::copies`]. Told to the leader, for people.
+    /// Progress of this node's shard copies ([`crate::bootstrap::Bootstrap::copies`]), sent to the leader for display.
     Copying(Vec<CopyProgress>),
-    /// This node is about to stop. Another node shall lead, and other nodes shall be asked first.
+    /// This node is shutting down. It should transfer leadership, and peers should prefer other replicas.
     Leave,
-    /// A peer answered, or sent something, just now.
+    /// A response or message has just arrived from a peer.
     Seen(NodeId),
-    /// The connection to a peer broke or could not be made.
+    /// The connection to a peer broke or could not be established.
     Lost(NodeId),
-    /// A peer said that it was started more often than is agreed on.
+    /// A peer reported a higher start count than the registered one.
     Started {
-        /// The peer.
         node: NodeId,
-        /// How often.
         starts: u64,
-        /// The process.
+        /// The peer's boot id.
         boot: u128,
     },
 }
 
-/// The node to call.
+/// The recipient of a call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// A node of the view.
+    /// A node in the view.
     Node(NodeId),
     /// Any node that listens at `host:port`. The call does not identify the caller as a member.
     Address(String),
 }
 
-/// What the node has to do, in order.
+/// An action that the node must perform. Effects must be performed in order.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Write this to the Raft log, one batch after the other, and say so with [`Event::Persisted`].
+    /// Write the batch to the Raft log, after all earlier batches, then send [`Event::Persisted`].
     Persist(Batch),
-    /// Send this Raft message; it may get lost, but must not be held up by others for long.
+    /// Send a Raft message. It may be lost, but must not be delayed for long by other traffic.
     Send {
-        /// A node of the view.
+        /// A node in the view.
         to: NodeId,
-        /// For its [`Event::Message`].
+        /// Payload for the peer's [`Event::Message`].
         bytes: Vec<u8>,
     },
-    /// Ask another node. Ends with [`Event::Reply`] or [`Event::Failed`].
+    /// Send a request to another node. Completes with an [`Event::Reply`] or [`Event::Failed`] that has the same id.
     Call {
-        /// The node to ask.
         to: Target,
-        /// The call's number, for the answer.
         id: u64,
-        /// For its [`Event::Request`].
+        /// Payload for the peer's [`Event::Request`].
         body: Vec<u8>,
-        /// After which it failed.
         timeout_ms: u64,
     },
-    /// The answer to an [`Event::Request`].
+    /// Respond to the [`Event::Request`] with the same id.
     Respond {
-        /// The request's number.
         id: u64,
-        /// For its [`Event::Reply`].
+        /// Payload for the caller's [`Event::Reply`].
         body: Vec<u8>,
     },
-    /// This node belongs to this cluster from now on: the data directory gets this identity, durably, before any later effect.
+    /// The node has joined a cluster. Write this identity to the data directory durably, before any later effect.
     Joined(Directory),
-    /// Write this to the data directory ([`NodeFile::write`]), durably, before any later effect.
+    /// Write the node file durably ([`NodeFile::write`]), before any later effect.
     Remember(NodeFile),
-    /// The cluster looks like this from now on.
+    /// Install a new view of the cluster.
     View(Arc<View>),
-    /// Why no node is declared lost although one has been away for too long; none, if none is. Told when it changes.
+    /// The reason for not declaring an overdue node lost has changed. `None` if there is no longer such a node.
     Held(Option<super::loss::Brake>),
-    /// How the nodes are, as the leader or this node sees it. For people.
+    /// The health of all nodes, for display.
     Health(Arc<Vec<(NodeId, Sighting)>>),
-    /// How far everything is, as the leader sees it. For people.
+    /// The leader's progress estimates, for display.
     Outlook(Arc<Outlook>),
-    /// What came of an [`Event::Local`], [`Event::Create`] or [`Event::Read`].
+    /// The result of an [`Event::Local`], [`Event::Create`] or [`Event::Read`].
     Done {
-        /// Its token.
         token: u64,
-        /// What.
         result: Result<Outcome, ControlError>,
     },
-    /// What a start that takes long is waiting for, in words. Said once for each.
+    /// A message that explains why startup is waiting. Consecutive duplicates are suppressed.
     Progress(String),
-    /// A peer sent what was not taken; nothing has changed. For the log, and to be counted.
+    /// A peer's message was rejected and had no effect. For logging and metrics.
     Refused {
-        /// The peer, if it named itself.
+        /// The peer, if it identified itself.
         from: Option<NodeId>,
-        /// Why.
         why: String,
     },
-    /// This node must stop. Why, with the way out. Nothing comes after it.
+    /// The node must stop. This is the last effect.
     Fatal(Stop),
 }
 
-/// Why a change was not made.
+/// The error from a proposal or read on the control plane.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// It makes no sense.
+    /// The command was rejected.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No leader took it in time. It may or may not be made yet.
+    /// No leader confirmed the operation in time. A proposal may still commit.
     #[error(
         "no leader of the control plane took the change in time (it may still be made): {0}; try again when a majority of the voters is up"
     )]
     NoLeader(String),
-    /// No leader can be, since too few voters answer.
+    /// Too few voters are reachable to elect a leader.
     #[error(
         "nothing can be changed: {} of the {voters} nodes that vote in the control plane do not answer ({}), and a majority lacks {need}. \
          Start as many again with their data directories, and everything goes on. If they are lost for ever, so is what only they had \
@@ -226,14 +213,14 @@ pub enum ControlError {
         away.len(), away.join(", ")
     )]
     NoMajority {
-        /// Addresses of the voters that do not answer.
+        /// Addresses of the unreachable voters.
         away: Vec<String>,
-        /// All voters.
+        /// Total number of voters.
         voters: usize,
-        /// So many of those away are needed.
+        /// Number of unreachable voters that must return to form a majority.
         need: usize,
     },
-    /// Too much waits already. A condition that passes.
+    /// Too many operations are pending. Retryable.
     #[error("the control plane is busy; try again")]
     Busy,
 }
@@ -258,38 +245,38 @@ impl From<ControlError> for Stop {
     }
 }
 
-/// A copy on its way, as the leader knows of it.
+/// The progress of a shard copy, as last reported to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyStatus {
-    /// The node that makes the copy.
+    /// The destination node.
     pub node: NodeId,
-    /// Bytes of blocks that have come.
+    /// Bytes of blocks received so far.
     pub bytes_done: u64,
-    /// Bytes of blocks that there are to be; `None` until that node knows.
+    /// Total bytes of blocks to receive, or `None` until the destination knows.
     pub bytes_total: Option<u64>,
 }
 
-/// How a node is. A few numbers, for the leader and for people.
+/// A node's resource usage and status, for the leader and for display.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Bytes free on its disk; 0 while it takes no writes, whatever is free.
+    /// Free disk space in bytes. Reported as 0 while the node is read-only.
     pub disk_free: u64,
-    /// Bytes of its disk.
+    /// Disk size in bytes.
     pub disk_total: u64,
-    /// Active series.
+    /// Number of active series.
     pub series: u64,
-    /// Busy share of its CPUs, in thousandths.
+    /// CPU utilization, in thousandths.
     pub load_permille: u32,
-    /// Damaged places that are not mended.
+    /// Number of damaged data ranges that have not been repaired.
     pub damage: u32,
-    /// Bytes of its data on disk: blocks and log.
+    /// Size of the blocks and the log on disk.
     pub data_bytes: u64,
-    /// Whether its engine has, or ever had, any sample.
+    /// Whether the storage engine has ever held a sample.
     pub has_data: bool,
 }
 
 impl NodeReport {
-    /// Whether the node takes no writes. Nodes of every version can say it: there is nothing left on its disk for them.
+    /// Returns whether the node rejects writes. This is encoded as zero free space, which all versions can report.
     pub fn is_read_only(&self) -> bool {
         self.disk_total > 0 && self.disk_free == 0
     }

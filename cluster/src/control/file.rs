@@ -1,21 +1,21 @@
-//! `<data directory>/cluster/node`: what a node remembers of its part in a cluster, outside the Raft log.
+//! The node file, `<data directory>/cluster/node`: the membership state that a node stores outside the Raft log.
 //!
 //! ```text
 //!     sarsen cluster node
 //!     format = 2
 //!     phase = member                  creating | adopting | joining | member
-//!     cluster = 0123456789abcdef0123456789abcdef      0 until it has found one to join
+//!     cluster = 0123456789abcdef0123456789abcdef      0 until a cluster to join is found
 //!     node = …            disk = …            as in the directory's identity file
-//!     member = 3                      number as a Raft member, 0 unless it is one
-//!     incarnation = 0123456789abcdef  of its Raft log
-//!     starts = 17                     raised before anything is said to others
-//!     epoch = 42                      of the newest placement that the node has worked under
+//!     member = 3                      Raft member id, 0 unless phase = member
+//!     incarnation = 0123456789abcdef  id of the Raft log
+//!     starts = 17                     incremented before contacting any peer
+//!     epoch = 42                      highest placement epoch that the node has used
 //!     crc32 = 89abcdef
 //! ```
 //!
-//! It is written before a cluster is made or joined, so that an interrupted node keeps its identity. It says `member` only after the Raft log holds a
-//! state, so that a log that is missing then was lost. The epoch is raised before the node does anything under a placement: after a crash it works
-//! under none that is older.
+//! The file is written before creating or joining a cluster, so that an interrupted node keeps its identity. The phase
+//! becomes `member` only after the Raft log holds a state, so a missing log in that phase means that it was lost. The
+//! epoch is written before the node uses a placement, so that it never returns to an older one after a crash.
 
 use crate::placement::NodeId;
 use crate::raft;
@@ -25,37 +25,35 @@ use std::path::{Path, PathBuf};
 
 const FORMAT: u32 = 2;
 const TITLE: &str = "sarsen cluster node";
-/// No file is longer; a longer one is damaged.
+/// Maximum file size in bytes. A longer file is corrupt.
 const BYTES_MAX: u64 = 4096;
 
-/// The folder of the Raft log, for [`raft::Store::open`].
+/// Returns the directory of the Raft log, for [`raft::Store::open`].
 pub fn raft_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("cluster").join("raft")
 }
 
-/// Whose a data directory is, as its identity file says.
+/// The contents of a data directory's identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// The cluster.
     pub cluster: u128,
-    /// The node.
     pub node: NodeId,
-    /// The disk: a directory that was wiped gets another one.
+    /// Id of the data directory. A wiped directory gets a new id.
     pub disk: u128,
     /// Number of shards.
     pub shards: u32,
 }
 
-/// How far a node has come.
+/// A node's progress towards cluster membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It makes a new cluster.
+    /// The node is creating a new cluster.
     Creating,
-    /// It makes a cluster of a directory that was a single node's and may have data.
+    /// The node is creating a cluster from a single node's directory, which may hold data.
     Adopting,
-    /// It joins.
+    /// The node is searching for or joining a cluster.
     Joining,
-    /// Its Raft log holds a state.
+    /// The node's Raft log holds a state.
     Member,
 }
 
@@ -66,43 +64,38 @@ const PHASES: [(Phase, &str); 4] = [
     (Phase::Member, "member"),
 ];
 
-/// What the file says.
+/// The contents of the node file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeFile {
-    /// How far it has come.
     pub phase: Phase,
-    /// The cluster; 0 while it looks for one to join. It names itself to none before it remembers this.
+    /// Cluster id, or 0 while searching for a cluster. Persisted before the node identifies itself to that cluster.
     pub cluster: u128,
-    /// The node.
     pub node: NodeId,
-    /// The directory.
+    /// Id of the data directory.
     pub disk: u128,
-    /// Its number as a Raft member; 0 unless it is one.
+    /// Raft member id, or 0 unless the phase is `Member`.
     pub member: u64,
-    /// Of its Raft log, never zero.
+    /// Id of the Raft log. Never zero.
     pub incarnation: u64,
-    /// How often it was started.
+    /// Number of times the node has started.
     pub starts: u64,
-    /// Of the newest placement that it has worked under.
+    /// Highest placement epoch that the node has used.
     pub epoch: u64,
 }
 
-/// The file cannot be used.
+/// An error from reading or writing the node file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk.
     #[error(transparent)]
     Disk(#[from] disk::Error),
-    /// It does not say what it should.
+    /// The file is corrupt or has an unsupported format.
     #[error(
         "{} is damaged or was written by a newer version ({what}); put it back from a backup of this very start, or remove this node from \
          the cluster and let it join again with an empty data directory",
         path.display()
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
         what: String,
     },
 }
@@ -117,17 +110,16 @@ impl From<Error> for Stop {
 }
 
 impl NodeFile {
-    /// The member that it speaks of.
     pub fn identity(&self) -> raft::Identity {
         raft::Identity { cluster: self.cluster, member: self.member, incarnation: self.incarnation }
     }
 
-    /// Whether the node joins and has not found a cluster yet. No cluster knows it, so it may make one.
+    /// Returns whether the node is still searching for a cluster. No cluster knows it yet, so it may create one.
     pub fn waits(&self) -> bool {
         self.phase == Phase::Joining && self.cluster == 0
     }
 
-    /// The file's text.
+    /// Returns the text of the file.
     pub fn render(&self) -> String {
         let NodeFile { phase, cluster, node, disk, member, incarnation, starts, epoch } = self;
         let phase = PHASES.iter().find(|(p, _)| p == phase).map_or("", |(_, name)| name);
@@ -139,10 +131,10 @@ impl NodeFile {
         format!("{body}crc32 = {:08x}\n", crc32fast::hash(body.as_bytes()))
     }
 
-    /// Reads what [`NodeFile::render`] wrote, and nothing else.
+    /// Parses the output of [`NodeFile::render`].
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the problem for any other input.
     pub fn parse(text: &str) -> Result<NodeFile, String> {
         let damaged = || "its checksum or its form is wrong".to_owned();
         let at = text.rfind("crc32 = ").ok_or_else(damaged)?;
@@ -177,10 +169,10 @@ impl NodeFile {
         Ok(file)
     }
 
-    /// Reads the file of a data directory, if it has one.
+    /// Reads the node file of a data directory, or returns `None` if there is none.
     ///
     /// # Errors
-    /// When it cannot be read, or says something else.
+    /// Fails if the file is unreadable or invalid.
     pub fn read(vfs: &dyn Vfs, data_dir: &Path) -> Result<Option<NodeFile>, Error> {
         let path = data_dir.join("cluster").join("node");
         let file = match vfs.open(&path, OpenMode::Read) {
@@ -194,10 +186,10 @@ impl NodeFile {
         NodeFile::parse(&text).map(Some).map_err(|what| Error::Damaged { path, what })
     }
 
-    /// Replaces the file of a data directory. Durable when this returns; a crash leaves the old one or the new one.
+    /// Replaces the node file of a data directory atomically and durably.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Fails on an I/O error.
     pub fn write(&self, vfs: &dyn Vfs, data_dir: &Path) -> Result<(), Error> {
         let dir = data_dir.join("cluster");
         vfs.create_dir_all(&dir)?;

@@ -1,4 +1,4 @@
-//! Which nodes seem to be alive: what the leader hears, what a node sees itself, and what follows from both.
+//! The failure detector, which combines heartbeats to the leader with each node's own observations.
 
 use super::event::{NodeReport, Options};
 use crate::bootstrap::CopyProgress;
@@ -8,94 +8,90 @@ use crate::view::Health;
 use model::Shard;
 use std::collections::BTreeMap;
 
-/// What a node tells the leader each second.
+/// The heartbeat that a node sends to the leader every second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beat {
-    /// Which start of its directory this is.
+    /// Start count of the node's data directory.
     pub starts: u64,
-    /// The process.
+    /// Random id of the process.
     pub boot: u128,
-    /// How far it has applied what is agreed on.
+    /// Last applied log index.
     pub applied: u64,
-    /// Of its view: it has accepted this placement, and never goes back behind it.
+    /// The placement epoch that the node has accepted. It never returns to an earlier one.
     pub epoch: u64,
-    /// It is about to stop, and others should be asked first.
+    /// Whether the node is shutting down, so that peers should prefer other replicas.
     pub leaving: bool,
-    /// How it is.
     pub report: NodeReport,
 }
 
-/// What else a node tells the leader each second.
+/// Extra heartbeat data for the leader only. Unlike [`Beat`], it is not passed on to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tidings {
-    /// The copies that it makes.
     pub copies: Copies,
-    /// Nodes that it has heard of lately.
+    /// Peers that the node has heard from recently.
     pub sees: Vec<NodeId>,
 }
 
-/// What is known of a node.
+/// A node's entry in the health table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sighting {
-    /// How it seems to be.
     pub health: Health,
-    /// How long ago it was heard of.
+    /// Time since the node's last heartbeat.
     pub age_ms: u64,
-    /// What it said then.
+    /// The node's last heartbeat.
     pub beat: Beat,
-    /// Whether other nodes hear it.
     pub heard: Heard,
 }
 
-/// How many of the other nodes that the leader hears, and the leader, have heard of a node lately.
+/// The number of peers that have recently heard from a node. Only the leader and nodes that are up count as peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// So many have.
+    /// Number of peers that have heard from the node.
     pub by: u32,
-    /// So many could.
+    /// Total number of peers.
     pub of: u32,
 }
 
-/// What a node tells the leader of the copies that it makes.
+/// The status of the shard copies that a node is receiving.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copies {
-    /// Those that are complete, with the epoch at which their shards last changed.
+    /// Completed copies, each with the epoch of the shard's last change.
     pub complete: Vec<(Shard, u64)>,
-    /// How far each is: of [`COPIES_MAX`] at most.
+    /// Progress of each copy. At most [`COPIES_MAX`] entries are sent.
     pub progress: Vec<CopyProgress>,
 }
 
-/// Copies whose progress one node tells.
+/// Maximum number of copy progress entries in a heartbeat.
 pub const COPIES_MAX: usize = 1024;
 
-/// What this node knows of the liveness of all nodes.
+/// This node's liveness information about all nodes.
 #[derive(Default)]
 pub(super) struct Watch {
     nodes: BTreeMap<NodeId, Liveness>,
-    /// Since when this node leads.
+    /// Time at which this node last became leader.
     since_ms: u64,
-    /// Ticks are this process's own: while it does not run, no peer counts as silent.
+    /// Ticks of this process. Counting silence in ticks avoids suspecting peers while this process is paused.
     ticks: u64,
 }
 
-/// The signs of life of one node.
+/// Liveness information about one node.
 #[derive(Default)]
 struct Liveness {
-    /// Its last heartbeat to this node as the leader, and when that came.
+    /// Arrival time and content of the last heartbeat that this node received as leader.
     beat: Option<(u64, Beat)>,
-    /// What came with that heartbeat.
+    /// Extra data of the last heartbeat.
     tidings: Tidings,
-    /// How many nodes hear it, at the last count.
+    /// Result of the last [`Watch::count`].
     heard: Heard,
-    /// What the leader last told of it.
+    /// The node's entry in the leader's latest health table.
     told: Option<Sighting>,
-    /// When this node last saw it, and whether the connection was lost since.
+    /// Time of the last direct contact, and whether the connection has been lost since.
     seen: Option<(u64, bool)>,
-    /// The tick at which its last message came.
+    /// Tick of the last direct contact.
     heard_at: Option<u64>,
 }
 
-/// A node of which nothing is known.
+/// The default for a node with no information.
 static NO_SIGNS: Liveness = Liveness {
     beat: None,
     tidings: Tidings { copies: Copies { complete: Vec::new(), progress: Vec::new() }, sees: Vec::new() },
@@ -114,7 +110,7 @@ impl Watch {
         self.nodes.entry(node).or_default()
     }
 
-    /// This node leads from now on: every peer has the full time to be heard of.
+    /// Resets the heartbeat state on becoming leader, so that every peer gets the full timeout.
     pub fn lead(&mut self, now_ms: u64) {
         self.since_ms = now_ms;
         for signs in self.nodes.values_mut() {
@@ -132,23 +128,23 @@ impl Watch {
         self.of(node).beat.as_ref().map(|(_, beat)| beat)
     }
 
-    /// Whether a node has reported its copy of a shard as complete, for the move or step that began at epoch `since`.
+    /// Returns whether a node has reported its copy of a shard as complete, for the phase that began at epoch `since`.
     pub fn has_copied(&self, node: NodeId, shard: Shard, since: u64) -> bool {
         self.of(node).tidings.copies.complete.contains(&(shard, since))
     }
 
-    /// The progress that a node has reported for its copy of a shard.
+    /// Returns the progress that a node has reported for its copy of a shard.
     pub fn copy_of(&self, node: NodeId, shard: Shard) -> Option<CopyProgress> {
         self.of(node).tidings.copies.progress.iter().find(|copy| copy.shard == shard).copied()
     }
 
-    /// The peers that this node has heard of lately.
+    /// Returns the peers that this node has heard from recently.
     pub fn sees(&self, now_ms: u64, options: &Options) -> Vec<NodeId> {
         let lately = |(at, lost): (u64, bool)| !lost && now_ms.saturating_sub(at) < options.down_ms;
         self.nodes.iter().filter(|(_, signs)| signs.seen.is_some_and(lately)).map(|(node, _)| *node).collect()
     }
 
-    /// A node that the leader hears, and that has heard of `node` lately.
+    /// Returns a peer that is up by its heartbeats and has recently heard from `node`, if any.
     pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
         let sees = |signs: &Liveness| {
             signs.tidings.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
@@ -171,7 +167,7 @@ impl Watch {
         self.ticks += 1;
     }
 
-    /// Whether to probe a silent node at this tick.
+    /// Returns whether a silent node should be pinged on this tick.
     pub fn is_to_be_asked(&self, node: NodeId, options: &Options) -> bool {
         let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
         silence > 0 && silence.is_multiple_of(options.ask_after_ticks)
@@ -181,12 +177,12 @@ impl Watch {
         self.of_mut(node).seen.get_or_insert((now_ms, true)).1 = true;
     }
 
-    /// Forgets nodes that are not there any more.
+    /// Drops the information about nodes for which `there` returns false.
     pub fn retain(&mut self, there: impl Fn(NodeId) -> bool) {
         self.nodes.retain(|node, _| there(*node));
     }
 
-    /// What the leader knows of a node.
+    /// Builds a node's entry for the leader's health table.
     pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> Sighting {
         let signs = self.of(node);
         Sighting {
@@ -197,23 +193,23 @@ impl Watch {
         }
     }
 
-    /// The age of a node's last heartbeat, or of this node's leadership if none came since.
+    /// Returns the age of a node's last heartbeat, or of this node's leadership if none has arrived since.
     fn age_ms(&self, now_ms: u64, signs: &Liveness) -> u64 {
         now_ms.saturating_sub(signs.beat.map_or(0, |(at, _)| at).max(self.since_ms))
     }
 
-    /// A node's health by its heartbeats alone.
+    /// Returns a node's health based only on its heartbeats.
     fn by_beat(&self, now_ms: u64, signs: &Liveness, options: &Options) -> Health {
         let is_leaving = signs.beat.is_some_and(|(_, beat)| beat.leaving);
         by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
     }
 
-    /// How many nodes hear a node, at the last count.
+    /// Returns the result of the last [`Watch::count`] for a node.
     pub fn heard_of(&self, node: NodeId) -> Heard {
         self.of(node).heard
     }
 
-    /// Recounts how many nodes hear each node. This looks at every pair, so it runs once for all callers.
+    /// Recounts the peers that hear from each node. The result is cached, because this examines every pair of nodes.
     pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId], options: &Options) {
         let own = self.sees(now_ms, options);
         let is_up =
@@ -231,12 +227,13 @@ impl Watch {
         }
     }
 
-    /// What the leader last told of a node.
+    /// Returns a node's entry in the leader's latest health table.
     pub fn told_of(&self, node: NodeId) -> Option<&Sighting> {
         self.of(node).told.as_ref()
     }
 
-    /// How a node is shown, and what it last said of itself. The health is that of [`Watch::health`], but suspect as soon as the node is silent.
+    /// Returns a node's health for the view, and its last report. Unlike [`Watch::health`], this shows a node as
+    /// suspect after only `silent_ticks`.
     pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
         let signs = self.of(node);
         let is_silent = signs.heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks);
@@ -247,14 +244,14 @@ impl Watch {
         (shown, signs.said(leads).map(|beat| beat.report).unwrap_or_default())
     }
 
-    /// How a node seems to be. What this node sees itself counts more than what it is told: between these two nodes, it is true.
+    /// Returns a node's health. Direct observation overrides the leader's table, because it reflects this node's link.
     pub fn health(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
         self.judge(now_ms, self.of(node), leads, options)
     }
 
     fn judge(&self, now_ms: u64, signs: &Liveness, leads: bool, options: &Options) -> Health {
         match signs.seen.map(|(at, lost)| (now_ms.saturating_sub(at), lost)) {
-            // A connection does not show that its node stops soon.
+            // A working connection does not reveal that the peer is shutting down, so check its heartbeat.
             Some((age, false)) if age < options.suspect_ms => match signs.said(leads) {
                 Some(beat) if beat.leaving => Health::Suspect,
                 _ => Health::Up,
@@ -268,7 +265,7 @@ impl Watch {
 }
 
 impl Liveness {
-    /// Its last heartbeat: the leader receives it, and the other nodes are told.
+    /// Returns the node's last heartbeat, received directly on the leader or from the health table on a follower.
     fn said(&self, leads: bool) -> Option<&Beat> {
         if leads {
             self.beat.as_ref().map(|(_, beat)| beat)
@@ -297,7 +294,7 @@ mod tests {
         let mut watch = Watch::default();
         watch.lead(0);
         let sees = |sees: &[NodeId]| Tidings { sees: sees.to_vec(), ..Tidings::default() };
-        // Node 4 was heard of by every node, a while ago.
+        // Node 4's heartbeat is stale, so its list of peers does not count.
         watch.beat(1_000, four, Beat::default(), sees(&[one, two, three]));
         watch.beat(20_000, two, Beat::default(), sees(&[one, three, four]));
         watch.beat(20_000, three, Beat::default(), sees(&[one, two, three]));

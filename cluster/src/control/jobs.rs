@@ -1,7 +1,7 @@
-//! What the leader does for jobs: it sees what is left of each, holds back the moves of those that are paused, and ends those that are done.
+//! The leader's supervision of jobs: it measures progress, withholds the moves of paused jobs and ends finished jobs.
 //!
-//! All of it follows from the state and from what nodes report, so that another leader goes on as if nothing had happened; only the pace is
-//! measured anew.
+//! Everything derives from the replicated state and from heartbeats, so a new leader continues seamlessly. Only the
+//! rates have to be measured again.
 
 use super::controller::Controller;
 use crate::jobs::{self, Filling, Job, Kind, Outlook, Pace, Progress, Stage, Step};
@@ -12,34 +12,34 @@ use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Of a copy, what is left when all its files are there.
+/// Fraction of a copy's work that is assumed to remain, for the repair passes, after all its files have arrived.
 const COMPARED: f64 = 0.05;
 
-/// The way to where every copy should be.
+/// A cached plan from the current placement to the target.
 pub(super) struct Ahead {
-    /// As it was after this place in the order, with these nodes away.
+    /// Cache key: the applied index and the nodes that were down.
     at: (u64, BTreeSet<NodeId>),
     pub plan: Plan,
-    /// Why no shard can have all its copies.
+    /// Message for the user if there are too few nodes for the replication factor.
     shortfall: Option<String>,
 }
 
-/// What it remembers.
+/// In-memory state for tracking progress.
 #[derive(Default)]
 pub(super) struct Watching {
     pub ahead: Option<Arc<Ahead>>,
-    /// Of all copies.
+    /// Overall copy rate.
     pace: Pace,
-    /// Of each job.
+    /// Copy rate of each job.
     paces: BTreeMap<u64, Pace>,
-    /// Of the copies to each node.
+    /// Copy rate of each destination node.
     fillings: BTreeMap<NodeId, Pace>,
-    /// As this node saw it last while it led, or as the leader told.
+    /// The latest outlook, computed by this node as leader or received from the leader.
     pub outlook: Arc<Outlook>,
 }
 
 impl Controller {
-    /// The way to where every copy should be. Computed once for every state.
+    /// Returns the plan towards the target, recomputing it if the state or the set of down nodes has changed.
     pub(super) fn ahead(&mut self) -> Option<Arc<Ahead>> {
         let state = self.state.as_ref()?;
         let at = (state.applied(), self.away());
@@ -53,13 +53,13 @@ impl Controller {
         Some(ahead)
     }
 
-    /// Whether a move must not begin: a job that it belongs to is paused.
+    /// Returns whether a move belongs to a paused job and therefore must not start.
     pub(super) fn is_held_back(&self, step: &Move) -> bool {
         let jobs = self.state.iter().flat_map(|state| state.jobs().values());
         jobs.filter(|job| job.stage == Stage::Paused).any(|job| job.kind.owns(step))
     }
 
-    /// A job that is done, or can never be; or one that starts without a request: what a lost node held is healed.
+    /// Returns a command that starts a heal job for a lost node, or that marks a job as done or failed.
     pub(super) fn next_job_change(&mut self) -> Option<Command> {
         let running = |job: &&Job| job.stage == Stage::Running;
         let state = self.state.as_ref()?;
@@ -78,7 +78,7 @@ impl Controller {
             node.is_some_and(|node| voters.contains(&node.member))
         };
         let step = |(id, job): (&u64, &Job)| {
-            // Once it is gone it cannot agree to lose its vote.
+            // Finish a removal only after the node is demoted. Once gone, it could not help to commit its own demotion.
             let votes = match job.kind {
                 Kind::Remove(node) | Kind::Replace { old: node, .. } => votes(node),
                 _ => false,
@@ -114,13 +114,13 @@ impl Controller {
         })
     }
 
-    /// Looks at how far everything is. Once a second, so that the pace is measured evenly.
+    /// Recomputes the outlook. Called once per heartbeat interval, so that rates are sampled evenly.
     pub(super) fn look_ahead(&mut self) {
         let Some(ahead) = self.ahead() else { return };
         let Some(state) = &self.state else { return };
         let sizes = jobs::sizes(state.placement(), |node| self.data_bytes(node));
         let size = |shard: Shard| sizes.get(usize::from(shard.0)).copied().unwrap_or(0);
-        // What is left of a copy: all of it, or of one under way what has not come yet.
+        // The remaining work of a move: the whole replica, minus any bytes already received.
         let under_way = self.copies();
         let left = |step: &Move| {
             let whole = Left { copies: 1, parts: 1.0, bytes: size(step.shard) };
@@ -128,7 +128,7 @@ impl Controller {
             let Some(copy) = copy else { return whole };
             let bytes = copy.bytes_total.unwrap_or(whole.bytes).max(copy.bytes_done);
             let left = bytes - copy.bytes_done;
-            // The files are not all: copies are compared afterwards.
+            // Repair passes still have to run after the files have arrived.
             let parts = (left as f64 / bytes.max(1) as f64).max(COMPARED);
             Left { bytes: left, parts, ..whole }
         };
@@ -196,7 +196,7 @@ impl Controller {
         }
     }
 
-    /// What keeps moves from going on, in words.
+    /// Returns messages that explain why moves are blocked.
     fn hindrances(&self, state: &State, plan: &Plan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
         let mut to: BTreeMap<NodeId, Vec<Shard>> = BTreeMap::new();
         for step in plan.moves.iter().filter(|step| owns(step)) {
@@ -229,11 +229,11 @@ impl Controller {
     }
 }
 
-/// What is left of copies.
+/// The remaining work of a set of copies.
 #[derive(Clone, Copy, Default)]
 struct Left {
     copies: u64,
-    /// The same with what was fetched of those under way taken off.
+    /// Like `copies`, but a partly fetched copy counts as a fraction.
     parts: f64,
     bytes: u64,
 }
@@ -247,10 +247,10 @@ impl Left {
         }
     }
 
-    /// Done, in thousandths of what it was, or of what it has become.
+    /// Returns the completed fraction in thousandths of `total`, or of the remaining copies if they exceed it.
     fn permille(self, total: u64) -> u32 {
         let total = total.max(self.copies).max(1) as f64;
-        // What is left is not done, however little it is.
+        // Never report 100 % while a copy remains.
         let most = if self.copies == 0 { 1000 } else { 999 };
         ((1.0 - self.parts / total).clamp(0.0, 1.0) * 1000.0).min(f64::from(most)) as u32
     }
@@ -261,7 +261,7 @@ impl Left {
     }
 }
 
-/// What has become of a job, if it is over.
+/// Returns the step that ends a job, if it is done or has failed.
 fn outcome(state: &State, ahead: &Ahead, kind: &Kind) -> Option<Step> {
     let has_share = |node: NodeId| state.nodes().get(&node).is_some_and(|node| node.state.has_share());
     if let Kind::Add(node) = kind
@@ -275,19 +275,19 @@ fn outcome(state: &State, ahead: &Ahead, kind: &Kind) -> Option<Step> {
     let empty = kind.leaving().is_none_or(|node| back || !placement.is_held_by(node));
     let arrived = kind.coming().is_none_or(|node| !arrives(placement, node));
     let left = ahead.plan.moves.iter().any(|step| kind.owns(step));
-    // More copies than there are nodes: those that come later are waited for.
+    // If the replication factor exceeds the number of nodes, the job waits for more nodes.
     let short = matches!(kind, Kind::ReplicationFactor { .. }) && ahead.shortfall.is_some();
     (empty && arrived && !left && !short).then_some(Step::Finish)
 }
 
-/// Whether a copy at a node is not at the end of its move.
+/// Returns whether the node is the destination of an unfinished move.
 fn arrives(placement: &Placement, node: NodeId) -> bool {
     let under_way =
         |state: ReplicaState| matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived);
     placement.shards().iter().flatten().any(|replica| replica.node == node && under_way(replica.state))
 }
 
-/// Why a node that shall be empty is not going to be.
+/// Returns a message if the job cannot finish because there are too few nodes.
 fn stays(state: &State, ahead: &Ahead, kind: &Kind) -> Option<String> {
     if let Kind::ReplicationFactor { .. } = kind {
         return ahead.shortfall.clone();

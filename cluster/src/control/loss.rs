@@ -1,81 +1,80 @@
-//! When a node that does not answer is taken for lost, so that its copies are made elsewhere; and when not.
+//! Decides when an unreachable node is declared lost, so that its replicas are rebuilt elsewhere.
 //!
-//! A node is *lost* when no node has heard of it for the grace period: neither the leader, which gets heartbeats, nor any node that the leader hears.
-//! It comes back by answering. Making the copies of many nodes elsewhere because a switch failed would be worse than waiting, so there are brakes:
+//! A node is *lost* when the leader has had no heartbeat from it for the grace period, and no node in contact with the
+//! leader has heard from it recently. It is restored when it responds again. Rebuilding many nodes because a switch
+//! failed would be worse than waiting, so these safeguards ("brakes") apply:
 //!
-//! * at most a given share of the nodes may seem dead at once;
-//! * one failure domain at a time: those of another wait until the copies of the first have been made;
-//! * nothing is declared while the autopilot is paused, or an external operator holds the lease.
+//! * No node is declared lost if several nodes are down and they exceed a configured share of the cluster.
+//! * One failure domain is healed at a time. Nodes in other domains wait until its replicas have been rebuilt.
+//! * No node is declared lost while the autopilot is paused or an external operator holds the lease.
 //!
-//! Nothing of this touches what is agreed on by itself: it is what the leader proposes.
+//! This module does not change the replicated state. The leader turns its verdicts into proposals.
 
 use crate::placement::{Domain, NodeId, NodeState};
 use std::fmt;
 
-/// How long, and how much at most.
+/// The thresholds for declaring nodes lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// Since when a node answers no more before it is lost.
+    /// Time without a heartbeat after which a node is declared lost.
     pub grace_ms: u64,
-    /// The greatest share of all nodes that may seem dead for any to be declared lost, in percent.
+    /// Maximum percentage of nodes that may be down for any to be declared lost. A single down node is always allowed.
     pub dead_percent_max: u32,
 }
 
-/// A member as the leader sees it.
+/// A cluster member as seen by the leader.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// The node.
     pub id: NodeId,
-    /// Where it stands.
     pub domain: Domain,
-    /// What is agreed on.
+    /// The state committed through Raft.
     pub state: NodeState,
-    /// For how long the leader has not heard of it, if so long that it is down.
+    /// Time since the last heartbeat, if the node is down.
     pub silent_ms: Option<u64>,
-    /// A node that the leader hears has heard of it lately.
+    /// A node in contact with the leader that has recently heard from this node, if any.
     pub seen_by: Option<NodeId>,
-    /// It answers, in the run that is registered, and knows what is agreed on.
+    /// Whether the node is up, is caught up with the log, and is running as its registered process.
     pub follows: bool,
-    /// Copies that it holds have yet to be made elsewhere.
+    /// Whether some of the node's replicas still have to be rebuilt elsewhere.
     pub is_healing: bool,
 }
 
-/// What follows.
+/// The result of [`judge`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing.
+    /// No action is needed.
     Wait,
-    /// It has not been heard of for too long.
+    /// Declare the node lost.
     Lost(NodeId),
-    /// It is there again.
+    /// Mark the lost node as up again.
     Back(NodeId),
-    /// A node would be declared lost, but a brake prevents it.
+    /// A node is past the grace period, but a safeguard prevents declaring it lost.
     Held(Brake),
 }
 
-/// Why no node is declared lost although one is overdue.
+/// A safeguard that prevents declaring an overdue node lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Brake {
-    /// A person has paused the autopilot.
+    /// An admin has paused the autopilot.
     Paused,
-    /// An external operator heals this cluster.
+    /// The named external operator holds the lease and heals the cluster.
     Lease(String),
-    /// Too many seem dead at once: it is more likely that something between the nodes is.
+    /// So many nodes are down that a network failure is the more likely cause.
     TooMany {
-        /// Nodes that seem dead.
+        /// Number of nodes that are down.
         dead: usize,
-        /// Nodes in all.
+        /// Total number of nodes, excluding joining ones.
         nodes: usize,
-        /// As configured.
+        /// The configured limit.
         percent_max: u32,
     },
-    /// Another failure domain is being healed.
+    /// Another failure domain is still being healed.
     Domain(Domain),
-    /// Others still hear it.
+    /// Another node still hears from the overdue node.
     Seen {
-        /// The node that the leader does not hear.
+        /// The overdue node.
         node: NodeId,
-        /// A node that does hear it.
+        /// A node that has heard from it.
         by: NodeId,
     },
 }
@@ -98,7 +97,7 @@ impl fmt::Display for Brake {
     }
 }
 
-/// The node to declare lost, or found again, if any.
+/// Decides whether to declare a node lost or to restore a lost node.
 pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdict {
     if let Some(back) = members.iter().find(|member| member.state == NodeState::Lost && member.follows) {
         return Verdict::Back(back.id);
@@ -107,7 +106,7 @@ pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdi
     let overdue = |member: &&Member| {
         member.state == NodeState::Up && member.silent_ms.is_some_and(|silent| silent >= policy.grace_ms)
     };
-    // The node that has been silent longest comes first, together with its domain.
+    // Start with the node that has been silent longest, so that its domain is healed first.
     let mut late: Vec<&Member> = members.iter().filter(overdue).collect();
     late.sort_by_key(|member| (std::cmp::Reverse(member.silent_ms), member.id));
     if late.is_empty() {
@@ -135,7 +134,7 @@ pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdi
     held
 }
 
-/// Whether two nodes stand in the same of the widest domains. Of a node of which nothing is known nothing is shared.
+/// Returns whether two nodes are in the same top-level domain. A node with an empty domain shares none.
 fn shares_fate(a: &Domain, b: &Domain, same_node: bool) -> bool {
     same_node || a.segments().first().is_some_and(|first| b.segments().first() == Some(first))
 }
@@ -146,7 +145,7 @@ mod tests {
 
     const POLICY: Policy = Policy { grace_ms: 900_000, dead_percent_max: 40 };
 
-    /// Six nodes in three zones, two each; 1 and 2 in a, 3 and 4 in b, 5 and 6 in c.
+    /// Returns six nodes in three zones: 1 and 2 in a, 3 and 4 in b, 5 and 6 in c.
     fn six() -> Vec<Member> {
         let member = |id: u128| Member {
             id: NodeId(id),
@@ -204,7 +203,7 @@ mod tests {
         assert_eq!(judge(&all, &POLICY, None), Verdict::Lost(NodeId(3)));
         lost(&mut all, 3);
         assert_eq!(judge(&all, &POLICY, None), Verdict::Lost(NodeId(4)), "the other one of the zone");
-        // A third one has been silent for a moment only, and that is enough to wait.
+        // A third node that has been down only briefly is enough to trigger the safeguard.
         silent(&mut all, 5, 11_000);
         let brake = Brake::TooMany { dead: 3, nodes: 6, percent_max: 40 };
         assert_eq!(judge(&all, &POLICY, None), Verdict::Held(brake));

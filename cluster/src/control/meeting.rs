@@ -1,4 +1,4 @@
-//! How a node learns of the nodes that joined while it was away. It ignores their Raft messages until its state has them.
+//! Lets a node learn about peers that joined while it was away. It ignores their Raft messages until it knows them.
 
 use super::controller::Controller;
 use super::event::Target;
@@ -6,20 +6,20 @@ use super::message::Call;
 use super::proposal::{Owner, Purpose};
 use crate::state::State;
 
-/// Between two tries.
+/// Interval between attempts.
 const MEET_MS: u64 = 5_000;
 
-/// When the next tries are due.
+/// Earliest times of the next attempts to request and to send the state.
 #[derive(Default)]
 pub(super) struct Meeting {
     ask_ms: u64,
-    /// `None` while there is a leader.
+    /// `None` while a leader is known.
     introduce_ms: Option<u64>,
 }
 
 impl Controller {
-    /// Handles a message from an unknown node, which joined while this node was away. The sender may be the leader, and then this node cannot follow
-    /// the log until it knows the sender. The answer to this node's registration also carries the state.
+    /// Handles a Raft message from an unknown node by registering again, because the response carries the current
+    /// state. The sender may be the leader, in which case this node cannot learn about it from the log.
     pub(super) fn meet(&mut self) {
         let asks = self.proposals.values().any(|proposal| proposal.owner == Owner::Register);
         if !asks && self.now_ms >= self.meeting.ask_ms {
@@ -28,7 +28,7 @@ impl Controller {
         }
     }
 
-    /// Takes the state of another node if it is newer. The log then changes it only from that place on.
+    /// Adopts another node's state if it is newer. Log entries up to its applied index are then skipped.
     pub(super) fn learn(&mut self, bytes: &[u8]) {
         let Ok(told) = State::decode(bytes) else { return };
         let is_news = |own: &State| own.cluster() == told.cluster() && own.applied() < told.applied();
@@ -38,7 +38,8 @@ impl Controller {
         }
     }
 
-    /// Sends the state to the voters while there is no leader. A voter that was away cannot ask a leader then, and the election may need its vote.
+    /// Sends the state to the voters while there is no leader. A voter that was away has no leader to ask, and the
+    /// election may need its vote.
     pub(super) fn introduce(&mut self) {
         if self.leader().1.is_some() {
             self.meeting.introduce_ms = None;

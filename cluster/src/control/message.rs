@@ -1,4 +1,4 @@
-//! Calls between controllers, and their answers. `docs/format/control-state.md` draws them.
+//! Requests and responses between controllers. The layout is in `docs/format/control-state.md`.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -13,51 +13,50 @@ use crate::wire::{Malformed, Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// What a node asks another.
+/// A request to another node's controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// The leader shall propose this. To join is to propose oneself.
+    /// Forwards a proposal to the leader. A node joins by proposing its own addition.
     Propose(Request),
-    /// For the leader: how the node is, and what it knows.
+    /// Reports the caller's status to the leader.
     Heartbeat(Beat, Tidings),
-    /// To which cluster does the receiver belong?
+    /// Asks for the receiver's cluster id.
     Whose,
-    /// Which features does the receiver know?
+    /// Asks for the highest feature version that the receiver supports.
     Features,
-    /// The caller knows no leader, and this is its [`crate::state::State`].
+    /// Offers the caller's encoded [`crate::state::State`] while the caller knows no leader.
     Introduce(Vec<u8>),
 }
 
-/// What it is told.
+/// The response to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The proposal was agreed on and this came of it. A node that joins or has started gets the state, too.
+    /// The proposal was committed and applied.
     Taken {
-        /// Everything up to this place was applied by then.
+        /// Log index of the command.
         index: u64,
-        /// What came of it.
         result: Result<Outcome, Refusal>,
-        /// A [`crate::state::State`].
+        /// The encoded [`crate::state::State`], included after a successful join or start registration.
         state: Option<Vec<u8>>,
     },
-    /// Ask the leader.
+    /// The receiver is not the leader. Carries the leader's id and address, if known.
     NotLeader(Option<(NodeId, String)>),
-    /// Ask again.
+    /// The leader cannot take the proposal now. Retryable.
     Busy,
-    /// A heartbeat was heard. Carries the health of every node and the progress of all work.
+    /// Acknowledges a heartbeat. Carries the health of every node and the progress of all work.
     Health(Vec<(NodeId, Sighting)>, Outlook),
-    /// A heartbeat of a process that must stop.
+    /// Rejects a heartbeat. The sending process must stop.
     Stop(Refusal),
-    /// The answering node belongs to this other cluster.
+    /// The receiver belongs to a different cluster, with this id.
     Foreign(u128),
-    /// The answering node belongs to this cluster.
+    /// The receiver's cluster id.
     Cluster(u128),
-    /// The answering node knows the features up to this version.
+    /// The highest feature version that the receiver supports.
     Features(u32),
 }
 
 impl Call {
-    /// The call's bytes. `cluster` is the caller's, 0 if it belongs to none yet.
+    /// Encodes the call. `cluster` is the caller's cluster id, or 0 if it has none yet.
     pub fn encode(&self, cluster: u128) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -91,10 +90,10 @@ impl Call {
         out.0
     }
 
-    /// Reads what [`Call::encode`] wrote.
+    /// Decodes the output of [`Call::encode`] into the caller's cluster id and the call.
     ///
     /// # Errors
-    /// When it is anything else.
+    /// Fails if the input is malformed.
     pub fn decode(bytes: &[u8]) -> Result<(u128, Call), Malformed> {
         let mut reader = Reader::new(bytes, "call of a controller");
         if reader.u8()? != VERSION {
@@ -124,7 +123,6 @@ impl Call {
 }
 
 impl Answer {
-    /// The answer's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -182,10 +180,10 @@ impl Answer {
         out.0
     }
 
-    /// Reads what [`Answer::encode`] wrote.
+    /// Decodes the output of [`Answer::encode`].
     ///
     /// # Errors
-    /// When it is anything else.
+    /// Fails if the input is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Answer, Malformed> {
         let mut reader = Reader::new(bytes, "answer of a controller");
         if reader.u8()? != VERSION {

@@ -1,4 +1,4 @@
-//! The control plane of one node: its part in the agreement, the state that is agreed on, and what follows from both.
+//! The control plane of one node: its Raft member, the replicated state, and the decisions based on them.
 //!
 //! ```text
 //!   Tick, Message, Persisted, Request, Reply,                    Persist, Send, Call, Respond, Joined, Remember,
@@ -9,18 +9,20 @@
 //!   start:  flags + identity + cluster/node + Raft log ── decide ──► Create | Join | Open | refused
 //! ```
 //!
-//! No I/O, no clock, no randomness of its own. Every node has one. A cluster of one works the same way, with no peer to wait for.
+//! The controller uses no I/O, clock or randomness of its own. Every node runs one, even in a single-node cluster.
 //!
-//! * **The leader** takes proposals, chooses the voters, lets nodes that joined take part, gives shares to empty nodes as long as there
-//!   is no data, hears the heartbeats, declares a node lost that is silent for too long ([`loss`]), and has copies moved to where they should be.
-//! * **Every other node** follows, sends what is proposed to it to the leader, and tells the leader each second how it is.
+//! * **The leader** accepts proposals, chooses the voters, activates joining nodes, and replaces the placement while
+//!   there is no data. It also collects heartbeats, declares silent nodes lost ([`loss`]) and drives shard moves.
+//! * **Followers** replicate the log, forward proposals to the leader, and send it a heartbeat every second.
 //!
-//! What must stay true:
+//! Invariants:
 //!
-//! * Without a leader the last [`View`](crate::view::View) stays, and after a start the view comes from the log without asking any peer.
-//! * Epochs of the views of one run never go back.
-//! * A proposal is sent again with its token until it is known what came of it. It is answered here only after this node has applied it.
-//! * A process whose start is not the registered one stops: its directory is used by another one, or is an old copy.
+//! * Without a leader, the last [`View`](crate::view::View) remains in use. After a restart, the view is rebuilt from
+//!   the local log without contacting a peer.
+//! * The epochs of a process's views never decrease.
+//! * A proposal is retried with the same token until its outcome is known or it times out. Success is reported only
+//!   after this node has applied the command.
+//! * A process stops if another start of its node is registered, since its data directory is then a copy or is stale.
 
 mod autopilot;
 mod controller;

@@ -1,4 +1,4 @@
-//! Changes on their way to the leader and back, and the calls that carry them.
+//! Submits proposals to the leader, retries them, and tracks the calls between controllers.
 
 use super::controller::Controller;
 use super::event::*;
@@ -9,39 +9,39 @@ use crate::raft::{Dropped, Member};
 use crate::state::{Command, Fault, Outcome, Refusal, Request};
 use crate::view::Health;
 
-/// Proposals of this node at a time.
+/// Maximum number of pending proposals from this node.
 const PROPOSALS_MAX: usize = 256;
-/// A node that was taken in and hears nothing from a leader asks again after this.
+/// Delay before repeating a join that was accepted but not followed by a snapshot, or was temporarily rejected.
 const JOIN_AGAIN_MS: u64 = 5_000;
-/// Between a hint that names the leader and the request to it.
+/// Delay before following a redirect to the leader.
 const HINT_MS: u64 = 50;
 
-/// What a change is wanted for.
+/// The origin of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// An [`Event::Local`].
+    /// An [`Event::Local`], with its token.
     Local(u64),
-    /// This start has to be registered.
+    /// The registration of this process's start.
     Register,
-    /// This node wants to be taken in.
+    /// This node's request to join.
     Join,
-    /// What the leader does by itself, or what every node may have noticed.
+    /// The autopilot.
     Own,
 }
 
-/// A change that this node wants, until it is known what came of it.
+/// A pending proposal from this node.
 pub(super) struct Proposal {
     pub request: Request,
     pub owner: Owner,
-    /// After which it fails; some never do.
+    /// Time at which the proposal fails, or `None` to retry indefinitely.
     deadline_ms: Option<u64>,
-    /// Not tried before.
+    /// Earliest time of the next attempt.
     pub next_ms: u64,
     way: Way,
-    /// The leader, according to a peer.
+    /// The leader, as reported by a peer. The next attempt goes there.
     hint: Option<Target>,
     tries: usize,
-    /// What came of it, and what must be applied here before that is told.
+    /// The command's log index and result. A success is reported only after this node has applied that index.
     answer: Option<(u64, Result<Outcome, Refusal>)>,
     why: String,
 }
@@ -54,26 +54,26 @@ enum Way {
 }
 
 impl Proposal {
-    /// Whether it waits for its next try.
+    /// Returns whether the proposal is waiting for its next attempt.
     pub fn idle(&self) -> bool {
         self.way == Way::Idle && self.answer.is_none()
     }
 }
 
-/// What a call is for.
+/// The purpose of a pending call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Proposal(u64),
     Heartbeat,
-    /// To see whether a node that was silent answers.
+    /// Checks whether a peer responds.
     Greeting(NodeId),
-    /// To find out whose an address of `--join` is.
+    /// Checks that a `--join` address does not belong to another cluster.
     Probe(String),
-    /// To find a cluster at an address of `--join`.
+    /// Looks for a cluster at a `--join` address.
     Search(String),
 }
 
-/// What waits for the member.
+/// An operation that is pending in the Raft member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     Proposal(u64),
@@ -106,7 +106,7 @@ impl Controller {
         self.propose(command, Owner::Join, None);
     }
 
-    /// The newest proposal is sent there first.
+    /// Directs the next attempt of the proposal just created to `target`.
     pub(super) fn ask_first(&mut self, target: Target) {
         if let Some(proposal) = self.proposals.get_mut(&self.count) {
             proposal.hint = Some(target);
@@ -121,7 +121,7 @@ impl Controller {
 
     pub(super) fn propose(&mut self, command: Command, owner: Owner, deadline_ms: Option<u64>) {
         self.count += 1;
-        // Never used before: the boot id is random, and the count is this process's.
+        // The token is unique, because the boot id is random and the counter only increases.
         let token = self.profile.boot.wrapping_add(u128::from(self.count));
         let proposal = Proposal {
             request: Request { token, command },
@@ -137,14 +137,14 @@ impl Controller {
         self.proposals.insert(self.count, proposal);
     }
 
-    /// Sends what can be sent, and ends what has come to its end.
+    /// Sends the proposals that are due, and completes those that are finished or have timed out.
     pub(super) fn drive_proposals(&mut self) {
         let keys: Vec<u64> = self.proposals.keys().copied().collect();
         for key in keys {
             let Some(proposal) = self.proposals.get(&key) else { continue };
             let applied = self.state.as_ref().map_or(0, |state| state.applied());
             let late = proposal.deadline_ms.is_some_and(|deadline| self.now_ms >= deadline);
-            // A refusal changed nothing that could be waited for.
+            // A rejected command changed nothing, so there is no need to wait until it is applied locally.
             let seen = proposal.answer.as_ref().is_some_and(|(at, result)| applied >= *at || result.is_err());
             if seen || late {
                 self.end(key, seen);
@@ -165,13 +165,13 @@ impl Controller {
         };
         match (proposal.owner, result) {
             (Owner::Local(token), result) => self.out.push(Effect::Done { token, result }),
-            // Only this node's start is at stake in these two, and a node that may not start must stop.
+            // A node that cannot register or join must stop.
             (Owner::Register | Owner::Join, Err(why)) => self.stop(why),
             (Owner::Own | Owner::Register | Owner::Join, _) => {}
         }
     }
 
-    /// Why no leader took something: that there can be none, if so few voters answer.
+    /// Returns `NoMajority` if too few voters are reachable to elect a leader, and `NoLeader` otherwise.
     fn no_leader(&self, why: String) -> ControlError {
         let voters = &self.membership().voters;
         let state = self.state.as_ref();
@@ -195,8 +195,8 @@ impl Controller {
         let Some(proposal) = self.proposals.get_mut(&key) else { return };
         proposal.next_ms = self.now_ms + retry_ms;
         if proposal.owner == Owner::Own && matches!(proposal.request.command, Command::MoveShards { .. }) {
-            // Moves must meet the state that they were computed from. A removal leaves the epoch as it is, and a move behind it would hand a
-            // shard to the removed node. The autopilot computes them anew.
+            // Moves must apply to the exact state they were computed from. A node removal does not change the epoch, so
+            // a move committed after it could assign a shard to that node. Drop the proposal; the autopilot replans.
             proposal.tries += 1;
             if proposal.tries > 1 || !self.member.as_ref().is_some_and(Member::is_settled) {
                 return drop(self.proposals.remove(&key));
@@ -217,7 +217,7 @@ impl Controller {
         }
     }
 
-    /// The node to ask: the hinted leader, the known leader, or each node in turn.
+    /// Chooses the recipient of the next attempt: the hinted leader, the known leader, or each node in turn.
     fn target(&mut self, key: u64) -> Option<Target> {
         let own = self.file.node;
         let leader = self.leader().1.filter(|leader| *leader != own);
@@ -234,7 +234,7 @@ impl Controller {
             all.extend(self.join.iter().cloned().map(Target::Address));
         }
         let hint = proposal.hint.take();
-        // Known leaders first, but not for ever: the known leader may be long gone.
+        // Try the known leader only on every other attempt, because it may be long gone.
         let next = match (hint, leader) {
             (Some(hint), _) => return Some(hint),
             (None, Some(leader)) if proposal.tries.is_multiple_of(2) => return Some(Target::Node(leader)),
@@ -246,7 +246,7 @@ impl Controller {
     pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
         self.count += 1;
         let (id, timeout_ms) = (self.count, self.options.call_timeout_ms);
-        // Longer than the call's own time-out, in case its end is never reported.
+        // A fallback deadline beyond the call's own timeout, in case its completion is never reported.
         self.calls.insert(id, (purpose, self.now_ms + 2 * timeout_ms));
         self.out.push(Effect::Call { to, id, body, timeout_ms });
     }
@@ -320,7 +320,7 @@ impl Controller {
 
     fn refused_as_foreign(&mut self, key: u64, cluster: u128) {
         match self.proposals.get(&key).map(|proposal| proposal.owner) {
-            // A joining node asks only the addresses of --join.
+            // A joining node asks only the --join addresses, so one of them belongs to another cluster.
             Some(Owner::Join) => self.foreign("a node there", cluster),
             _ => self.again(key, self.options.retry_ms, format!("it belongs to cluster {cluster:032x}")),
         }
@@ -338,7 +338,7 @@ impl Controller {
         let known = |id: &NodeId, address: &String| {
             nodes.and_then(|nodes| nodes.get(id)).is_some_and(|node| node.profile.address == *address)
         };
-        // By its address if the node is newer than what is known here, or has moved.
+        // Use the address if the leader is not in the local state or its address has changed.
         let hint = leader.filter(|(id, _)| *id != own).map(|(id, address)| match known(&id, &address) {
             true => Target::Node(id),
             false => Target::Address(address),
@@ -353,7 +353,7 @@ impl Controller {
         match (proposal.owner, result, state) {
             (Owner::Join, Ok(Outcome::Member(number)), Some(state)) => {
                 self.taken_in(number, &state);
-                // Again, unless a leader comes by itself: the leader may have changed meanwhile.
+                // Repeat the request until a snapshot arrives, because the leader may have changed meanwhile.
                 let why = "the leader has not sent the cluster's state yet".to_owned();
                 match self.is_taken_in() {
                     true => drop(self.proposals.remove(&key)),
@@ -361,7 +361,7 @@ impl Controller {
                 }
             }
             (Owner::Join, Err(Refusal { fault: Fault::Limit | Fault::Conflict, text }), _) => {
-                // That passes. The answer is remembered by the token, so that this is a new wish.
+                // The rejection is temporary but is cached under the token, so retry with a new token.
                 self.proposals.remove(&key);
                 self.propose_join();
                 let newest = self.count;
@@ -381,7 +381,7 @@ impl Controller {
         }
     }
 
-    /// The member did not take it, or does not know what came of it.
+    /// Handles an operation that the Raft member rejected or whose outcome is unknown.
     pub(super) fn dropped(&mut self, token: u64, why: Dropped) {
         let retry_ms = self.options.retry_ms;
         match self.waiting.remove(&token) {

@@ -1,7 +1,8 @@
-//! A node that is to join looks for a cluster at the addresses of `--join`, one after the other, for as long as it takes.
+//! A joining node's search for a cluster. It polls the `--join` addresses in turn, indefinitely.
 //!
-//! It asks whose the node there is before it names itself, and remembers that cluster first. So a node that has found no cluster is known to none,
-//! even after lost messages or a power loss. It may make a cluster when it is told to ([`super::Event::Create`]).
+//! The node asks for a peer's cluster id and persists it before identifying itself. A node that has found no cluster is
+//! therefore unknown to all clusters, even after lost messages or a power loss, and can safely create one on request
+//! ([`super::Event::Create`]).
 
 use super::controller::Controller;
 use super::event::{Effect, Target};
@@ -9,17 +10,17 @@ use super::message::Call;
 use super::proposal::Purpose;
 use std::collections::BTreeMap;
 
-/// What it remembers.
+/// The state of the search.
 #[derive(Default)]
 pub(super) struct Search {
     next_ms: u64,
     count: usize,
-    /// By address, why there was none.
+    /// The latest reason why no cluster was found, by address.
     found_none: BTreeMap<String, String>,
 }
 
 impl Controller {
-    /// Asks the next address, as long as no cluster is known.
+    /// Queries the next address, if no cluster is known yet and an attempt is due.
     pub(super) fn seek(&mut self) {
         let asks = || self.calls.values().any(|(purpose, _)| matches!(purpose, Purpose::Search(_)));
         if self.state.is_some() || !self.file.waits() || self.now_ms < self.search.next_ms || asks() {
@@ -28,7 +29,7 @@ impl Controller {
         if self.search.count == 0 {
             self.say(format!("looking for a cluster at {}", self.join.join(", ")));
         }
-        // A first look at every address is taken at once.
+        // The first round over the addresses has no delay.
         let is_known = self.search.count + 1 >= self.join.len();
         self.search.next_ms = self.now_ms + if is_known { self.options.retry_ms } else { 0 };
         let Some(address) = self.join.get(self.search.count % self.join.len().max(1)).cloned() else {
@@ -38,7 +39,7 @@ impl Controller {
         self.call(Target::Address(address.clone()), Call::Whose.encode(0), Purpose::Search(address));
     }
 
-    /// There is a cluster at an address: this node belongs to it from now on, or to none.
+    /// Commits this node to the cluster found at `address` and asks to join it.
     pub(super) fn found(&mut self, address: String, cluster: u128) {
         if self.state.is_some() || !self.file.waits() || cluster == 0 {
             return;
@@ -49,7 +50,7 @@ impl Controller {
         self.ask_first(Target::Address(address));
     }
 
-    /// There is none yet.
+    /// Records that no cluster was found at `address`, and reports progress.
     pub(super) fn found_none(&mut self, address: String, why: String) {
         if self.state.is_some() || !self.file.waits() {
             return;

@@ -1,66 +1,65 @@
-//! What a node does when it starts: a pure decision from its flags and from what its data directory holds.
+//! Decides how a node starts, as a pure function of its flags and the contents of its data directory.
 //!
 //! ```text
 //!   identity   cluster/node   Raft log    --join        decision
 //!   ────────────────────────────────────────────────────────────────────────────────────────
 //!   none       none           none        no            create a cluster
 //!   none       none           none        yes           join one
-//!   yes        none           none        no            make a cluster of a single node's directory
+//!   yes        none           none        no            create a cluster from a single node's directory
 //!   yes        none           none        yes           refuse: it has a cluster of its own
-//!   any        none           there       any           refuse: partly wiped
+//!   any        none           present     any           refuse: partly wiped
 //!   any        creating       empty       any           create it, as the same node
 //!   any        joining        no state    yes / no      join, as the same node / refuse: give --join again
-//!   any        any of these   a state     any           go on as a member
-//!   yes        member         its own     any           go on as a member
+//!   any        not member     a state     any           resume as a member
+//!   yes        member         its own     any           resume as a member
 //!   yes        member         empty       any           refuse: partly wiped (with `rejoin`: join as a new member)
 //!   none       member         any         any           refuse: partly wiped
 //! ```
 //!
-//! "--join" counts only with addresses that are not one's own. What only the others can know is decided by them: a wiped directory by
-//! its address, an old copy and one that is used twice by the number of starts ([`crate::state`]).
+//! The node's own addresses in "--join" are ignored. Some problems can be detected only by the cluster: a fully wiped
+//! directory by its address, and a stale or duplicated one by its start count ([`crate::state`]).
 
 use super::file::{Directory, NodeFile, Phase};
 use crate::placement::NodeId;
 use crate::raft::Durable;
 use crate::stop::{Reason, Stop};
 
-/// What the node was started with.
+/// The settings that affect how a node starts.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
-    /// The addresses of `--join`.
+    /// The `--join` addresses.
     pub join: Vec<String>,
-    /// This node's own: where it listens and where others reach it.
+    /// This node's listen and advertised addresses.
     pub own: Vec<String>,
-    /// Whether a node that has lost its Raft log, and nothing else, may join again as a new member.
+    /// Whether a node that has lost only its Raft log may rejoin as a new member.
     pub rejoin: bool,
 }
 
-/// What to do. First of all, `file` has to be written.
+/// The result of [`decide`]. The caller must write `file` before doing anything else.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// What the node remembers from now on, with the number of this start.
+    /// The new node file, with the start count incremented.
     pub file: NodeFile,
-    /// And then.
     pub how: How,
-    /// The addresses of `--join` that are not this node's.
+    /// The `--join` addresses, excluding this node's own.
     pub join: Vec<String>,
 }
 
-/// How a node begins.
+/// The way in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// As the first of a new cluster. The data directory gets its identity from the file if it has none.
+    /// Create a cluster. A data directory without an identity gets it from the node file.
     Create,
-    /// By asking others. The data directory gets its identity with [`super::Effect::Joined`] if it has none.
+    /// Join a cluster. A data directory without an identity gets it from [`super::Effect::Joined`].
     Join,
-    /// As the member that it is.
+    /// Resume as an existing member.
     Open,
 }
 
-/// Decides. `dice` gives 128 random bits at a time.
+/// Decides how to start. Each call of `dice` returns 128 random bits.
 ///
 /// # Errors
-/// When directory and flags do not fit together: why, and the ways out.
+/// Fails if the data directory is inconsistent or conflicts with the flags.
 pub fn decide(
     flags: &Flags,
     directory: Option<&Directory>,
@@ -137,7 +136,7 @@ pub fn decide(
             );
         }
         (_, Some(found)) if whole => {
-            // A member without an identity would count as wiped at its next start.
+            // Enter `Member` only if the identity file exists. Otherwise the next start would look partly wiped.
             if directory.is_some() {
                 (next.phase, next.member) = (Phase::Member, found.member);
             }

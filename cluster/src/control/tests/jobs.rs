@@ -1,4 +1,4 @@
-//! Jobs, driven by the current leader.
+//! Tests of the leader's handling of jobs.
 
 use super::*;
 use crate::jobs::{Job, Kind, Stage, Step};
@@ -28,7 +28,7 @@ fn held(network: &Network, n: u16, node: NodeId) -> usize {
     network.view(n).unwrap().held_by(node).len()
 }
 
-/// Four nodes with data, and nothing moves. Gives the id of the fourth.
+/// Returns a balanced four-node cluster with data, and the id of the fourth node.
 fn four(seed: u64) -> (Network, NodeId) {
     let mut network = three(seed);
     network.propose(1, Command::NoteData);
@@ -71,7 +71,7 @@ fn no_move_of_a_paused_job_begins_and_another_leader_goes_on_with_it() {
     network.run(20_000);
     assert_eq!(held(&network, leader, fourth), 6);
     assert!(network.view(leader).unwrap().placement.moving().next().is_none());
-    // What belongs to no paused job goes on.
+    // Moves that belong to no paused job continue.
     start(&mut network, leader, Kind::ReplicationFactor { from: 3, to: 2 });
     network.until("copies are given up", |network| is(network, leader, 2, Stage::Done));
     assert_eq!(network.view(leader).unwrap().nodes[&fourth].state, NodeState::Draining);
@@ -81,7 +81,7 @@ fn no_move_of_a_paused_job_begins_and_another_leader_goes_on_with_it() {
     network.crash(leader);
     let other = (1..=3).find(|n| *n != leader).unwrap();
     network.until("another leads", |network| network.up().into_iter().any(|n| network.at(n).leads()));
-    // Copies go to it, too.
+    // The old leader must return, because it is a destination of moves.
     network.start(leader);
     network.until("it is removed", |network| is(network, other, 1, Stage::Done));
     let view = network.view(other).unwrap();
@@ -93,7 +93,7 @@ fn no_move_of_a_paused_job_begins_and_another_leader_goes_on_with_it() {
 fn a_copy_that_only_goes_is_kept_when_one_that_should_stay_is_lost() {
     let (mut network, fourth) = four(36);
     let leader = (1..=3).find(|n| network.at(*n).leads()).expect("one of three leads");
-    // It does not say any more that it has passed the others.
+    // Node 4 stops reporting its copies as complete.
     network.mute.insert(4);
     start(&mut network, leader, Kind::ReplicationFactor { from: 3, to: 2 });
     let drops = |network: &Network| {
@@ -127,7 +127,7 @@ fn a_job_that_waits_says_for_what() {
     network.until("it waits for a node that is away", |network| waits(network, 1, 1).contains(&down));
     network.start(4);
     network.until("it is drained", |network| is(network, 1, 1, Stage::Done));
-    // Three are left for three copies.
+    // Only three nodes remain for three replicas, so no other node can be drained.
     start(&mut network, 1, Kind::Drain(fourth));
     network.until("it waits for one more node", |network| {
         waits(network, 2, 2).contains(&format!("no node is left for 8 copies of node {fourth}"))

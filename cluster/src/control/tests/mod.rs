@@ -1,4 +1,4 @@
-//! Controllers by themselves and against each other.
+//! Tests of single controllers and of simulated clusters.
 
 mod jobs;
 mod network;
@@ -74,7 +74,7 @@ fn storms_end_in_agreement() {
     }
 }
 
-/// Three nodes that know each other.
+/// Returns a converged cluster of three voters, each with a replica of every shard.
 fn three(seed: u64) -> Network {
     let mut network = Network::new(seed);
     network.add(1, &[]);
@@ -110,7 +110,7 @@ fn from_one_voter_to_three_two_are_needed_of_two_for_a_moment_only() {
         voters = network.at(1).membership().voters.len();
         two_ms += u64::from(voters == 2);
     }
-    // Some messages and syncs, and no tick of 100 ms.
+    // The step takes a few messages and syncs, and does not wait for a 100 ms tick.
     assert!((1..60).contains(&two_ms), "{two_ms} ms");
 }
 
@@ -132,7 +132,7 @@ fn nodes_that_join_when_there_is_data_get_copies_by_moves() {
         };
         network.agree(3) && whole(&network.view(2).unwrap())
     });
-    // The leader has heard how far the copies were, from the nodes that made them.
+    // The destinations have reported the progress of their copies to the leader.
     assert!(
         network.at(1).copies().is_empty() && told.len() == network.view(1).unwrap().placement.shards().len()
     );
@@ -140,7 +140,7 @@ fn nodes_that_join_when_there_is_data_get_copies_by_moves() {
         let n = [2, 3].into_iter().find(|n| network.at(*n).me() == copy.node).unwrap();
         assert_eq!((copy.bytes_done, copy.bytes_total), (u64::from(n), Some(2 * u64::from(n))));
     }
-    // All eight shards are taken a step further at once, and the two destinations together.
+    // Each epoch advances all eight shards and both destinations together.
     assert!(network.view(1).unwrap().epoch() <= 10, "{}", network.view(1).unwrap().epoch());
 }
 
@@ -199,7 +199,7 @@ fn no_move_is_proposed_behind_a_change_that_is_not_applied_yet() {
     let (leader, id) = (network.leader().unwrap(), network.at(4).me());
     let placement = network.view(leader).unwrap().placement.clone();
     network.propose(leader, Command::SetNodeState { id, state: NodeState::Gone });
-    // Before the removal is agreed on, its node reports that the copies are complete.
+    // The node reports its copies as complete before its removal commits.
     let (_, controller) = network.machines.get_mut(&leader).unwrap().running.as_mut().unwrap();
     let mut tidings = Tidings::default();
     tidings.copies.complete = placement.moving().map(|shard| (shard, placement.changed(shard))).collect();
@@ -210,7 +210,7 @@ fn no_move_is_proposed_behind_a_change_that_is_not_applied_yet() {
     assert_eq!(controller.proposals.len(), 1, "only the removal");
 }
 
-/// Four nodes with data at rest, three copies of each shard; node 4 is away.
+/// Returns a balanced four-node cluster with data after node 4 has crashed, with that node's id and the leader.
 fn four_and_one_is_away(seed: u64) -> (Network, NodeId, u16) {
     let mut network = three(seed);
     network.add(4, &[1]);
@@ -262,7 +262,7 @@ fn a_node_that_is_away_for_too_long_is_lost_and_gets_its_share_when_it_is_back()
 fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused() {
     let (mut network, id, leader) = four_and_one_is_away(23);
     let state = |network: &Network| network.view(leader).unwrap().nodes[&id].state;
-    // Every node can say why.
+    // Every node can report the reason.
     let held =
         |network: &Network, why: &str| (1..=3).all(|n| network.at(n).watching.outlook.held.contains(why));
     network.propose(leader, Command::HoldLease { holder: "operator".into(), ttl_ms: 600_000 });
@@ -275,7 +275,7 @@ fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused(
     assert_eq!(state(&network), NodeState::Up);
     assert!(held(&network, "`sarsen cluster autopilot resume`"));
     assert!((1..=3).all(|n| network.view(n).unwrap().autopilot_paused));
-    // A lease that is not renewed ends by itself.
+    // A lease expires if it is not renewed.
     network.propose(leader, Command::PauseAutopilot { paused: false });
     network.propose(leader, Command::HoldLease { holder: "operator".into(), ttl_ms: 5_000 });
     network.run(3_000);
@@ -414,7 +414,7 @@ fn without_a_majority_changes_fail_in_time_and_the_view_stays() {
     let view = network.view(1).unwrap();
     assert_eq!((view.leader, &view.placement), (None, &placement));
     network.heal_and_check();
-    // And now a read comes through, at a node that does not lead.
+    // After healing, a read succeeds on a follower.
     let follower = (1..=3).find(|n| !network.at(*n).leads()).unwrap();
     let token = network.tokens + 1;
     network.step(follower, Event::Read { token });
@@ -437,7 +437,7 @@ fn who_joins_waits_until_somebody_answers() {
     network.until("both agree", |network| network.agree(2));
 }
 
-/// Asks machine `n` to make a cluster.
+/// Asks machine `n` to create a cluster.
 fn create(network: &mut Network, n: u16) -> Result<Outcome, ControlError> {
     network.tokens += 1;
     let (token, cluster) = (network.tokens, u128::from(network.lots.next()));
@@ -458,16 +458,16 @@ fn nodes_that_wait_for_each_other_make_no_cluster_until_one_of_them_is_asked() {
     };
     assert!((1..=3).all(|n| waits(&network, n)));
     let said = &network.machines[&2].progress;
-    // What is the same again is not said again.
+    // Repeated progress messages are suppressed.
     assert!(said.len() < 12 && said[2].contains("10.0.0.3:7421: it has no cluster yet"), "{said:?}");
     let (before, own) = (network.at(2).me(), network.machines[&2].flags.own.clone());
     assert_eq!(create(&mut network, 2), Ok(Outcome::Done));
-    // The power goes before anything is written but that it was asked.
+    // Power fails when only the decision to create the cluster has been written.
     network.crash(2);
     network.start(2);
     network.until("all are members", |network| network.agree(3));
     assert_eq!((network.at(2).me(), &network.machines[&2].flags.own), (before, &own));
-    // Asked again, it says that it is done, and so does every other node.
+    // Every node rejects a second request, because it is already a member.
     let cluster = network.view(2).unwrap().cluster;
     for n in 1..=3 {
         assert_eq!(network.view(n).unwrap().cluster, cluster);
@@ -490,7 +490,7 @@ fn who_has_named_itself_to_a_cluster_makes_none_even_after_a_restart() {
         network.run(1);
         assert!(network.now < 60_000 && network.view(2).is_none());
     }
-    // Whatever the other one answers does not come back.
+    // Drop all responses from node 1.
     network.cut.insert((1, 2));
     network.until("it is taken in", |network| network.view(1).is_some_and(|view| view.nodes.len() == 2));
     for _ in 0..2 {
@@ -503,7 +503,7 @@ fn who_has_named_itself_to_a_cluster_makes_none_even_after_a_restart() {
     network.until("both agree", |network| network.agree(2));
 }
 
-/// The reason why machine `n` stops, in the end.
+/// Runs until machine `n` stops, and returns the reason.
 fn fatal(network: &mut Network, n: u16) -> Stop {
     network.until("it stops", |network| network.machines[&n].fatal.is_some());
     network.machines[&n].fatal.clone().unwrap()
@@ -567,7 +567,7 @@ fn an_old_copy_is_told_by_a_start_that_ended_before_it_was_registered() {
     let mut network = three(16);
     let backup = copy(&network.machines[&3].vfs);
     let id = network.at(3).me();
-    // It starts, is seen by a peer, and is gone before anything is agreed on.
+    // The node starts, is seen by a peer, and crashes before its start is committed.
     network.cut.extend([1, 2].into_iter().flat_map(|n| [(3, n), (n, 3)]));
     network.crash(3);
     network.start(3);
@@ -576,7 +576,7 @@ fn an_old_copy_is_told_by_a_start_that_ended_before_it_was_registered() {
     network.crash(3);
     network.until("all know", |network| network.view(2).unwrap().nodes[&id].starts == starts);
 
-    // The same start once more, from the directory as it was before.
+    // Starting from the backup repeats the same start count.
     network.cut.clear();
     network.put(3, backup, &[]);
     assert_eq!(network.at(3).profile.starts, starts);
@@ -611,7 +611,7 @@ fn of_two_copies_of_a_directory_only_one_goes_on() {
     let mut network = three(12);
     let other = copy(&network.machines[&3].vfs);
     network.crash(3);
-    // The same start of the same node, at another address and at its own.
+    // Two processes have the same node id and start count, at different addresses.
     network.put(4, other, &[]);
     network.start(3);
     network.until("one stops", |network| [3, 4].iter().any(|n| network.machines[n].fatal.is_some()));
@@ -625,7 +625,7 @@ fn of_two_copies_of_a_directory_only_one_goes_on() {
 #[test]
 fn a_directory_of_another_cluster_is_refused() {
     let mut network = three(13);
-    // A cluster of its own, started without --join, and then with.
+    // Node 4 creates its own cluster without --join, and is then restarted with it.
     network.add(4, &[]);
     network.run(1_000);
     let vfs = copy(&network.machines[&4].vfs);
@@ -720,7 +720,7 @@ fn a_start_without_an_identity_or_with_two_halves_is_refused() {
         let stop = result.unwrap_err();
         assert!(stop.reason == reason && stop.why.contains(words), "{stop:?}");
     };
-    // Only addresses of others join; a node never makes a cluster when it was told to join one.
+    // The node's own address is ignored. With any other address to join, it never creates a cluster.
     assert_eq!(ask(&alone, None, None), Ok((How::Create, Phase::Creating, 1)));
     assert_eq!(ask(&joins, None, None), Ok((How::Join, Phase::Joining, 1)));
     assert_eq!(ask(&alone, Some(&own), None), Ok((How::Create, Phase::Adopting, 1)));

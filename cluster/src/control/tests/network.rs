@@ -1,5 +1,5 @@
-//! Whole nodes as far as the control plane goes: disks that lose power, a network that loses, delays, repeats, reorders and cuts, in an
-//! order that follows from a seed. What must never happen is looked for at every step.
+//! A seeded simulation of the control planes of several nodes. Disks lose power, and the network drops, delays,
+//! duplicates, reorders and partitions. Safety invariants are checked at every step.
 
 use super::super::*;
 use crate::bootstrap::CopyProgress;
@@ -21,7 +21,7 @@ pub const DIR: &str = "/data";
 const TICK: u64 = 100;
 pub const LOSS_GRACE_MS: u64 = 90_000;
 
-/// splitmix64.
+/// The SplitMix64 random number generator.
 pub struct Lots(pub u64);
 
 impl Lots {
@@ -48,7 +48,7 @@ enum Happening {
     TimeOut { at: u16, run: u64, call: u64 },
 }
 
-/// A machine: a disk, and a process while it is up.
+/// A simulated machine: a disk, and a process while it is up.
 pub struct Machine {
     pub vfs: CrashVfs,
     pub flags: Flags,
@@ -56,7 +56,7 @@ pub struct Machine {
     disk: VecDeque<Batch>,
     run: u64,
     calls: BTreeSet<u64>,
-    /// Where answers go: maps this node's request number to the caller, its run and its call.
+    /// Routes for responses: this node's request id to (caller, caller's run, call id).
     requests: BTreeMap<u64, (u16, u64, u64)>,
     epoch: u64,
     pub fatal: Option<Stop>,
@@ -70,24 +70,24 @@ pub struct Network {
     count: u64,
     queue: BTreeMap<(u64, u64), Happening>,
     pub machines: BTreeMap<u16, Machine>,
-    /// Directions in which nothing passes.
+    /// Blocked links, as (from, to).
     pub cut: BTreeSet<(u16, u16)>,
     pub loss: u64,
     /// Nodes that do not report their copies as complete.
     pub mute: BTreeSet<u16>,
-    /// Every node that starts from now on stands by.
+    /// Whether nodes started from now on join as standbys.
     pub stand_by: bool,
     pub delay: u64,
-    /// Chance of a crash in the middle of a small file, in percent.
+    /// Probability of a crash while writing the node file or identity file, in percent.
     pub tear: u64,
     pub leaders: BTreeMap<(u128, u64), NodeId>,
-    /// The state of each cluster after each place.
+    /// The encoded state by (cluster id, applied index).
     states: BTreeMap<(u128, u64), Vec<u8>>,
-    /// Namespaces whose proposer was told that they are there.
+    /// Namespaces whose creation was acknowledged to the proposer.
     pub acknowledged: BTreeSet<String>,
     pub named: BTreeMap<u64, String>,
     pub tokens: u64,
-    /// The epoch from which on copies have to be moved.
+    /// The most recently published placement of a cluster with data. Later placements must overlap it.
     pub settled: Option<Placement>,
 }
 
@@ -123,14 +123,14 @@ impl Network {
         self.queue.insert((self.now + after, self.count), happening);
     }
 
-    /// A machine with an empty disk that joins at these addresses.
+    /// Starts a machine with an empty disk, which joins through the given machines.
     pub fn add(&mut self, n: u16, join: &[u16]) {
         let vfs = CrashVfs::new();
         vfs.create_dir_all(Path::new(DIR)).unwrap();
         self.put(n, vfs, join);
     }
 
-    /// A machine with this disk.
+    /// Starts a machine with the given disk.
     pub fn put(&mut self, n: u16, vfs: CrashVfs, join: &[u16]) {
         let join = join.iter().map(|n| address(*n)).collect();
         let flags = Flags { join, own: vec![address(n)], rejoin: false };
@@ -175,7 +175,7 @@ impl Network {
         self.up().into_iter().filter(leads).max_by_key(|n| self.at(*n).leader().0)
     }
 
-    /// Turns a machine on.
+    /// Starts a machine, unless it is running or has stopped with a fatal error.
     pub fn start(&mut self, n: u16) {
         let machine = self.machines.get_mut(&n).unwrap();
         if machine.running.is_some() || machine.fatal.is_some() {
@@ -221,7 +221,7 @@ impl Network {
         }
     }
 
-    /// Writes a small file; false when power goes in the middle of it.
+    /// Writes the node file. Returns false if a simulated power loss interrupts the write.
     fn write_file(&mut self, n: u16, file: &NodeFile) -> bool {
         let file = *file;
         self.write(n, &|vfs| file.write(vfs, Path::new(DIR)).unwrap())
@@ -251,7 +251,7 @@ impl Network {
         machine.run += 1;
     }
 
-    /// Power goes, perhaps in the middle of a write.
+    /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, n: u16) {
         let (survivors, writes, lot) =
             (Survivors::Lots(self.lots.next()), self.lots.percent(50), self.lots.next());
@@ -281,7 +281,7 @@ impl Network {
     fn perform(&mut self, n: u16, effects: Vec<Effect>) {
         let run = self.machines[&n].run;
         for effect in effects {
-            // Power went in the middle.
+            // The node crashed during an earlier effect.
             if self.machines[&n].run != run {
                 return;
             }
@@ -313,7 +313,7 @@ impl Network {
                     }
                 }
                 Effect::Respond { id, body } => {
-                    // One that was asked twice answers twice.
+                    // A duplicated request has its own id, so each copy gets a response.
                     let Some((to, run, call)) = machine.requests.remove(&id) else { continue };
                     self.transmit(n, to, |_| Happening::Reply { to, run, call, body: body.clone() });
                 }
@@ -340,7 +340,7 @@ impl Network {
                     if view.has_data && view.nodes.len() > 1 {
                         self.settled = Some(view.placement.clone());
                     }
-                    // Copies are made in no time.
+                    // Simulated shard copies complete instantly.
                     let (me, now) = (view.me, &view.placement);
                     let copied = now.moving().filter(|shard| now.completing(*shard).contains(&me));
                     let copied: Vec<_> = copied.map(|shard| (shard, now.changed(shard))).collect();
@@ -402,7 +402,7 @@ impl Network {
         self.controller(n).map(Controller::me)
     }
 
-    /// Time goes on.
+    /// Advances simulated time by `ms`.
     pub fn run(&mut self, ms: u64) {
         let until = self.now + ms;
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
@@ -472,7 +472,7 @@ impl Network {
         }
     }
 
-    /// Waits, for a bounded time, until something is so.
+    /// Runs until the condition holds, and panics after a time limit.
     pub fn until(&mut self, what: &str, mut so: impl FnMut(&mut Network) -> bool) {
         for _ in 0..2000 {
             if so(self) {
@@ -493,14 +493,14 @@ impl Network {
         token
     }
 
-    /// Makes a namespace with a new name.
+    /// Proposes a namespace with a new name, and returns the token.
     pub fn name(&mut self, n: u16) -> u64 {
         let name = format!("ns{}", self.tokens + 1);
         self.named.insert(self.tokens + 1, name.clone());
         self.propose(n, Command::ApplyNamespace { name, namespace: Default::default() })
     }
 
-    /// Whether all running nodes see every node as up, and have the same agreed state.
+    /// Returns whether `nodes` running nodes have the same view, with a leader and with every node up.
     pub fn agree(&self, nodes: usize) -> bool {
         let up = self.up();
         let views: Vec<_> = up.iter().filter_map(|n| self.view(*n)).collect();
@@ -517,7 +517,7 @@ impl Network {
             && first.leader.is_some()
     }
 
-    /// Everything works again: all must come to agree, with everything that was acknowledged.
+    /// Removes all faults, and checks that the nodes converge on a state with every acknowledged change.
     pub fn heal_and_check(&mut self) {
         self.cut.clear();
         (self.loss, self.delay, self.tear) = (0, 10, 0);
@@ -537,7 +537,7 @@ impl Network {
         self.until("there are voters enough", |network| {
             let leader = network.leader().unwrap();
             let members = network.at(leader).membership().clone();
-            // Two stay two, and an even number is left for later if a node would be lost.
+            // There may be more voters than the odd target, since two are never reduced to one and demotion can wait.
             members.voters.len() >= voters && members.voters.len() + members.learners.len() == count
         });
         let view = self.view(all[0]).unwrap();
@@ -551,7 +551,7 @@ impl Network {
         }
     }
 
-    /// A run with everything that can go wrong.
+    /// Runs a random sequence of faults and proposals, then heals and checks the cluster.
     pub fn storm(seed: u64) -> Network {
         let mut network = Network::new(seed);
         network.tear = 10;
@@ -584,7 +584,7 @@ impl Network {
     }
 }
 
-/// As the engine's identity file: written once, by rename.
+/// Writes an identity file as the engine does: once, through a rename.
 fn write_identity(vfs: &CrashVfs, directory: &Directory) {
     let Directory { cluster, node, disk, shards } = directory;
     let text = format!("{cluster:032x} {:032x} {disk:032x} {shards}", node.0);

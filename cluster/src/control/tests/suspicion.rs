@@ -1,8 +1,8 @@
-//! How soon it is seen that a node does not answer, and what follows from it.
+//! Tests of how quickly an unresponsive node is detected, and of the consequences.
 
 use super::*;
 
-/// A cluster of three with data, and no word from or to one of them any more, although nothing says that it is away.
+/// Returns a three-node cluster with data, in which one node is silently cut off without any connection error.
 fn frozen(seed: u64, pick: impl Fn(&Network) -> u16) -> (Network, u16) {
     let mut network = three(seed);
     network.propose(1, Command::NoteData);
@@ -22,7 +22,7 @@ fn a_node_that_says_nothing_is_suspected_by_all_within_two_seconds_and_no_longer
     let leader = |network: &Network| network.leader().unwrap();
     let follower = |network: &Network| (1..=3).find(|n| !network.at(*n).leads()).unwrap();
     for pick in [&leader as &dyn Fn(&Network) -> u16, &follower] {
-        // Some messages take three seconds in this network. With this seed none is on its way at that moment.
+        // Some messages take three seconds in this network. With this seed, none is in flight at the cut.
         let (mut network, frozen) = frozen(30, pick);
         network.run(2_000);
         assert_eq!(shown(&network, frozen), [Health::Suspect; 2]);
