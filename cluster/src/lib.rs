@@ -1,6 +1,6 @@
-//! Many nodes as one: which node holds which shard, and how that is agreed on.
+//! Clustering: shard placement, the Raft control plane, replicated reads and writes, and repair.
 //!
-//! Only [`runtime`] and [`transport`] know threads, sockets and clocks. The simulator runs everything else as it ships.
+//! Only [`runtime`] and [`transport`] use threads, sockets and clocks. The simulator runs all other code unchanged.
 
 pub mod bootstrap;
 pub mod control;

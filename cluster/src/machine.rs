@@ -1,6 +1,6 @@
-//! The one shape of everything that decides: an event goes in, effects come out.
+//! The interface of the cluster's state machines, which take events and return effects.
 //!
-//! A machine has no clock, socket or file. [`crate::node`] steps the machines and hands their effects to a performer.
+//! A machine uses no clock, socket or file. [`crate::node`] steps the machines and passes their effects to a performer.
 
 use crate::placement::NodeId;
 use crate::view::View;
@@ -8,104 +8,86 @@ use bytes::Bytes;
 use model::Timestamp;
 use std::sync::Arc;
 
-/// The control plane, repair, bootstrap, the delivery of hints, one write or one read.
+/// A state machine without I/O: the control plane, repair, bootstrap, hint delivery, or a single write or read.
 pub trait Machine {
-    /// What can happen to it.
     type Event;
-    /// What it can ask for.
     type Effect;
 
-    /// Takes one event, and appends the effects that follow from it, in order.
+    /// Handles one event and appends the resulting effects, in order.
     fn step(&mut self, now: Now, event: Self::Event, effects: &mut Vec<Self::Effect>);
 }
 
-/// The time of a step.
+/// The current time, as passed to a step.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Monotonic.
+    /// Monotonic time in milliseconds.
     pub ms: u64,
-    /// The wall clock, which may be wrong.
+    /// Wall-clock time, which may be wrong.
     pub wall: Timestamp,
 }
 
 impl Now {
-    /// A moment for a machine that decides nothing by the wall clock.
+    /// Returns a time with a zero wall clock, for machines that use only monotonic time.
     pub fn at(ms: u64) -> Now {
         Now { ms, wall: Timestamp(0) }
     }
 }
 
-/// The events of a machine that works in the background.
+/// An input to a background machine.
 #[derive(Clone, Debug)]
 pub enum Event<Done, Notice> {
     /// Time has passed.
     Tick,
-    /// The node has accepted a view. This is the first event.
+    /// The node has accepted a new view. A machine's first event is always a view.
     View(Arc<View>),
-    /// A peer has answered [`Effect::Ask`].
+    /// A peer has responded to an [`Effect::Ask`].
     Answer {
-        /// The question's token.
         token: u64,
-        /// The reply's bytes.
         reply: Bytes,
     },
-    /// A peer could not be asked, or did not answer in time.
+    /// An [`Effect::Ask`] could not be sent or timed out.
     Failed {
-        /// The question's token.
         token: u64,
-        /// The reason, for the log.
+        /// Error message for the log.
         why: String,
     },
-    /// [`Effect::Work`] is done.
+    /// An [`Effect::Work`] has completed.
     Done {
-        /// The work's token.
         token: u64,
-        /// The result.
         done: Done,
     },
-    /// News from another part of the node.
+    /// A notification from another component of the node.
     Notice(Notice),
 }
 
-/// The effects of a machine that works in the background.
+/// An action requested by a background machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<Local, Report> {
-    /// Ask a peer. Ends with [`Event::Answer`] or [`Event::Failed`].
+    /// Sends a request to a peer. Completes with an [`Event::Answer`] or [`Event::Failed`] that has the same token.
     Ask {
-        /// Names the question.
         token: u64,
-        /// The peer.
         peer: NodeId,
-        /// The question's bytes.
         request: Vec<u8>,
-        /// How long to wait.
         timeout_ms: u32,
     },
-    /// Work on the storage, on a thread that may block. Ends with [`Event::Done`].
+    /// Runs a storage operation on a blocking thread. Completes with an [`Event::Done`] that has the same token.
     Work {
-        /// Names the work.
         token: u64,
-        /// The work.
         local: Local,
     },
-    /// News for another part of the node.
+    /// Notifies another component of the node.
     Report(Report),
-    /// Write a line to the log.
     Log {
-        /// The line's level.
         level: Level,
-        /// The line.
         text: String,
     },
 }
 
-/// The level of a line in the log.
+/// The severity of a log message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// It went well.
     Info,
-    /// Worth a look.
     Warn,
-    /// A human must look.
+    /// Requires human attention.
     Error,
 }

@@ -1,24 +1,22 @@
-//! How many copies must have answered.
+//! Read and write quorums.
 
 use crate::faults::{Mistake, planted};
 use crate::placement::{NodeId, Replica, ReplicaState};
 use std::fmt;
 use std::str::FromStr;
 
-/// How many of a shard's replicas take part in a write or a read.
+/// The consistency level: the number of a shard's replicas that must respond to a write or read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Consistency {
-    /// Any one.
     One,
-    /// More than half: reads see every write that was acknowledged so.
+    /// More than half. A majority read sees every write that a majority acknowledged.
     #[default]
     Majority,
-    /// Every one.
     All,
 }
 
 impl Consistency {
-    /// Of `replicas` replicas, how many.
+    /// Returns the number of responses required from a set of `replicas` replicas.
     pub fn need(self, replicas: usize) -> usize {
         match self {
             Consistency::One => replicas.min(1),
@@ -51,19 +49,19 @@ impl FromStr for Consistency {
     }
 }
 
-/// The replicas whose answers a write of one shard needs.
+/// The acknowledgements that a write to one shard requires.
 ///
-/// While a replica moves from A to D beside B and C, both {A, B, C} and {D, B, C} must have accepted it (joint majorities): neither the
-/// old nor the new set alone may miss what was acknowledged. With `one`, any replica of those that are read is enough.
+/// During a move, a write needs a joint quorum, so that neither the old nor the new replica set can miss it. If A moves
+/// to D while B and C stay, both {A, B, C} and {D, B, C} must reach the consistency level. With `one`, any replica that
+/// serves reads is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteQuorum {
-    /// One set, or the old and the new one.
+    /// One replica set, or the old and the new set during a move.
     sets: Vec<Vec<NodeId>>,
     consistency: Consistency,
 }
 
 impl WriteQuorum {
-    /// Of a shard with these replicas.
     pub fn new(replicas: &[Replica], consistency: Consistency) -> WriteQuorum {
         let set = |keep: fn(&ReplicaState) -> bool| -> Vec<NodeId> {
             replicas.iter().filter(|r| keep(&r.state)).map(|r| r.node).collect()
@@ -78,7 +76,7 @@ impl WriteQuorum {
         WriteQuorum { sets, consistency }
     }
 
-    /// Whether these acknowledgements are enough.
+    /// Returns whether the nodes that have acknowledged form a quorum.
     pub fn is_met(&self, acknowledged: impl Fn(NodeId) -> bool) -> bool {
         self.sets.iter().all(|set| {
             let have = set.iter().filter(|node| acknowledged(**node)).count();
@@ -86,12 +84,12 @@ impl WriteQuorum {
         })
     }
 
-    /// Whether it can still be met when these do not acknowledge any more.
+    /// Returns whether a quorum is still reachable without the failed nodes.
     pub fn is_possible(&self, failed: impl Fn(NodeId) -> bool) -> bool {
         self.is_met(|node| !failed(node))
     }
 
-    /// Have and need of the set that is furthest from enough, for people.
+    /// Returns the received and required acknowledgements of the set furthest from its quorum, for error messages.
     pub fn shortfall(&self, acknowledged: impl Fn(NodeId) -> bool) -> (u8, u8) {
         let count = |set: &Vec<NodeId>| {
             let have = set.iter().filter(|node| acknowledged(**node)).count();
@@ -101,8 +99,8 @@ impl WriteQuorum {
     }
 }
 
-/// The replicas that may answer reads of a shard, and how many must: those that hold everything. While one initializes these are the old ones, and
-/// then the new ones.
+/// Returns the replicas that may serve reads of a shard, and the number that must respond. During a move this is the
+/// old set while the new replica is initializing, and the new set afterwards.
 pub fn readers(replicas: &[Replica], consistency: Consistency) -> (Vec<NodeId>, usize) {
     let initializing = |r: &&Replica| matches!(r.state, ReplicaState::Initializing { .. });
     let copying = replicas.iter().any(|r| initializing(&r)) && !planted(Mistake::ReadBeforeCutOver);
@@ -112,14 +110,14 @@ pub fn readers(replicas: &[Replica], consistency: Consistency) -> (Vec<NodeId>, 
     (may, need)
 }
 
-/// Whether majorities of a shard with these replicas can be read and written while only those are there that are up.
+/// Returns whether the nodes that are `up` can serve both majority reads and majority writes of a shard.
 pub fn is_available(replicas: &[Replica], up: impl Fn(NodeId) -> bool) -> bool {
     let (may, need) = readers(replicas, Consistency::Majority);
     let reads = may.into_iter().filter(|node| up(*node)).count() >= need;
     reads && WriteQuorum::new(replicas, Consistency::Majority).is_possible(|node| !up(node))
 }
 
-/// Of `replicas` replicas, how many are in every majority: without one of so many there is none.
+/// Returns the smallest number of replicas, out of `replicas`, that is guaranteed to intersect every majority.
 pub fn blocking(replicas: usize) -> usize {
     (replicas + 1).saturating_sub(Consistency::Majority.need(replicas))
 }
@@ -144,7 +142,7 @@ mod tests {
         assert!(!met(&three, Consistency::Majority, &[2]));
         assert!(met(&three, Consistency::One, &[2]));
         assert!(!met(&three, Consistency::All, &[1, 2]));
-        // Answers of nodes that are not replicas do not count.
+        // Acknowledgements from nodes that are not replicas do not count.
         assert!(!met(&three, Consistency::Majority, &[1, 4, 5]));
         assert!(met(&three[..1], Consistency::Majority, &[1]));
         assert!(

@@ -1,31 +1,31 @@
-//! Why a node must not start, or not go on: for people in words, for its supervisor as a kind to decide on.
+//! Fatal errors that stop a node or prevent its start. Each has a message for users and a category for supervisors.
 
 use std::{fmt, io};
 
-/// Of what kind a reason is.
+/// The category of a fatal error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Reason {
-    /// Anything else: the address is taken, the settings do not fit, a bug. The same directory may be good.
+    /// Any other cause, such as an address in use, invalid settings or a bug. The data directory may be fine.
     Other = 0,
-    /// The directory is empty, and the cluster knows a node at this address; or a part of the directory is gone.
+    /// The data directory is partly missing, or is empty although the cluster has a node at this address.
     Wiped = 1,
-    /// The directory is another node's, or another cluster's.
+    /// The data directory belongs to another node or cluster.
     Foreign = 2,
-    /// The directory is an old copy of this node's.
+    /// The data directory is an outdated copy of this node's.
     Stale = 3,
-    /// Another process works with a copy of the directory.
+    /// Another process is running on a copy of the data directory.
     Copied = 4,
-    /// The node was removed from its cluster for ever.
+    /// The node was permanently removed from its cluster.
     Removed = 5,
-    /// The join token is not the cluster's.
+    /// The join token does not match the cluster's.
     Token = 6,
-    /// The disk cannot be read or written, or gives back other bytes than were written. (One that is only full is none of these.)
+    /// The disk fails reads or writes, or returns corrupt data. A full disk does not count.
     Disk = 7,
 }
 
 impl Reason {
-    /// All of them, by their numbers.
+    /// All reasons, indexed by their discriminant.
     pub const ALL: [Reason; 8] = [
         Reason::Other,
         Reason::Wiped,
@@ -37,7 +37,6 @@ impl Reason {
         Reason::Disk,
     ];
 
-    /// One word.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::Other => "other",
@@ -51,7 +50,7 @@ impl Reason {
         }
     }
 
-    /// What a failure of the file system says of the disk.
+    /// Classifies an error from the `disk` crate.
     pub fn of_disk(error: &disk::Error) -> Reason {
         match error {
             disk::Error::Io { source, .. } => Reason::of_io(source),
@@ -62,9 +61,9 @@ impl Reason {
         }
     }
 
-    /// The same of an error of the operating system. What rights, a wrong path or a full disk are behind says nothing against the disk.
+    /// Classifies an OS error. Missing permissions, a wrong path and a full disk are not disk failures.
     pub fn of_io(error: &io::Error) -> Reason {
-        // Of Linux, on every architecture that there is a build for: EIO, ENXIO, ENODEV, EROFS, EUCLEAN, EREMOTEIO, ENOMEDIUM.
+        // Linux, on all supported architectures: EIO, ENXIO, ENODEV, EROFS, EUCLEAN, EREMOTEIO, ENOMEDIUM.
         const BROKEN: [i32; 7] = [5, 6, 19, 30, 117, 121, 123];
         let is_broken = error.raw_os_error().is_some_and(|code| BROKEN.contains(&code));
         match is_broken || error.kind() == io::ErrorKind::ReadOnlyFilesystem {
@@ -80,23 +79,21 @@ impl fmt::Display for Reason {
     }
 }
 
-/// A reason, and what happened with the way out.
+/// A fatal error of a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Stop {
-    /// Of what kind.
     pub reason: Reason,
-    /// For people.
+    /// Message for the user, with the cause and the remedy.
     pub why: String,
 }
 
 impl Stop {
-    /// For this reason.
     pub fn new(reason: Reason, why: impl Into<String>) -> Stop {
         Stop { reason, why: why.into() }
     }
 
-    /// For none that a supervisor could decide on.
+    /// Creates an error without a specific category.
     pub fn other(why: impl Into<String>) -> Stop {
         Stop::new(Reason::Other, why)
     }

@@ -1,4 +1,4 @@
-//! What a node knows of its cluster: the same for every request that begins under it, replaced as a whole when something changes.
+//! A node's immutable snapshot of the cluster. Requests run under a view, and any change replaces the whole view.
 
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
@@ -10,98 +10,95 @@ use std::sync::Arc;
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// The cluster's identity.
+    /// Cluster id.
     pub cluster: u128,
-    /// With which labels become ids.
+    /// Key for hashing labels to series ids.
     pub key: SeriesKey,
     /// This node.
     pub me: NodeId,
-    /// Which node holds what, with its epoch.
     pub placement: Placement,
-    /// Copies of each shard that are wanted.
     pub replication_factor: u8,
-    /// Every node that was not removed for good, this one too.
+    /// All nodes that have not been permanently removed, including this one.
     pub nodes: BTreeMap<NodeId, Peer>,
-    /// Every node that was, and what is remembered of it.
+    /// Permanently removed nodes.
     pub gone: BTreeMap<NodeId, Departed>,
-    /// The namespaces by name; `default` is always there.
+    /// Namespaces by name. Always contains `default`.
     pub namespaces: BTreeMap<String, Namespace>,
-    /// The jobs at work and the last ones that are over, by their number.
+    /// Active and recently finished jobs, by id.
     pub jobs: BTreeMap<u64, Job>,
-    /// The number of the last deletion. A node accepts this view after it has made it.
+    /// Number of the latest deletion. A node accepts this view only after applying that deletion.
     pub deleted: i64,
-    /// The deletions that some node may not have made yet, in their order.
+    /// Deletions that some node may not have applied yet, in order.
     pub deletions: Arc<[Arc<Deletion>]>,
-    /// The leader of the control plane, if one is known. Reads and writes do not need it.
+    /// The Raft leader, if known. Reads and writes do not need a leader.
     pub leader: Option<NodeId>,
-    /// Whether anything may have been acknowledged. As long as it is false the placement is not moved but replaced when nodes join, so a
-    /// write begins only under a view in which this is true. The coordinator of the first write proposes [`crate::state::Command::NoteData`] and
-    /// waits for such a view.
+    /// Whether any write may have been acknowledged. While this is false, the placement is replaced without moving data
+    /// when nodes join, so writes require it to be true. The coordinator of the first write proposes
+    /// [`crate::state::Command::NoteData`] and waits for the resulting view.
     pub has_data: bool,
-    /// Bytes a second of blocks that each node may fetch for the copies that it makes, if a limit was set.
+    /// Per-node limit on fetching blocks for new replicas, if one was set.
     pub move_bytes_per_second: Option<u64>,
-    /// The autopilot takes no node for lost.
+    /// If set, the autopilot does not declare nodes lost.
     pub autopilot_paused: bool,
-    /// The external operator that heals this cluster instead of the autopilot, if any, and the longest time between two renewals of its lease, in milliseconds.
+    /// Holder and duration (in milliseconds) of the lease of an external operator that heals instead of the autopilot.
     pub lease: Option<(String, u64)>,
 }
 
-/// A node of the cluster, as one node sees it.
+/// A cluster member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// `host:port` where other nodes reach it.
+    /// `host:port` for connections from other nodes.
     pub address: String,
-    /// `host:port` of its HTTP API.
+    /// `host:port` of the HTTP API.
     pub http_address: String,
-    /// Its failure domain.
+    /// Failure domain.
     pub zone: Domain,
-    /// Its share of the data relative to others.
+    /// Capacity relative to other nodes.
     pub capacity: u32,
-    /// What is agreed on.
+    /// The state committed through Raft.
     pub state: NodeState,
-    /// What is believed: whether it answered lately. A guess that decides only which replica is asked first, and what people are told.
+    /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
     pub health: Health,
-    /// It takes no writes: its disk is nearly full, or has failed.
+    /// Whether the node rejects writes because its disk is nearly full or has failed.
     pub is_read_only: bool,
-    /// Samples on its disk are damaged or missing, and were not brought from other copies yet.
+    /// Whether the node has damaged or missing samples that have not yet been repaired from other replicas.
     pub is_damaged: bool,
-    /// How often it was started, as far as is agreed on. A node that says less stands on an old copy of its directory.
+    /// Committed start count. A node that reports a lower count is running on a stale copy of its data directory.
     pub starts: u64,
 }
 
-/// A node that was removed for good.
+/// A permanently removed node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Departed {
-    /// `host:port` where other nodes reached it.
+    /// The node's last `host:port` for connections from other nodes.
     pub address: String,
-    /// Since when, in milliseconds since 1970; 0 if that is not known.
+    /// Unix time of the removal in milliseconds, or 0 if unknown.
     pub at_ms: u64,
-    /// The node that took its place, if it was replaced.
+    /// The replacement node, if any.
     pub heir: Option<NodeId>,
 }
 
-/// How a node seems to be.
+/// A node's liveness according to the failure detector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Health {
-    /// It answers.
     #[default]
     Up,
-    /// It has not answered for a moment, or is about to stop.
+    /// The node has been unresponsive briefly, or is shutting down.
     Suspect,
-    /// It has not answered for so long that no request waits for it.
+    /// The node has been unresponsive for so long that requests no longer wait for it.
     Down,
 }
 
-/// How the samples of a namespace are kept.
+/// The settings of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Namespace {
-    /// For how long, in milliseconds; 0 for ever.
+    /// Retention period in milliseconds, or 0 for unlimited.
     pub retention_ms: u64,
-    /// Whether a write waits for the fsync (else it follows within 200 ms).
+    /// Whether a write waits for fsync. Otherwise the fsync follows within 200 ms.
     pub fsync: bool,
-    /// Of writes that do not say.
+    /// Default consistency level for writes.
     pub write: Consistency,
-    /// Of reads that do not say.
+    /// Default consistency level for reads.
     pub read: Consistency,
 }
 
@@ -112,7 +109,7 @@ impl Default for Namespace {
 }
 
 impl View {
-    /// A cluster at rest, for tests and benchmarks: these nodes are up, hold what the placement says, and nothing else was ever asked of them.
+    /// Returns the view of a healthy cluster with default settings and no jobs, for tests and benchmarks.
     pub fn at_rest(cluster: u128, me: NodeId, nodes: &[Node], replicas: u8, placement: Placement) -> View {
         let peer = |node: &Node| Peer {
             address: format!("node-{}:7421", node.id),
@@ -145,13 +142,13 @@ impl View {
         }
     }
 
-    /// Whether this node has all shards, and no other node has any.
+    /// Returns whether this node holds the only replica of every shard.
     pub fn is_alone(&self) -> bool {
         let mine = |replicas: &Vec<Replica>| matches!(&replicas[..], [only] if only.node == self.me);
         self.placement.shards().iter().all(mine)
     }
 
-    /// This view with what a newer one knows of the leader and of how the nodes are.
+    /// Returns a copy of this view with the leader and the peer details, except their state, taken from `newer`.
     pub fn with_health_of(&self, newer: &View) -> View {
         let mut view = View { leader: newer.leader, ..self.clone() };
         for (id, peer) in &mut view.nodes {
@@ -163,55 +160,55 @@ impl View {
         view
     }
 
-    /// A node's address, for messages.
+    /// Returns a node's address for use in messages, or its id if the node is unknown.
     pub fn address_of(&self, node: NodeId) -> String {
         self.nodes.get(&node).map_or_else(|| format!("node {node}"), |peer| peer.address.clone())
     }
 
-    /// The one namespace that holds series.
+    /// Returns the settings of `default`, the only namespace that holds series.
     pub fn namespace(&self) -> Namespace {
         self.namespaces.get("default").copied().unwrap_or_default()
     }
 
-    /// Its retention; `None` is for ever. No node has a retention of its own, or copies would differ.
+    /// Returns the retention period, or `None` if unlimited. It is cluster-wide so that replicas do not diverge.
     pub fn retention_ms(&self) -> Option<i64> {
         i64::try_from(self.namespace().retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
     }
 
-    /// Which change of the placement this is.
+    /// Returns the placement epoch.
     pub fn epoch(&self) -> u64 {
         self.placement.epoch()
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     pub fn shards(&self) -> u32 {
         self.placement.shards().len() as u32
     }
 
-    /// The shards of which `node` has, or is getting, a copy.
+    /// Returns the shards that have a replica on `node`, including initializing replicas.
     pub fn held_by(&self, node: NodeId) -> ShardSet {
         let holds = |shard: &Shard| self.placement.replicas(*shard).iter().any(|r| r.node == node);
         (0..self.shards()).map(|shard| Shard(shard as u16)).filter(holds).collect()
     }
 
-    /// The shards of which `node` has a copy that answers reads.
+    /// Returns the shards for which `node` serves reads.
     pub fn readable_at(&self, node: NodeId) -> ShardSet {
         let reads = |shard: &Shard| readers(self.placement.replicas(*shard), Consistency::Majority).0;
         let holds = |shard: &Shard| reads(shard).contains(&node);
         (0..self.shards()).map(|shard| Shard(shard as u16)).filter(holds).collect()
     }
 
-    /// Whether a node answers, as far as is known. One under suspicion does not.
+    /// Returns whether a node is believed to be up. A suspect node is not.
     pub fn answers(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.health == Health::Up)
     }
 
-    /// Whether a node is a member that is not down. A removed node may stay in the placement until its move ends.
+    /// Returns whether a node is a member and not down. A removed node may stay in the placement until its moves end.
     pub fn is_live(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
     }
 
-    /// Shards with fewer copies than are wanted on nodes that answer, and shards without a majority of their copies there.
+    /// Counts the under-replicated shards and the shards without a majority, considering only nodes that are up.
     pub fn under_replicated(&self) -> (usize, usize) {
         let up = |node: NodeId| self.answers(node);
         let (mut under, mut unavailable) = (0, 0);
@@ -224,7 +221,7 @@ impl View {
         (under, unavailable)
     }
 
-    /// The fewest copies of any shard that answer reads, on nodes that answer.
+    /// Returns the minimum, over all shards, of the number of readable replicas on nodes that are up.
     pub fn fewest_copies(&self) -> usize {
         let live = |replicas: &Vec<Replica>| {
             readers(replicas, Consistency::Majority).0.into_iter().filter(|node| self.answers(*node)).count()

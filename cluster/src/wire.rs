@@ -1,16 +1,16 @@
-//! Writing and reading the cluster's own binary forms: little-endian numbers, varint lengths, nothing implied.
+//! Primitives for the cluster's binary formats: little-endian integers and varint length prefixes.
 //!
-//! A [`Reader`] trusts nothing: every length is compared with what is left before anything is allocated.
+//! A [`Reader`] treats its input as untrusted and checks every length against the remaining bytes before allocating.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use model::varint;
 
-/// Bytes that do not say what they should.
+/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what}; it was written by another program, or damaged on the way")]
 pub struct Malformed {
-    /// What was being read.
+    /// Name of the structure being decoded.
     pub what: &'static str,
 }
 
@@ -18,7 +18,7 @@ pub struct Malformed {
 pub(crate) struct Writer(pub Vec<u8>);
 
 impl Default for Writer {
-    /// Starts with room for the short messages of the control plane, which are the most frequent.
+    /// Preallocates enough for the short control plane messages, which are the most frequent.
     fn default() -> Writer {
         Writer(Vec::with_capacity(128))
     }
@@ -51,7 +51,7 @@ impl Writer {
     }
 }
 
-/// Takes values from the front of a slice.
+/// Reads values from the front of a slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     what: &'static str,
@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    /// A varint in its shortest form, so that equal values have equal bytes.
+    /// Reads a varint. Only the shortest form is accepted, so that encodings are canonical.
     pub fn varint(&mut self) -> Result<u64, Malformed> {
         let (value, rest) = varint::take(self.rest).ok_or(self.malformed())?;
         let used = self.rest.len() - rest.len();
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// A number of things that take at least a byte each.
+    /// Reads an element count. Elements take at least one byte each, so it must not exceed the remaining bytes.
     pub fn count(&mut self) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| self.malformed())?;
         if count > self.rest.len() {
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
         self.take(count)
     }
 
-    /// As many as the count in front says.
+    /// Reads a count followed by that many elements.
     pub fn list<T>(
         &mut self,
         mut one: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.rest)
     }
 
-    /// Nothing may be left over.
+    /// Fails if any input remains.
     pub fn end(&self) -> Result<(), Malformed> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
