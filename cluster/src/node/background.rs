@@ -1,4 +1,4 @@
-//! The loop that steps a background machine: repair, bootstrap, or the delivery of hints.
+//! The event loop that drives a background state machine: repair, bootstrap or hint delivery.
 
 use super::performer::{Ask, Thread};
 use super::race::Race;
@@ -8,10 +8,10 @@ use crate::transport::Kind;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Notices that may wait for one machine.
+/// Maximum number of notices queued for one state machine.
 pub(super) const NOTICES_MAX: usize = 1024;
 
-/// How a machine fits into the node.
+/// Connects a background state machine to the node.
 pub(super) trait Background:
     Machine<Event = Event<Self::Done, Self::Notice>, Effect = Effect<Self::Local, Self::Report>> + Send
 {
@@ -20,27 +20,27 @@ pub(super) trait Background:
     type Notice: Send + 'static;
     type Report: Send;
 
-    /// For the message after a panic.
+    /// Name used in the error message if the task panics.
     const NAME: &str;
-    /// The kind of its questions to peers.
+    /// Frame kind of the machine's requests to peers.
     const KIND: Kind;
-    /// Where its work runs.
+    /// Thread on which [`Background::perform`] runs.
     const THREAD: Thread = Thread::Any;
 
-    /// Does its work on the storage. Blocks.
+    /// Executes a storage operation for the machine. Blocks.
     fn perform(shared: &Shared, data: &Data, local: Self::Local) -> Self::Done;
 
-    /// Passes its news on. The machine waits meanwhile, so the news keep their order.
+    /// Forwards a report to the rest of the node. The machine is paused meanwhile, so reports stay in order.
     fn report(shared: &Arc<Shared>, data: &Data, report: Self::Report) -> impl Future<Output = ()> + Send;
 
-    /// Copies its progress to where the status reads it.
+    /// Stores the machine's progress in `data`, where the node's status reads it.
     fn publish(&self, now: Now, data: &Data);
 
-    /// When its next tick is due.
+    /// Returns the time at which the next tick is due.
     fn next_tick_ms(&self, now_ms: u64) -> u64;
 }
 
-/// Steps the machine and performs its effects, until this is dropped.
+/// Steps the machine and executes its effects until the future is dropped.
 pub(super) async fn run<M: Background>(
     shared: Arc<Shared>,
     mut machine: M,
@@ -80,7 +80,7 @@ pub(super) async fn run<M: Background>(
                     let shared = shared.clone();
                     let done =
                         performer.run(M::THREAD, move || M::perform(&shared, shared.open_data(), local));
-                    // Work that has panicked gives no result.
+                    // If the operation panics there is no result, and the machine gets a tick instead.
                     under_way.push(async move {
                         done.await.map_or(Event::Tick, |done| Event::Done { token, done })
                     });

@@ -1,4 +1,4 @@
-//! Bootstrap's place in the node.
+//! Connects the bootstrap state machine to the node.
 
 use super::background::Background;
 use super::performer::Thread;
@@ -9,7 +9,7 @@ use crate::repair;
 use crate::transport::Kind;
 use std::sync::Arc;
 
-/// A tick while copies are filled: it paces their bytes.
+/// Tick interval while shards are bootstrapping. The rate limiter releases transfers on ticks.
 const BUSY_TICK_MS: u64 = 50;
 const IDLE_TICK_MS: u64 = 500;
 
@@ -41,7 +41,7 @@ impl Background for Bootstrap {
                         tracing::warn!(shard = shard.0, blocks, bytes, %why, "a copy could not be filled with blocks; its rows are fetched instead")
                     }
                 }
-                // Repair ends only when the node stops.
+                // The send fails only if the node is stopping.
                 let _ = data.repair.send(repair::Notice::Filled { shard, since }).await;
             }
             Report::Forget(shards) => {

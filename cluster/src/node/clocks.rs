@@ -1,7 +1,7 @@
-//! What the clocks of other nodes show: each is asked now and then, so that this node can tell whether its own is right ([`model::clock`]).
+//! Polls the wall clocks of the other nodes, so that this node can detect that its own is wrong ([`model::clock`]).
 //!
 //! ```text
-//! describe, without metadata ─▶ time:i64 confirmed:u8      nodes of earlier versions answer nothing
+//! `Describe` frame without metadata ─▶ time:i64 confirmed:u8      (older versions send an empty response)
 //! ```
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
@@ -16,12 +16,12 @@ use model::Timestamp;
 use model::clock::Standing;
 use std::sync::Arc;
 
-/// Between two questions to a node.
+/// Interval between polls of each peer.
 const EVERY_MS: u64 = 5_000;
-/// How long an answer may take.
+/// Timeout for a poll.
 const WITHIN_MS: u64 = 2_000;
 
-/// The answer: what this node's clock shows.
+/// Encodes the response to a poll: this node's wall-clock time, and whether that time is confirmed.
 pub(super) fn answer(shared: &Shared) -> Bytes {
     let clock = &shared.options.clock;
     let is_confirmed = clock.standing() == Standing::Confirmed;
@@ -35,7 +35,7 @@ fn read(answer: &[u8]) -> Option<(Timestamp, bool)> {
     Some((Timestamp(i64::from_le_bytes(*time)), rest.first()? == &1))
 }
 
-/// Asks all nodes, until it is dropped.
+/// Polls all peers periodically until the future is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         let view = shared.known_view();
@@ -50,7 +50,7 @@ async fn ask(shared: Arc<Shared>, node: NodeId) {
     let asked_ms = shared.performer.now_ms();
     let ask =
         Ask { to: node, kind: Kind::Describe, body: encode_metadata(&[]).into(), timeout_ms: WITHIN_MS };
-    // The control plane notices a node that does not answer.
+    // Detecting unresponsive nodes is left to the control plane.
     let Ok(answer) = shared.performer.ask(ask).await else { return };
     if let Some((shown, confirmed)) = read(&answer) {
         let way_ms = (shared.performer.now_ms() - asked_ms) / 2;

@@ -1,9 +1,9 @@
-//! The control plane's place in the node: one task steps the [`Controller`], and another writes its log.
+//! Runs the control plane in the node: one task steps the [`Controller`], and another writes the Raft log.
 //!
 //! ```text
 //!   peers, this node ─► inputs (bounded) ─► task: Controller ─┬─► Raft log ─► Persisted
 //!                                            ▲  every 100 ms  ├─► peers ─► Reply, Failed
-//!                                            └────────────────┴─► view, answers
+//!                                            └────────────────┴─► view, responses
 //! ```
 
 use super::Error;
@@ -24,36 +24,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Events that wait for the controller. Raft messages beyond it are lost, and calls are declined.
+/// Capacity of the controller's input queue. When it is full, Raft messages are dropped and requests are rejected.
 pub(super) const INPUTS_MAX: usize = 4096;
-/// Kinds of refused messages that are remembered, so that each is logged once.
+/// Maximum number of (peer, reason) pairs that are remembered so that each kind of rejected message is logged once.
 const LOGGED_MAX: usize = 1024;
-/// A tick of the controller.
+/// Interval between controller ticks.
 const TICK_MS: u64 = 100;
-/// A tick that is later than this delays the following ones. Ticks in a burst would make every peer seem silent.
+/// Maximum delay of a tick that is caught up. A longer delay shifts the schedule instead, because a burst of ticks
+/// would make every peer appear to time out.
 const TICK_SLACK_MS: u64 = 10;
-/// Between two looks at disk and damage.
+/// Interval between reports of disk space and damage.
 const REPORT_MS: u64 = 2_000;
-/// Between two looks at how safe the data is, and at callers that have given up.
+/// Interval for housekeeping: accounting for under-replication, expiring requests and retrying failed deletions.
 const LOOK_MS: u64 = 1_000;
-/// No caller waits longer than this for an answer.
+/// Time after which an unanswered request is dropped. No caller waits longer.
 const ANSWER_MS: u64 = 60_000;
 
-/// What the controller's task is told.
+/// A message to the controller's task.
 pub(super) enum Input {
-    /// For the controller.
+    /// An event to pass to the controller.
     Event(Event),
-    /// A peer or a joining node calls.
+    /// A request from a peer, or from a joining node if `from` is `None`.
     Request { from: Option<NodeId>, body: Vec<u8>, respond: Respond },
-    /// A caller on this node waits for the [`Effect::Done`] of an event, which gets its token here.
+    /// A local request. `event` builds the event from a new token, and `done` receives the matching [`Effect::Done`].
     Local { event: Box<dyn FnOnce(u64) -> Event + Send>, done: oneshot::Sender<Result<Outcome, Error>> },
-    /// A caller on this node wants to know everything that is agreed on; nothing comes while it joins.
+    /// A local request for a copy of the replicated state. `done` is dropped if the node is still joining.
     Look { done: oneshot::Sender<State> },
-    /// The data directory has its identity: the node may remember that it is a member.
+    /// The data directory now has its identity file, so the node may persist its membership.
     Identified,
-    /// The log of the controller failed.
+    /// A write to the Raft log failed.
     Failed(Stop),
-    /// The end.
     Stop,
 }
 
@@ -62,30 +62,30 @@ pub(super) struct Control {
     shared: Arc<Shared>,
     controller: Controller,
     log: mpsc::UnboundedSender<Batch>,
-    /// Calls of peers, and until when each may be answered.
+    /// Pending requests from peers, each with its deadline.
     requests: BTreeMap<u64, (u64, Respond)>,
     done: BTreeMap<u64, oneshot::Sender<Result<Outcome, Error>>>,
     count: u64,
-    /// The file that says that the node is a member, as long as the directory has no identity.
+    /// A node file that records membership, held back until the data directory has its identity.
     held: Option<NodeFile>,
     identified: bool,
     logged: BTreeSet<(Option<NodeId>, String)>,
-    /// A view under which something is still to be deleted.
+    /// A view that is not accepted yet, because applying its series deletions failed.
     unaccepted: Option<Arc<View>>,
-    /// The change of the state that the performer has the peers of.
+    /// Applied index of the state from which the performer last received the peer list.
     peers_at: Option<u64>,
     looked_ms: u64,
     report_at_ms: u64,
     over: bool,
 }
 
-/// Writes the controller's batches, until the controller's task has ended or the disk fails.
+/// Persists the controller's batches to the Raft log until the controller's task ends or a write fails.
 pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::UnboundedReceiver<Batch>) {
     let (store, mut waiting) = (Arc::new(store), Vec::new());
     while log.recv_many(&mut waiting, INPUTS_MAX).await > 0 {
         let (mut batches, store, node) = (std::mem::take(&mut waiting), store.clone(), shared.clone());
         let last = batches[batches.len() - 1].sequence;
-        // One sync serves all batches that wait for one.
+        // Group commit: only the last batch that needs an fsync performs one.
         batches.iter_mut().rev().filter(|batch| batch.sync).skip(1).for_each(|batch| batch.sync = false);
         let writing = shared.performer.run(Thread::RaftLog, move || {
             let _watched = node.watch("the thread of the Raft log");
@@ -107,7 +107,7 @@ pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::
 }
 
 impl Control {
-    /// `identified` says whether the data directory has its identity.
+    /// `identified` is true if the data directory already has its identity file.
     pub fn new(
         shared: Arc<Shared>,
         controller: Controller,
@@ -132,7 +132,7 @@ impl Control {
         }
     }
 
-    /// Runs until it is told to stop. `effects` are those of [`Controller::new`].
+    /// Runs until the node stops or fails. `effects` are the initial effects from [`Controller::new`].
     pub async fn run(mut self, effects: Vec<Effect>, mut inputs: mpsc::Receiver<Input>) {
         let shared = self.shared.clone();
         let (_watched, performer) = (shared.watch("the control plane"), &shared.performer);
@@ -171,7 +171,7 @@ impl Control {
         }
     }
 
-    /// Gives the event for the controller, if the input has one.
+    /// Handles an input and returns the resulting event for the controller, if any.
     async fn take(&mut self, input: Input) -> Option<Event> {
         match input {
             Input::Event(event) => return Some(event),
@@ -185,7 +185,7 @@ impl Control {
                 self.done.insert(self.count, done);
                 return Some(event(self.count));
             }
-            // The caller may have gone.
+            // The caller may have dropped the receiver.
             Input::Look { done } => drop(done.send(self.controller.state()?.clone())),
             Input::Identified => {
                 self.identified = true;
@@ -212,9 +212,9 @@ impl Control {
                 return;
             }
             match effect {
-                // The log's task ends early only after a failure, which it reports.
+                // The send fails only if the log task has failed, and that task reports its own failure.
                 Effect::Persist(batch) => drop(self.log.send(batch)),
-                // It may get lost.
+                // Raft tolerates lost messages.
                 Effect::Send { to, bytes } => drop(self.shared.performer.send(to, Kind::Raft, bytes.into())),
                 Effect::Call { to, id, body, timeout_ms } => self.call(to, id, body.into(), timeout_ms),
                 Effect::Respond { id, body } => {
@@ -231,7 +231,7 @@ impl Control {
                         && !self.identified
                         && !planted(Mistake::MemberBeforeIdentity) =>
                 {
-                    // Until then a directory without an identity is one that has not finished joining.
+                    // Membership is persisted after the identity, so a missing identity means an unfinished join.
                     self.held = Some(file);
                 }
                 Effect::Remember(file) => self.remember(file).await,
@@ -278,8 +278,8 @@ impl Control {
         }
     }
 
-    /// Tells the performer where the peers are. They come from the state: a node whose log lacks the placement that it knew has no view, and
-    /// needs its peers to get one.
+    /// Passes the current peer addresses to the performer. They come from the replicated state, not from the view: a
+    /// node whose log lacks its last known placement has no view, and must reach its peers to get one.
     fn follow_peers(&mut self) {
         let Some(state) = self.controller.state().filter(|_| self.shared.reachable_ms.get().is_some()) else {
             return;
@@ -302,7 +302,8 @@ impl Control {
         self.shared.performer.set_peers(&peers, &gone);
     }
 
-    /// Works under a view once its deletions are made. If they fail, as on a full disk, the node stays under its old placement and tries again.
+    /// Applies the view's series deletions and then switches to the view. If the deletions fail, for example on a full
+    /// disk, the node keeps its old placement and retries later.
     async fn accept(&mut self, view: Arc<View>) {
         let is_new = self.unaccepted.take().is_none();
         if let Err(error) = self.shared.accept_view(view.clone()).await {
@@ -330,20 +331,20 @@ impl Control {
                     None => Event::Failed { id, why: error.to_string() },
                 },
             };
-            // The receiver is gone when the node stops.
+            // The receiver is dropped when the node stops.
             let _ = inputs.send(Input::Event(event)).await;
         }));
     }
 }
 
-/// Tells the controller how the disk and the copies are.
+/// Reports disk space, damage and bootstrap progress to the controller.
 async fn report(shared: Arc<Shared>) {
     let node = shared.clone();
     let looking = shared.performer.run(Thread::Any, move || {
         node.disk.refill();
         let mut report = (node.options.report)();
         let Some(data) = node.data() else { return (report, Vec::new()) };
-        // A node reports its disk only while its data is open: the leader takes that for a sign that its deletions are made.
+        // Disk space is reported only once the data is open: the leader takes it as proof that deletions are applied.
         if let Ok(space) = node.vfs.space(&node.options.data_dir) {
             (report.disk_free, report.disk_total) = (space.free, space.total);
         }
@@ -359,7 +360,7 @@ async fn report(shared: Arc<Shared>) {
     }
 }
 
-/// Why the called node will never let this node join with its present settings.
+/// Returns the reason to stop if `error` is a permanent rejection of a join with the current settings.
 fn for_good(error: &transport::Error) -> Option<Reason> {
     let transport::Error::Join { reason: Some(refusal), .. } = error else { return None };
     match refusal {

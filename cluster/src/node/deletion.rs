@@ -1,4 +1,4 @@
-//! Deleting series everywhere.
+//! Cluster-wide deletion of series.
 
 use super::performer::Ask;
 use super::{Error, Node};
@@ -9,18 +9,18 @@ use crate::transport::Kind;
 use crate::view::Health;
 use model::{Deletion, Matcher, TimeRange};
 
-/// How long a node may take to say which features it knows.
+/// Timeout for asking a peer for its feature version.
 const ASK_MS: u64 = 3_000;
-/// How long nodes that answer may take to make a deletion, and how often that is looked at.
+/// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
 const MADE_WITHIN_MS: u64 = 10_000;
 const LOOK_MS: u64 = 50;
 
 impl Node {
-    /// Deletes the samples that there are now of the series that satisfy all matchers of one selector, on all nodes. When it returns no node that
-    /// answers has them; one that is away deletes them before it answers again.
+    /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. On success no
+    /// live node has the samples. A node that is down deletes them before it serves requests again.
     ///
     /// # Errors
-    /// When no leader took it in time, or a node does not know deletions yet.
+    /// Fails if the deletion is not committed or applied in time, or if a node does not support deletions.
     pub async fn delete(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Result<(), Error> {
         self.agree_on_deletions().await?;
         let bytes = Deletion { number: 0, selectors, range }.encode();
@@ -48,7 +48,7 @@ impl Node {
         }
     }
 
-    /// The addresses of nodes that answer and do not work under a view with this deletion yet.
+    /// Returns the addresses of the live nodes that have not yet accepted a view with deletion `number`.
     fn still_deleting(&self, number: i64) -> Vec<String> {
         let view = self.view();
         let health = self.shared.health.lock().clone();
@@ -61,7 +61,8 @@ impl Node {
         late.map(|(_, peer)| peer.address.clone()).collect()
     }
 
-    /// Before the first deletion of a cluster all nodes must know what that is; a release that does not would show the samples again.
+    /// Enables the deletion feature after checking that every node supports it. A node running an older release would
+    /// make the deleted samples reappear.
     async fn agree_on_deletions(&self) -> Result<(), Error> {
         if self.shared.state().await?.feature_version() >= DELETING {
             return Ok(());

@@ -1,11 +1,12 @@
-//! A cluster that was founded by mistake.
+//! Detects a cluster that was created by accident.
 //!
-//! A node without `--join` in an empty directory founds a cluster at once. If it is the first node of a cluster whose volume is not mounted, the
-//! others go on calling its address, and name the node that they know there. What clients would write here would never reach them. So the very
-//! first write is acknowledged only after the node has listened for as long as others pause between two calls; and a call for
-//! another node ends this one as long as nothing was acknowledged.
+//! A node started without `--join` in an empty directory creates a cluster immediately. If it is really the first node
+//! of an existing cluster and its volume is not mounted, writes to it would never reach the other nodes. Those nodes
+//! keep connecting to its address and name the node id that they expect. The first write is therefore acknowledged only
+//! after the node has listened for longer than their reconnect interval. Until then, a request addressed to another
+//! node stops this node.
 //!
-//! Afterwards a call proves nothing, since callers without the token can say anything: it is logged, and the node goes on.
+//! Afterwards such a request is only logged, because a caller without the token can claim anything.
 
 use super::shared::Shared;
 use crate::placement::NodeId;
@@ -14,11 +15,12 @@ use crate::view::View;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-/// Longer than the longest pause between two attempts to connect ([`crate::transport::Bounds::backoff`]), of which each peer makes several side by side.
+/// Minimum time to listen before acknowledging the first write. It exceeds the maximum reconnect backoff
+/// ([`crate::transport::Bounds::backoff`]), and each peer reconnects on several connections in parallel.
 const LISTENS_MS: u64 = 3_000;
 
 impl Shared {
-    /// Whether this node may have founded a cluster by mistake: it was given no other addresses, and its cluster has no other nodes and no data.
+    /// Whether the cluster may be accidental: no other node's address is configured, and it has one node and no data.
     fn may_be_mistaken(&self, view: &View) -> bool {
         let options = &self.options;
         let own =
@@ -26,9 +28,9 @@ impl Shared {
         options.join.iter().all(own) && view.nodes.len() == 1 && !view.has_data
     }
 
-    /// Before the first data of a cluster is acknowledged. `Err`: the node ends.
+    /// Delays the cluster's first write so that peers of an existing cluster can connect. Fails if the node must stop.
     pub async fn await_callers(&self) -> Result<(), ()> {
-        // An address that the operating system has just chosen is known to no other node.
+        // No other node can know a port that the operating system has just assigned.
         let is_known = self.options.advertise.is_some() || !self.options.listen.ends_with(":0");
         if is_known && self.view().is_some_and(|view| self.may_be_mistaken(&view)) {
             let since_ms = self.reachable_ms.get().copied().unwrap_or_else(|| self.performer.now_ms());
@@ -37,7 +39,8 @@ impl Shared {
         if self.has_failed() { Err(()) } else { Ok(()) }
     }
 
-    /// A caller expects another node, of another cluster, at this address.
+    /// Handles a request addressed to a node of another cluster. Stops this node if its cluster may be accidental, and
+    /// otherwise logs an error once.
     pub fn mistaken(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
         let Some(view) = self.view() else { return };
         let cluster = cluster.map_or("another cluster".to_owned(), |id| format!("cluster {id:032x}"));

@@ -1,4 +1,4 @@
-//! The place of hints in the node.
+//! Connects hinted handoff to the node: stores the writes that peers missed, and drives their delivery.
 //!
 //! ```text
 //!   writes ─► backlog (bounded) ─► thread: Store ◄─ load, remove ─ Delivery ─► peers
@@ -18,22 +18,22 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Hints that may wait for the disk. Further ones are left to repair.
+/// Maximum number of hints queued for the disk. Further hints are dropped, and repair fills the gap.
 const BACKLOG_MAX: usize = 1024;
-/// Their bytes: a few of the largest.
+/// Maximum total size of the hints queued for the disk: enough for a few hints of the largest size.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// A node's hints.
+/// A node's hint store, with its write queue and statistics.
 pub(super) struct Hints {
     pub store: Store,
     backlog: Mutex<Backlog>,
     replayed: Mutex<Replayed>,
-    /// The last error of the disk that was logged.
+    /// The most recently logged disk error.
     logged: Mutex<String>,
     is_closed: AtomicBool,
 }
 
-/// Hints that wait for the disk.
+/// Accounting for the hints queued for the disk.
 #[derive(Clone, Copy, Default)]
 struct Backlog {
     count: usize,
@@ -42,7 +42,7 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Whether a hint has room. One without room counts as lost.
+    /// Reserves space for a hint. If it does not fit, counts it as lost and returns false.
     fn admit(&mut self, bytes: usize) -> bool {
         let fits = self.count < BACKLOG_MAX && self.bytes + bytes <= BACKLOG_BYTES_MAX;
         match fits {
@@ -57,18 +57,18 @@ impl Backlog {
     }
 }
 
-/// What became of hints, for people.
+/// Hint statistics for status reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HintStatus {
-    /// On disk, dropped, expired.
+    /// Counts of stored, dropped and expired hints.
     pub counts: Counts,
-    /// Bytes that wait, by node.
+    /// Bytes of undelivered hints, by destination node.
     pub waiting: Vec<(NodeId, u64)>,
-    /// Bytes that wait for the disk.
+    /// Bytes queued for the disk.
     pub queued_bytes: u64,
-    /// What became of those that were sent.
+    /// Outcomes of delivery.
     pub replayed: Replayed,
-    /// Hints that were not kept because the disk was behind.
+    /// Number of hints dropped because the disk queue was full.
     pub lost: u64,
 }
 
@@ -89,13 +89,13 @@ impl Hints {
         HintStatus { counts, waiting, queued_bytes: bytes as u64, replayed: *self.replayed.lock(), lost }
     }
 
-    /// Makes the hints durable and takes no more, since the directory is about to be unlocked. Blocks.
+    /// Syncs the hints and stops storing new ones. Must be called before the data directory is unlocked. Blocks.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         self.log_failure(&self.store.commit());
     }
 
-    /// Logs an error of the disk, unless it repeats the last one.
+    /// Logs a disk error unless it is the same as the previous one.
     fn log_failure<T>(&self, result: &Result<T, disk::Error>) {
         let Err(error) = result else { return };
         let why = error.to_string();
@@ -105,7 +105,7 @@ impl Hints {
     }
 }
 
-/// Keeps a write that a node has missed, if the disk can follow.
+/// Queues a missed write to be stored as a hint, or drops it if the disk queue is full.
 pub(super) fn keep(shared: &Arc<Shared>, missed: Missed) {
     if !shared.open_data().hints.backlog.lock().admit(missed.sections.len()) {
         return;
@@ -157,7 +157,7 @@ mod tests {
     fn what_waits_for_the_disk_is_bounded_by_bytes_too_and_what_is_not_kept_is_counted() {
         let mut backlog = Backlog::default();
         assert_eq!((0..10).filter(|_| backlog.admit(12 << 20)).count(), 5);
-        // Small ones still fit, up to their number.
+        // Small hints still fit, up to the count limit.
         assert_eq!((0..BACKLOG_MAX).filter(|_| backlog.admit(1)).count(), BACKLOG_MAX - 5);
         assert_eq!(backlog.lost, 10);
         backlog.release(12 << 20);

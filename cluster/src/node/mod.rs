@@ -1,18 +1,19 @@
-//! A node of a cluster: its machines, wired together. The same code ships and runs in the simulator.
+//! A cluster node: the wiring between its state machines. The same code runs in production and in the simulator.
 //!
 //! ```text
 //!   start ──► Starting ──► Boot ── serve(replica) ──► Node ── sink, source, propose, status
 //!     │                                                │
-//!     └─ the control plane and its log                 └─ repair, bootstrap, hints, calls of peers
+//!     └─ the control plane and its log                 └─ repair, bootstrap, hints, requests from peers
 //! ```
 //!
-//! Time, tasks, threads and peers are reached only through a [`performer::Performer`]. Of tokio it uses the channels and the biased
-//! `select!`, which need no runtime.
+//! Time, tasks, threads and peers are accessed only through a [`performer::Performer`]. The module uses only tokio's
+//! channels and biased `select!`, which need no runtime.
 //!
-//! The control plane runs from [`start`] on: a node whose data takes minutes to open votes meanwhile, and declines everything else.
-//! Stopping goes the other way: background work, connections, the control plane's log.
+//! The control plane runs from [`start`] onwards. A node whose data takes minutes to open therefore takes part in Raft
+//! meanwhile, and rejects data requests. Shutdown has the reverse order: background tasks, connections, the Raft log.
 //!
-//! Locks: those of [`Shared`] are held for a moment and alone. Only the two asynchronous ones are held across an `await`.
+//! Locking: the locks in [`Shared`] are held briefly and are not nested. Only the two async mutexes are held across an
+//! `await`.
 
 mod background;
 mod bootstrap;
@@ -63,35 +64,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long leadership may take to go to another node before this one stops all the same.
+/// Timeout for transferring leadership at shutdown. Afterwards the node stops anyway.
 const LEAVE_WITHIN_MS: u64 = 3_000;
 
-/// Why a node cannot start, or cannot do what was asked.
+/// An error from starting a node or from an operation on it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The directory, the settings and the cluster do not fit together, or the disk fails.
+    /// The data directory, the settings and the cluster are inconsistent, or a disk operation failed.
     #[error(transparent)]
     Refused(#[from] Stop),
-    /// The address for other nodes cannot be listened on.
+    /// Binding the address for cluster traffic failed.
     #[error(
         "cannot listen on {address} for other nodes: {why}; choose another address with --cluster-listen"
     )]
     Listen {
-        /// What was asked for.
         address: String,
-        /// The operating system's message.
+        /// The operating system's error message.
         why: String,
     },
-    /// The change was not made.
+    /// A control plane request failed.
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// The node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }
 
 impl Error {
-    /// Of what kind this is where it keeps a node from starting.
+    /// Returns the category of the error, for reporting a failed start.
     pub fn reason(&self) -> Reason {
         match self {
             Error::Refused(stop) => stop.reason,
@@ -100,14 +99,14 @@ impl Error {
     }
 }
 
-/// A node at work. Every method may be called from any thread.
+/// A running node. Every method may be called from any thread.
 pub struct Node {
     shared: Arc<Shared>,
     running: Mutex<Option<Running>>,
 }
 
 impl Node {
-    /// The cluster as this node sees it now.
+    /// Returns this node's current view of the cluster.
     pub fn view(&self) -> Arc<View> {
         self.shared.known_view()
     }
@@ -116,22 +115,22 @@ impl Node {
         self.shared.open_data()
     }
 
-    /// This node's id.
     pub fn me(&self) -> NodeId {
         self.view().me
     }
 
-    /// Where it listens for other nodes.
+    /// Returns the address on which this node listens for peers.
     pub fn address(&self) -> String {
         self.shared.performer.address()
     }
 
-    /// Where writes go. `None`: as durable as the namespace says.
+    /// Returns a sink that writes to the cluster. `None` selects the namespace's write consistency.
     pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
         Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency })
     }
 
-    /// The first half of [`Sink::append`]. The simulator lets anything happen before the second, [`Write::append`].
+    /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
+    /// interleave other events.
     pub fn begin_write(
         &self,
         consistency: Option<Consistency>,
@@ -141,23 +140,23 @@ impl Node {
         Write::begin(&self.shared, consistency, batch, only)
     }
 
-    /// Changes what is agreed on, through any node.
+    /// Proposes a change to the replicated state. This node need not be the leader.
     ///
     /// # Errors
-    /// When the change makes no sense, or no leader took it in time.
+    /// Fails if the command is rejected, or if no leader commits it in time.
     pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
         self.shared.propose(command).await
     }
 
-    /// Resolves when everything that was agreed on before now is in [`Node::view`].
+    /// Waits until [`Node::view`] reflects everything that was committed before the call.
     ///
     /// # Errors
-    /// When no leader confirmed it in time.
+    /// Fails if no leader responds in time.
     pub async fn catch_up(&self) -> Result<(), Error> {
         self.shared.ask_control(|token| Event::Read { token }).await.map(drop)
     }
 
-    /// How the cluster and this node's part in it are.
+    /// Returns the status of the cluster and of this node.
     pub fn status(&self) -> Status {
         let view = self.view();
         let (transport, queues) = self.shared.performer.traffic();
@@ -188,10 +187,10 @@ impl Node {
         }
     }
 
-    /// What a job would do, as this node knows the cluster. Nothing is changed.
+    /// Computes the plan for a job from this node's copy of the replicated state, without changing anything.
     ///
     /// # Errors
-    /// When it would be refused, with the same words.
+    /// Returns the error with which the job itself would be rejected.
     pub async fn preview(&self, kind: jobs::Kind, lost: bool) -> Result<jobs::Preview, Error> {
         let state = self.shared.state().await?;
         let health = self.shared.health.lock().nodes.clone();
@@ -207,17 +206,18 @@ impl Node {
         Ok(computed.await??)
     }
 
-    /// Bytes a second of blocks that a node takes from others, as this one is set up.
+    /// Returns this node's configured rate limit for fetching blocks, in bytes per second.
     pub fn copying_limit(&self) -> u64 {
         self.shared.options.bootstrap.bytes_per_s
     }
 
-    /// Bytes a second of blocks that may be copied to this node, whatever the cluster allows besides; 0 for no limit.
+    /// Sets this node's rate limit for fetching blocks; 0 means no limit. The cluster's limit applies in addition.
     pub async fn limit_filling(&self, bytes_per_s: u64) {
         let _ = self.data().bootstrap.send(Notice::Rate { bytes_per_s }).await;
     }
 
-    /// How long clients wait of late, and how long they do when nothing is copied: filling yields to them.
+    /// Reports the recent client latency and its baseline without block transfers. Bootstrap slows down when latency
+    /// rises.
     pub async fn tell_latency(&self, latency: Duration, usual: Duration) {
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let _ = self
@@ -227,18 +227,19 @@ impl Node {
             .await;
     }
 
-    /// How far filling is.
+    /// Returns the progress of bootstrap on this node.
     pub fn filling(&self) -> crate::bootstrap::Progress {
         self.data().filled.lock().0
     }
 
-    /// Resolves when the node must stop, with the reason and the way out: another process runs with a copy of the directory,
-    /// the directory is an old copy, the node was removed, the control plane's log failed.
+    /// Waits for a fatal condition and returns its cause and remedy. Examples: another process runs on a copy of the
+    /// data directory, the directory is stale, the node was removed, or a write to the Raft log failed.
     pub async fn failed(&self) -> Stop {
         self.shared.failed().await
     }
 
-    /// Prepares for a stop. Another node, if there is one, leads the control plane. Other nodes ask this one last. Returns when that is so, or after a while.
+    /// Prepares for shutdown: transfers leadership to another live node, if any, and tells peers to prefer other
+    /// replicas. Returns when the transfer is done, or after a timeout.
     pub async fn leave(&self) {
         let has_heir = |view: &View| view.nodes.keys().any(|node| *node != view.me && view.answers(*node));
         let leaving = async {
@@ -248,13 +249,14 @@ impl Node {
         self.shared.performer.within(LEAVE_WITHIN_MS, leaving).await;
     }
 
-    /// Ends background work and connections, in order, and closes the control plane's log. What was acknowledged is durable before.
+    /// Stops the background tasks, closes the connections and then closes the Raft log. Acknowledged writes are
+    /// already durable.
     pub async fn stop(&self) {
         let Some(mut running) = self.running.lock().take() else { return };
         running.background.clear();
         self.shared.performer.close().await;
         let hints = self.data().hints.clone();
-        // Each step fails only if its part of the node has ended already.
+        // Each step fails only if its component has already stopped.
         let _ = self.shared.performer.run(Thread::Hints, move || hints.close()).await;
         let _ = self.shared.inputs.send(Input::Stop).await;
         let _ = (&mut running.log_closed).await;

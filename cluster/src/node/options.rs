@@ -1,4 +1,4 @@
-//! What a node is told.
+//! Node configuration.
 
 use crate::control::{self, NodeReport};
 use crate::placement::{Domain, NodeId};
@@ -10,76 +10,73 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-/// The number of CPUs. It is cached, since counting reads several files of the kernel.
+/// Number of CPUs. Cached because counting them reads several kernel files.
 static CPUS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
-/// How a node of a cluster behaves.
+/// Configuration of a cluster node.
 #[derive(Clone)]
 pub struct Options {
-    /// The data directory; the control plane is kept in `cluster/` below it.
+    /// The data directory. The control plane's files are in its `cluster/` subdirectory.
     pub data_dir: PathBuf,
-    /// `host:port` to listen on for other nodes; port 0 for any.
+    /// `host:port` on which to listen for peers. Port 0 selects a free port.
     pub listen: String,
-    /// `host:port` at which others reach this node, if that is not where it listens.
+    /// `host:port` at which peers reach this node, if different from `listen`.
     pub advertise: Option<String>,
-    /// `host:port` of the HTTP API, for people and clients of other nodes.
+    /// `host:port` of the HTTP API, advertised to users and to the clients of other nodes.
     pub http_address: String,
-    /// `host:port` of nodes of the cluster to join. Without any that is not this node, a new cluster is made. A member looks for the others there when none answers.
+    /// `host:port` of nodes in the cluster to join. If the list names no other node, a new cluster is created. A
+    /// member also tries these addresses when no peer is reachable.
     pub join: Vec<String>,
-    /// The secret that nodes of one cluster share.
+    /// The cluster's shared secret.
     pub token: Option<String>,
-    /// How connections between nodes are encrypted; `None`: they are not.
+    /// TLS for connections between nodes. `None` disables encryption.
     pub tls: Option<Arc<Tls>>,
-    /// The data directory keeps another token: if the others refuse this one, the node ends.
+    /// Whether `token` differs from the token stored in the data directory. If so and peers reject it, the node stops.
     pub token_is_new: bool,
-    /// Where the node stands.
+    /// The node's failure domain.
     pub zone: Domain,
-    /// Its share of the data relative to others.
+    /// The node's weight in shard placement, relative to other nodes.
     pub capacity: u32,
-    /// Joins, but takes no copies until it is told to.
+    /// Whether the node joins as a standby, which receives no replicas until it is told to.
     pub standby: bool,
-    /// Copies of each shard, when a cluster is made.
+    /// Number of replicas of each shard. Used only when creating a cluster.
     pub replication_factor: u8,
-    /// Shards, when a cluster is made.
+    /// Number of shards. Used only when creating a cluster.
     pub shards: u32,
-    /// Of this program.
+    /// Version of this program.
     pub version: &'static str,
-    /// After which a write that lacks its majority fails.
+    /// Timeout for a write to reach its quorum.
     pub write_timeout: Duration,
-    /// After which a read that lacks its majority fails, unless its caller says otherwise.
+    /// Default timeout for a read to reach its quorum.
     pub read_timeout: Duration,
-    /// Threads that one read may use.
+    /// Maximum number of threads per read.
     pub read_threads: usize,
-    /// How writes that another node missed are kept.
     pub hints: hints::Options,
-    /// Rows of other nodes that one query may hold, in bytes.
+    /// Maximum bytes of rows fetched from peers that one query may hold in memory.
     pub fetch_bytes_max: u64,
-    /// How copies are compared.
     pub repair: repair::Options,
-    /// How blocks are copied to this node.
     pub bootstrap: bootstrap::Options,
-    /// The bounds of frames and queues between nodes.
+    /// Limits and timeouts of the transport between nodes.
     pub bounds: Bounds,
-    /// Room for the control plane's files when the disk is full.
+    /// Disk space reserved so that the control plane can still write when the disk is full.
     pub reserve_bytes: u64,
-    /// How far in the future a sample may be.
+    /// Maximum time by which a sample's timestamp may be in the future.
     pub future_max: Duration,
-    /// Whether a node that has lost its Raft log, and nothing else, may join again as a new member.
+    /// Whether a node that has lost only its Raft log may rejoin as a new member.
     pub rejoin: bool,
-    /// How the control plane behaves.
     pub control: control::Options,
-    /// What the node knows of itself besides disk and damage, for the leader and for people.
+    /// Callback that returns the node's statistics for heartbeats and status. Disk space and damage are added later.
     pub report: Arc<dyn Fn() -> NodeReport + Send + Sync>,
-    /// 128 random bits.
+    /// Source of 128 random bits.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
-    /// The wall clock, with what speaks for and against it. The engine's is the same.
+    /// The wall clock and the evidence on whether it is correct. Shared with the storage engine.
     pub clock: model::Clock,
-    /// Told what a start that takes long is waiting for.
+    /// Callback for messages that say what a slow start is waiting for.
     pub progress: Arc<dyn Fn(String) + Send + Sync>,
 }
 
 impl Options {
-    /// The defaults, for a node that keeps its data in `data_dir`.
+    /// Returns the default options for a node that stores its data in `data_dir`.
     pub fn new(
         data_dir: impl Into<PathBuf>,
         random: impl Fn() -> u128 + Send + Sync + 'static,
@@ -109,7 +106,7 @@ impl Options {
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),
             bounds: Bounds::default(),
-            // Some thousand changes.
+            // Enough for a few thousand state changes.
             reserve_bytes: 8 << 20,
             future_max: Duration::from_secs(600),
             rejoin: false,
@@ -122,14 +119,12 @@ impl Options {
     }
 }
 
-/// Whose a data directory is. The same on disk, in the engine's identity file.
+/// The identity of a data directory, as stored in the engine's identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// The cluster.
     pub cluster: u128,
-    /// The node.
     pub node: u128,
-    /// The disk: a directory that was wiped gets another one.
+    /// Disk id. A directory that was wiped gets a new id.
     pub disk: u128,
     /// Number of shards.
     pub shards: u32,
@@ -142,13 +137,13 @@ impl From<Directory> for control::Directory {
     }
 }
 
-/// How one query reads.
+/// Per-query read options.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
-    /// How many copies must answer; `None`: as the namespace says.
+    /// Number of replicas that must respond. `None` selects the namespace's read consistency.
     pub consistency: Option<Consistency>,
-    /// Whether an answer may lack what cannot be reached, with a warning.
+    /// Whether to return a partial result with a warning when shards are unavailable.
     pub partial: bool,
-    /// After which it fails; `None`: [`Options::read_timeout`].
+    /// Timeout for the read. `None` selects [`Options::read_timeout`].
     pub timeout: Option<Duration>,
 }

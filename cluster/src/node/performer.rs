@@ -1,4 +1,4 @@
-//! Everything that a node needs from outside besides files.
+//! The node's interface to its environment: time, tasks, threads and the network. File access is separate.
 
 use super::Port;
 use crate::control::Controller;
@@ -11,85 +11,80 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// A result that comes later.
 pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Work that may block.
+/// A closure that may block.
 pub type Work = Box<dyn FnOnce() + Send>;
 
-/// Takes the chunks of an answer, or the error that ends it.
+/// Callback for each chunk of a streamed response, or for the error that ends the stream.
 pub type EachChunk = Box<dyn FnMut(Result<Bytes, Error>) -> ControlFlow<()> + Send>;
 
-/// Where work runs.
+/// The thread on which blocking work runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Thread {
-    /// Anywhere, in any order.
+    /// Any thread, in any order.
     Any,
-    /// On the thread of the Raft log, in order.
+    /// The Raft log's thread, in submission order.
     RaftLog,
-    /// On the thread of the hints, in order.
+    /// The hint store's thread, in submission order.
     Hints,
 }
 
-/// A question to a peer.
+/// A request to a peer.
 pub struct Ask {
-    /// The peer.
     pub to: NodeId,
-    /// What the question is about.
     pub kind: Kind,
-    /// The question.
     pub body: Bytes,
-    /// How long the whole answer may take.
+    /// Timeout for the complete response.
     pub timeout_ms: u64,
 }
 
-/// A moment that the simulator checks.
+/// A point in the node's execution at which the simulator checks invariants.
 pub enum Moment<'a> {
-    /// The controller has taken a step.
+    /// The controller has processed an event.
     Stepped(&'a Controller),
-    /// The node works under this view from now on.
+    /// The node is switching to this view.
     Accepted(&'a Arc<View>),
 }
 
-/// Performs a node's effects and decides nothing. There are two: [`crate::runtime`] and the simulator.
+/// Executes a node's effects and makes no decisions. Implemented by [`crate::runtime`] and by the simulator.
 pub trait Performer: Send + Sync {
-    /// A clock that only goes forward.
+    /// Returns the time of a monotonic clock.
     fn now_ms(&self) -> u64;
 
-    /// Resolves when that clock shows `at_ms`.
+    /// Returns a future that completes when [`Performer::now_ms`] reaches `at_ms`.
     fn wake_at(&self, at_ms: u64) -> Pending<()>;
 
-    /// Runs a task beside the others.
     fn spawn(&self, task: Pending<()>);
 
-    /// Runs work that may block.
+    /// Queues blocking work on `thread`.
     fn work(&self, thread: Thread, work: Work);
 
-    /// `host:port` where this node listens for others.
+    /// Returns the `host:port` on which this node listens for peers.
     fn address(&self) -> String;
 
-    /// Tells callers that this node has no cluster yet.
+    /// Starts responding to callers that this node has no cluster yet.
     fn wait(&self, stranger: Stranger);
 
-    /// Passes the calls of peers to `port` from now on. Peers that do not answer are looked for at `join`.
+    /// Starts passing requests from peers to `port`. While no peer is reachable, the `join` addresses are also tried.
     fn open(&self, identity: Identity, join: Vec<String>, port: Port);
 
-    /// Keeps connections to these peers only, and refuses the removed ones.
+    /// Connects to `peers`, disconnects from all other nodes, and rejects connections from the `removed` nodes.
     fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, removed: &BTreeSet<NodeId>);
 
-    /// Sends a frame that needs no answer and may get lost.
+    /// Sends a one-way frame. Delivery is not guaranteed.
     ///
     /// # Errors
-    /// When it is known at once that the frame does not go out.
+    /// Fails if the frame cannot be queued.
     fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error>;
 
-    /// Asks a peer for an answer in one piece.
+    /// Sends a request that has a single response.
     fn ask(&self, ask: Ask) -> Pending<Result<Bytes, Error>>;
 
-    /// Asks a peer for an answer in chunks.
+    /// Sends a request that has a streamed response, and calls `each` for every chunk.
     fn stream(&self, ask: Ask, each: EachChunk) -> Pending<()>;
 
-    /// Asks the control plane of any node at an address, as a stranger.
+    /// Sends a control plane request to any node at `address`, identifying this node as a non-member.
     fn ask_address(
         &self,
         address: String,
@@ -98,14 +93,13 @@ pub trait Performer: Send + Sync {
         timeout_ms: u64,
     ) -> Pending<Result<Bytes, Error>>;
 
-    /// Ends all connections.
     fn close(&self) -> Pending<()>;
 
-    /// What was sent and received, and what waits for each peer.
+    /// Returns the traffic counters and the queue depths for each peer.
     fn traffic(&self) -> (Snapshot, BTreeMap<NodeId, Queues>) {
         Default::default()
     }
 
-    /// Shows a moment to the simulator.
+    /// Hook that lets the simulator check invariants.
     fn observe(&self, _: Moment<'_>) {}
 }

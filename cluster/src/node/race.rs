@@ -1,10 +1,10 @@
-//! A few futures, whichever is ready first.
+//! A small set of futures whose results are returned in completion order.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// A handful of futures. All are polled when one wakes, which is cheaper than a task for each.
+/// A small set of futures. Each wake-up polls all of them, which is cheaper than spawning a task for each.
 pub(super) struct Race<T>(Vec<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T> Default for Race<T> {
@@ -18,7 +18,7 @@ impl<T> Race<T> {
         self.0.push(Box::pin(future));
     }
 
-    /// What the first one gives that is ready; `None` if there is none.
+    /// Waits for any future to complete, removes it and returns its output. Returns `None` if the set is empty.
     pub async fn next(&mut self) -> Option<T> {
         poll_fn(|cx| {
             if self.0.is_empty() {

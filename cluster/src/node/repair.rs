@@ -1,4 +1,4 @@
-//! Repair's place in the node.
+//! Connects the repair state machine to the node.
 
 use super::background::Background;
 use super::shared::{Data, Shared};

@@ -1,4 +1,4 @@
-//! What this node does for its peers.
+//! Handles requests from peers.
 
 use super::clocks;
 use super::control::Input;
@@ -14,36 +14,36 @@ use crate::{bootstrap, read, repair};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
-/// Why a peer gets no answer.
+/// The reason why a peer's request was rejected.
 #[derive(Clone, Debug)]
 pub enum Declined {
-    /// The node is starting or has too much to do. Nothing was done.
+    /// The node is starting or overloaded. The request had no effect.
     Busy,
-    /// The question makes no sense.
+    /// The request is invalid.
     Malformed(String),
 }
 
-/// Sends the answer to a peer's call.
+/// Callback that sends the response to a peer's request.
 pub type Respond = Box<dyn FnOnce(Result<Bytes, Declined>) + Send + Sync>;
 
-/// The performer's way into the node. It does not keep the node alive.
+/// A weak handle through which the performer passes requests and network events to the node.
 #[derive(Clone)]
 pub struct Port(pub(super) Weak<Shared>);
 
-/// One call of a peer, under the view of its arrival. Another view may be accepted while it is served.
+/// One request from a peer, with the view at its arrival. The node may accept a newer view during the request.
 pub struct Serving {
     shared: Arc<Shared>,
     view: Option<Arc<View>>,
 }
 
 impl Port {
-    /// Begins to serve a call; `None` when the node is gone.
+    /// Starts handling a request. Returns `None` if the node has been dropped.
     pub fn serve(&self) -> Option<Serving> {
         let shared = self.0.upgrade()?;
         Some(Serving { view: shared.view(), shared })
     }
 
-    /// Takes what the network has noticed of a peer.
+    /// Handles a transport event about a peer.
     pub async fn notice(&self, noticed: Noticed) {
         let Some(shared) = self.0.upgrade() else { return };
         let unwelcome = |reason, why: String| Event::Unwelcome(Stop::new(reason, why));
@@ -75,11 +75,11 @@ fn wrong_way() -> Declined {
 }
 
 impl Serving {
-    /// Takes a frame without blocking. `from` is `None` for a stranger, and `respond` for a frame that goes one way.
+    /// Handles a frame without blocking. `from` is `None` for a non-member; `respond` is `None` for a one-way frame.
     pub fn frame(self, from: Option<NodeId>, kind: Kind, body: &[u8], respond: Option<Respond>) {
         let inputs = &self.shared.inputs;
         match (kind, from, respond) {
-            // A message that does not fit is lost; Raft sends again.
+            // If the queue is full the message is dropped, and Raft retransmits it.
             (Kind::Raft, Some(from), _) => {
                 let _ = inputs.try_send(Input::Event(Event::Message { from, bytes: body.to_vec() }));
             }
@@ -103,13 +103,14 @@ impl Serving {
         self.view.as_deref().zip(self.shared.data())
     }
 
-    /// Appends rows, and answers when they are durable.
+    /// Appends the frame's rows and responds once they are durable.
     fn write(&self, from: NodeId, frame: &[u8], respond: Respond) {
         let Some((view, data)) = self.ready() else { return respond(Err(Declined::Busy)) };
         let Received { round, reply, durable } = data.receiver.receive(view, &*data.replica, from, frame);
         let respond = move |reply: write::Reply| respond(Ok(reply.encode(round).into()));
         let Some(durable) = durable else { return respond(reply) };
-        // Rows acknowledged under epoch N must be in the engine before this node accepts epoch N+1: a new replica copies on that assumption.
+        // Rows acknowledged under epoch N must be in the engine before this node accepts epoch N+1. New replicas rely
+        // on this when they copy a shard.
         let epoch = self.shared.known_view().epoch();
         if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
             return respond(write::Reply::StaleEpoch { epoch });
@@ -122,7 +123,7 @@ impl Serving {
         }));
     }
 
-    /// Keeps exemplars, or what another node has heard of metric families. Best effort.
+    /// Stores exemplars or metric metadata forwarded by another node. Best effort.
     fn describe(&self, from: NodeId, body: &[u8]) {
         let Some((view, data)) = self.ready() else { return };
         let text = |error: model::Error| error.to_string();
@@ -136,10 +137,10 @@ impl Serving {
         }
     }
 
-    /// Answers a read, or a question of repair or bootstrap, in chunks. Blocks.
+    /// Serves a read, repair or bootstrap request and passes the response chunks to `emit`. Blocks.
     ///
     /// # Errors
-    /// When there is no answer. A caller that stops listening is no error.
+    /// Fails if the node is not ready or the request is invalid. A caller that disconnects is not an error.
     pub fn stream(
         &self,
         from: NodeId,
@@ -160,7 +161,7 @@ impl Serving {
             Kind::Repair => {
                 let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));
                 if let Some(suspect) = served.map_err(|malformed| refused(&malformed))? {
-                    // The rounds of repair find what does not fit here.
+                    // If the queue is full, a scheduled repair round finds the difference later.
                     let _ = data.repair.try_send(suspect);
                 }
             }

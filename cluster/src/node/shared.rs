@@ -1,4 +1,4 @@
-//! What the parts of a node share: the view, the way to others, the data once it is open.
+//! State shared by the components of a node: the view, the performer and, once opened, the data.
 
 use super::control::Input;
 use super::hints::Hints;
@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How the nodes are, which of them vote, and the copies that they make.
+/// The health of each node, the Raft voters, and the progress of the replicas being copied.
 #[derive(Clone, Default)]
 pub(super) struct Health {
     pub nodes: Arc<Vec<(NodeId, Sighting)>>,
@@ -31,40 +31,39 @@ pub(super) struct Health {
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
 }
 
-/// What the parts of a node share.
 pub(super) struct Shared {
     pub options: Options,
     pub vfs: Arc<dyn disk::Vfs>,
-    /// For the control plane's files.
+    /// File system for the control plane's files, with reserved space for when the disk is full.
     pub disk: ReserveVfs,
     pub performer: Arc<dyn Performer>,
-    /// This node's identity without its cluster.
+    /// This node's identity without the cluster id, as used for join requests.
     pub stranger: Stranger,
     pub inputs: mpsc::Sender<Input>,
     pub facts: Mutex<Facts>,
     current: watch::Sender<Option<Arc<View>>>,
     pub health: Mutex<Health>,
     pub outlook: Mutex<Arc<Outlook>>,
-    /// For how long shards had fewer copies than are wanted, since the start, as far as this node saw.
+    /// Total time since startup during which this node saw an under-replicated shard.
     short_ms: AtomicU64,
     failed: watch::Sender<Option<Stop>>,
-    /// Whether a peer has taken this node's token for the cluster's.
+    /// Whether a peer has accepted this node's token.
     accepted: watch::Sender<bool>,
-    /// Since when nodes of a cluster can call this one.
+    /// Time at which this node started to accept requests from cluster members.
     pub reachable_ms: OnceLock<u64>,
-    /// Whether it was logged that two clusters claim this address.
+    /// Whether the error that two clusters claim this address has been logged.
     pub claimed: AtomicBool,
     data: OnceLock<Data>,
     control_refused: AtomicU64,
-    /// Of requests that are answered and wait for slow replicas.
+    /// Memory held by writes that have been answered but still wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
-    /// Held by the task that tells the control plane that there is data.
+    /// Held while proposing that the cluster has data, so that only one task does so at a time.
     noting: tokio::sync::Mutex<()>,
-    /// Held while series are deleted, so that no data is opened and no view accepted meanwhile.
+    /// Held while deletions are applied, so that opening the data and accepting a view cannot interleave.
     deleting: tokio::sync::Mutex<()>,
 }
 
-/// The node's replica and what moves its rows.
+/// The local replica and the state of the write, read, hint, repair and bootstrap paths.
 pub(super) struct Data {
     pub replica: Arc<dyn Replica>,
     pub receiver: Receiver,
@@ -76,18 +75,17 @@ pub(super) struct Data {
     pub repair: mpsc::Sender<repair::Notice>,
     pub repaired: Mutex<repair::Progress>,
     pub bootstrap: mpsc::Sender<bootstrap::Notice>,
-    /// How far bootstrap is, in all and with each copy.
+    /// Bootstrap progress, in total and per shard.
     pub filled: Mutex<(bootstrap::Progress, Vec<bootstrap::CopyProgress>)>,
 }
 
-/// What a node knows of itself before it knows its cluster.
+/// A node's identity and join state, available before it has a view of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// The node's id.
     pub node: NodeId,
-    /// Its cluster, or that which it joins.
+    /// Id of the cluster that the node belongs to or is joining, if known.
     pub cluster: Option<u128>,
-    /// It waits until there is a cluster to join, or until it is told to make one.
+    /// Whether the node is waiting for a cluster to join, or for the command to create one.
     pub waits: bool,
 }
 
@@ -98,7 +96,7 @@ impl From<&NodeFile> for Facts {
     }
 }
 
-/// Reports a panic of its holder.
+/// A guard that stops the node if it is dropped during a panic.
 pub(super) struct Watched<'a> {
     shared: &'a Shared,
     what: &'static str,
@@ -151,7 +149,7 @@ impl Shared {
         Now { ms: self.performer.now_ms(), wall: self.options.clock.now() }
     }
 
-    /// The cluster is known: peers may call and be called. Only the first call counts.
+    /// Enables traffic to and from peers once the cluster id is known. Later calls have no effect.
     pub fn open_port(self: &Arc<Shared>, cluster: u128) {
         if self.reachable_ms.set(self.performer.now_ms()).is_err() {
             return;
@@ -164,30 +162,32 @@ impl Shared {
         self.performer.open(identity, join, Port(Arc::downgrade(self)));
     }
 
-    /// `None` while the node joins.
+    /// Returns the current view, or `None` while the node is joining.
     pub fn view(&self) -> Option<Arc<View>> {
         self.current.borrow().clone()
     }
 
-    /// The view of a node that has joined.
+    /// Returns the current view. Panics if the node has not joined yet.
     pub fn known_view(&self) -> Arc<View> {
         self.view().expect("BUG: a node that has joined has no view")
     }
 
-    /// Resolves with the first accepted view that satisfies the condition.
+    /// Waits until the current view satisfies `holds`, and returns that view.
     pub async fn view_where(&self, holds: impl Fn(&Arc<View>) -> bool) -> Arc<View> {
         let mut views = self.views();
         let current = views.wait_for(|current| current.as_ref().is_some_and(&holds)).await;
         current.ok().and_then(|current| current.clone()).expect("BUG: the sender lives as long as this")
     }
 
-    /// Resolves with the view that has replaced this one.
+    /// Waits until the current view is no longer `known`, and returns the new view.
     pub async fn view_after(&self, known: &Arc<View>) -> Arc<View> {
         self.view_where(|view| !Arc::ptr_eq(view, known)).await
     }
 
-    /// Forgets what is here of a shard that this node has given up at that epoch, if that is still so. As long as the view is looked at, no other
-    /// takes its place ([`watch::Sender::borrow`] holds a lock that [`Shared::set_view`] waits for), and forgetting does not wait for the disk.
+    /// Deletes the local data of a shard that this node gave up at epoch `since`, if the current view confirms that.
+    ///
+    /// The view cannot change during the deletion, because [`watch::Sender::borrow`] holds a lock that
+    /// [`Shared::set_view`] needs. The deletion does not wait for the disk while it holds that lock.
     pub fn forget(&self, shard: Shard, since: u64) {
         let Some(data) = self.data() else { return };
         let outcome = {
@@ -218,7 +218,7 @@ impl Shared {
         self.current.subscribe()
     }
 
-    /// Works under this view from now on, and makes first what was deleted under it.
+    /// Applies the view's new series deletions and then makes it the current view.
     pub async fn accept_view(&self, view: Arc<View>) -> Result<(), Error> {
         let _alone = self.deleting.lock().await;
         let is_news = self.view().is_none_or(|current| current.deleted < view.deleted);
@@ -228,7 +228,7 @@ impl Shared {
             }
             let deleted = self.delete(data, view.clone()).await;
             if deleted.is_err() && !planted(Mistake::AcceptFailedDeletion) {
-                // The status must not go on saying SAFE by the health of an old view.
+                // Keep the old placement but update node health, so that the status does not report a stale SAFE.
                 self.set_view(Arc::new(self.known_view().with_health_of(&view)));
                 return deleted;
             }
@@ -237,7 +237,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The data of this node, from now on. What the cluster has deleted is deleted first.
+    /// Applies the cluster's series deletions to `data` and then makes it available to the node.
     pub async fn open(&self, data: Data) -> Result<(), Error> {
         let _alone = self.deleting.lock().await;
         if let Some(view) = self.view().filter(|_| !planted(Mistake::OpenWithoutDeletions)) {
@@ -247,7 +247,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the deletions of a view that were not made yet.
+    /// Applies those of the view's deletions that the replica has not applied yet.
     async fn delete(&self, data: &Data, view: Arc<View>) -> Result<(), Error> {
         let (hints, replica) = (data.hints.clone(), data.replica.clone());
         let deleting = self.performer.run(Thread::Any, move || {
@@ -265,14 +265,14 @@ impl Shared {
         self.current.send_replace(Some(view));
     }
 
-    /// A peer is new or back after an absence, and may not know every metric family.
+    /// Forgets which metric metadata was forwarded, so that it is sent again. A new or returning peer may lack some.
     pub fn tell_metadata_again(&self) {
         if let Some(data) = self.data() {
             data.described.lock().forget();
         }
     }
 
-    /// So much time has gone by under the view there is.
+    /// Adds `elapsed_ms` to the under-replicated time if any shard is under-replicated in the current view.
     pub fn note_safety(&self, elapsed_ms: u64) {
         if self
             .view()
@@ -286,17 +286,17 @@ impl Shared {
         self.short_ms.load(Ordering::Relaxed)
     }
 
-    /// Everything that is agreed on, as far as this node knows.
+    /// Returns a copy of the replicated state as applied on this node.
     pub async fn state(&self) -> Result<State, Error> {
         let (done, state) = oneshot::channel();
         self.inputs.send(Input::Look { done }).await.map_err(|_| Error::Stopped)?;
         state.await.map_err(|_| Error::Stopped)
     }
 
-    /// The node must stop.
+    /// Records a fatal condition, which tells the node to stop.
     pub fn fail(&self, stop: Stop) {
         tracing::error!(reason = %stop.reason, why = %stop, "the node must stop");
-        // What came first is the reason; what comes later may follow from it.
+        // Keep the first failure: later failures may be its consequences.
         self.failed.send_if_modified(|failed| {
             let is_first = failed.is_none();
             failed.get_or_insert(stop);
@@ -308,19 +308,19 @@ impl Shared {
         self.failed.borrow().is_some()
     }
 
-    /// To be held by a task or thread without which the node does not work: if it panics, the node must stop.
+    /// Returns a guard that stops the node if its holder panics. Essential tasks and threads hold this guard.
     pub fn watch(&self, what: &'static str) -> Watched<'_> {
         Watched { shared: self, what }
     }
 
-    /// Resolves when the node must stop, with the reason.
+    /// Waits for a fatal condition and returns it.
     pub async fn failed(&self) -> Stop {
         let mut failed = self.failed.subscribe();
         let stop = failed.wait_for(Option::is_some).await.ok().and_then(|stop| stop.clone());
         stop.expect("BUG: the sender lives as long as this")
     }
 
-    /// A peer has let this node in.
+    /// Records that a peer has accepted this node's token.
     pub fn accept(&self) {
         self.accepted.send_if_modified(|accepted| !std::mem::replace(accepted, true));
     }
@@ -329,9 +329,9 @@ impl Shared {
         *self.accepted.borrow()
     }
 
-    /// Resolves when a peer has let this node in.
+    /// Waits until a peer has accepted this node's token.
     pub async fn accepted(&self) {
-        // The sender lives as long as this.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.accepted.subscribe().wait_for(|accepted| *accepted).await;
     }
 
@@ -339,7 +339,7 @@ impl Shared {
         self.data.get()
     }
 
-    /// The data of a node that serves.
+    /// Returns the node's data. Panics if the data is not open yet.
     pub fn open_data(&self) -> &Data {
         self.data().expect("BUG: a node serves without data")
     }
@@ -348,17 +348,17 @@ impl Shared {
         self.control_refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Messages of the control plane that made no sense.
+    /// Returns the number of control plane messages that were rejected as invalid.
     pub fn control_refusals(&self) -> u64 {
         self.control_refused.load(Ordering::Relaxed)
     }
 
-    /// Gives the controller an event, unless the node has stopped.
+    /// Sends an event to the controller. Does nothing if the node has stopped.
     pub async fn tell_control(&self, event: Event) {
         let _ = self.inputs.send(Input::Event(event)).await;
     }
 
-    /// Gives the controller an event with a new token, and resolves with its outcome.
+    /// Sends the controller an event built from a new token, and waits for the outcome.
     pub async fn ask_control(
         &self,
         event: impl FnOnce(u64) -> Event + Send + 'static,
@@ -368,12 +368,12 @@ impl Shared {
         outcome.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Changes what is agreed on.
+    /// Proposes a change to the replicated state and waits for the outcome.
     pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
         self.ask_control(|token| Event::Local { token, command }).await
     }
 
-    /// Has the cluster take note that there is data. Resolves with a view that says so.
+    /// Records in the replicated state that the cluster has data, and returns a view that reflects it.
     pub async fn note_data(&self) -> Result<Arc<View>, ()> {
         let _alone = self.noting.lock().await;
         if !self.known_view().has_data {
@@ -385,7 +385,7 @@ impl Shared {
         Ok(self.known_view())
     }
 
-    /// Logs the moment, so that the user can look it up later.
+    /// Logs the placement at the time of the first write, so that users can look it up later.
     fn tell_settled(&self) {
         let Some(view) = self.view() else { return };
         let copies = view.placement.shards().iter().map(Vec::len).min().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! The cluster as a [`Sink`]: rows, metadata and exemplars of this node's clients.
+//! The cluster as a [`Sink`] for the rows, metadata and exemplars that clients send to this node.
 
 use super::shared::Shared;
 use super::write::Write;
@@ -10,7 +10,7 @@ use model::{Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Writes with one consistency.
+/// A sink that writes to the cluster at a fixed consistency level.
 pub(super) struct ClusterSink {
     pub shared: Arc<Shared>,
     pub consistency: Option<Consistency>,
@@ -33,7 +33,8 @@ impl Sink for ClusterSink {
             for some in in_frames(&changed, self.shared.options.bounds.frame_bytes_max) {
                 let body = Bytes::from(encode_metadata(some));
                 for node in view.nodes.keys().filter(|node| **node != view.me) {
-                    // An absent peer gets the metadata when it returns. A busy peer gets it when it is next written.
+                    // An unreachable peer is sent the metadata again after it reconnects, and a busy peer when a client
+                    // next writes it.
                     if let Err(transport::Error::Busy(_)) =
                         self.shared.performer.send(*node, Kind::Describe, body.clone())
                     {
@@ -45,7 +46,8 @@ impl Sink for ClusterSink {
         Ok(())
     }
 
-    /// The own replica keeps those of its shards. The others count as kept when they are on their way to a node that has a copy.
+    /// Stores the exemplars of local shards and forwards exemplars to their other replicas. An exemplar counts as
+    /// stored if it is stored locally or queued for at least one replica.
     fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
         if view.is_alone() {
@@ -60,14 +62,14 @@ impl Sink for ClusterSink {
                     kept += count;
                     own.extend(exemplars);
                 }
-                // The samples of the request may be durable elsewhere.
+                // Do not fail the request: its samples may be durable on other replicas.
                 Err(error) => tracing::debug!(%error, "exemplars were not kept on this node"),
             }
         }
         let mut elsewhere: BTreeSet<&Exemplar> = BTreeSet::new();
         for (node, exemplars) in &nodes {
             let mut bodies = encode_exemplars(exemplars, self.shared.options.bounds.frame_bytes_max);
-            // A node that is away, or has no room, goes without them: other copies have them.
+            // An unreachable or busy peer is skipped; the other replicas have the exemplars.
             if bodies.all(|body| self.shared.performer.send(*node, Kind::Describe, body.into()).is_ok()) {
                 elsewhere.extend(exemplars.iter().filter(|one| !own.contains(one)));
             }

@@ -1,4 +1,4 @@
-//! Reads of this node's clients.
+//! The read path for the queries that clients send to this node.
 
 use super::performer::Ask;
 use super::shared::Shared;
@@ -15,15 +15,17 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Samples that expire so soon are not read: another copy's clock may hide them already, and the copies would differ.
+/// Allowance for clock skew. Samples that expire within this time are not read, because a replica with a faster clock
+/// may already hide them, and the replicas would then appear to differ.
 const CLOCKS_DIFFER_MS: i64 = 60_000;
 
 impl Node {
-    /// Comes before every read. A node that knows of no data may just have missed the first write and its placement, and would answer
-    /// alone. So it first catches up with the control plane. A node that knows of data never waits.
+    /// Must be called before every read. If the view says that the cluster has no data, this first catches up with the
+    /// control plane: the node may have missed the first write and its placement, and would otherwise answer from its
+    /// own replica alone. Once the cluster is known to have data, this never waits.
     ///
     /// # Errors
-    /// When no leader answers in time.
+    /// Fails if no leader responds in time.
     pub async fn before_read(&self, within: Duration) -> Result<(), model::Error> {
         if self.view().has_data || planted(Mistake::ReadBeforeNote) {
             return Ok(());
@@ -37,7 +39,7 @@ impl Node {
         }
     }
 
-    /// Where reads come from, after [`Node::before_read`]. Blocking, as every source.
+    /// Returns the source for a query. Call [`Node::before_read`] first. Like every source, it blocks.
     pub fn source(&self, options: ReadOptions) -> Arc<dyn Source> {
         match self.cluster_source(options) {
             Some(source) => Arc::new(source),
@@ -45,7 +47,7 @@ impl Node {
         }
     }
 
-    /// The source that asks peers; `None` when this node alone holds everything.
+    /// Returns a source that queries peers, or `None` if this node is the only replica of every shard.
     pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
         let view = self.shared.view()?;
         if view.is_alone()
@@ -94,7 +96,7 @@ impl Asker for Shared {
 
     fn differed(&self, shards: &ShardSet, range: TimeRange) {
         for shard in shards.iter() {
-            // The rounds of repair find what does not fit here.
+            // If the queue is full, a scheduled repair round finds the difference later.
             let _ = self.open_data().repair.try_send(repair::Notice::Suspect { shard, range, peer: None });
         }
     }

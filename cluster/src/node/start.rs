@@ -1,4 +1,4 @@
-//! The stages of a start: [`start`], [`Starting`], [`Boot`], and then the [`Node`] at work.
+//! The stages of startup: [`start`], [`Starting`], [`Boot`], and finally the running [`Node`].
 
 use super::background::{self, NOTICES_MAX};
 use super::control::{Control, INPUTS_MAX, Input, write_log};
@@ -22,24 +22,25 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// The tasks of a node. Dropping this ends them, as a crash would.
+/// The tasks of a node. Dropping this aborts them, as a crash would.
 pub(super) struct Running {
     pub background: Vec<Task>,
-    /// Resolves when the control plane has stopped and its log is written.
+    /// Completes when the control plane has stopped and its log is written.
     pub log_closed: oneshot::Receiver<()>,
     _control: [Task; 2],
-    /// Keeps other processes from using the control plane's files.
+    /// File lock that keeps other processes away from the control plane's files.
     _lock: Box<dyn Send + Sync>,
 }
 
-/// A node that knows its identity and whose control plane runs; the engine can be opened with its [`Directory`].
+/// A node that knows its identity and runs its control plane. The caller can now open the engine with its
+/// [`Directory`].
 pub struct Boot {
     shared: Arc<Shared>,
     running: Running,
     directory: Directory,
 }
 
-/// What is found on the disk.
+/// The control plane's state as read from disk at startup.
 struct Found {
     disk: ReserveVfs,
     start: Start,
@@ -48,11 +49,11 @@ struct Found {
     lock: Box<dyn Send + Sync>,
 }
 
-/// Finds out whether this node is the first of a new cluster, one that joins another, or one that comes back. `existing` is what the data directory's
-/// identity file says.
+/// Decides whether this node creates a cluster, joins a cluster or restarts as a member, and starts its control plane.
+/// `existing` is the content of the data directory's identity file, if there is one.
 ///
 /// # Errors
-/// When the directory and the settings do not fit together; the message names the way out.
+/// Fails if the data directory and the settings are inconsistent. The message says how to fix that.
 pub async fn start(
     options: Options,
     vfs: Arc<dyn disk::Vfs>,
@@ -84,7 +85,7 @@ pub async fn start(
         zone: options.zone.clone(),
         capacity: options.capacity,
         standby: options.standby,
-        // The same value everywhere, from the first frame on.
+        // Generated once, so that the control plane and every handshake report the same boot id.
         boot: (options.random)().max(1),
     };
     let make = Make {
@@ -115,7 +116,7 @@ pub async fn start(
     Ok(Starting { shared, running, disk: file.disk })
 }
 
-/// A node that may not know its cluster yet. Others are told so, and its control plane runs.
+/// A node whose control plane is running but which may have no cluster yet. In that case it tells callers so.
 pub struct Starting {
     shared: Arc<Shared>,
     running: Running,
@@ -123,15 +124,16 @@ pub struct Starting {
 }
 
 impl Starting {
-    /// A handle for callers while the node starts.
+    /// Returns a handle that can be used during startup.
     pub fn handle(&self) -> Handle {
         Handle(self.shared.clone())
     }
 
-    /// Returns when the cluster is known: joining waits for as long as there is none, or until this node is told to make one ([`Handle::create`]).
+    /// Waits until the node belongs to a cluster. There is no timeout: the node waits until it can join a cluster or
+    /// is told to create one ([`Handle::create`]).
     ///
     /// # Errors
-    /// When the directory, the settings and the cluster do not fit together; the message names the way out.
+    /// Fails if the data directory, the settings and the cluster are inconsistent. The message says how to fix that.
     pub async fn joined(self) -> Result<Boot, Error> {
         let Starting { shared, running, disk } = self;
         let view = tokio::select! { biased;
@@ -143,37 +145,38 @@ impl Starting {
     }
 }
 
-/// What can be known and asked of a node from its start on, whatever it is waiting for.
+/// A handle to a node that is usable in every stage of startup.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 
 impl Handle {
-    /// The node's identity.
+    /// Returns the node's identity and join state.
     pub fn facts(&self) -> Facts {
         *self.0.facts.lock()
     }
 
-    /// The cluster, as soon as it is known to this node.
+    /// Returns the current view, or `None` while the node is joining.
     pub fn view(&self) -> Option<Arc<View>> {
         self.0.view()
     }
 
-    /// Resolves when another node has taken this one's token for the cluster's.
+    /// Waits until a peer has accepted this node's token.
     pub async fn accepted(&self) {
         self.0.accepted().await;
     }
 
-    /// Makes a cluster with this node as the first, if it waits for one. It is durable when this returns, and the others that wait join.
+    /// Creates a cluster with this waiting node as its first member. The cluster is durable when this returns, and the
+    /// other waiting nodes then join it.
     ///
     /// # Errors
-    /// When it is a member of one, or may be.
+    /// Fails if the node is, or may already be, a member of a cluster.
     pub async fn create(&self) -> Result<(), Error> {
         let cluster = (self.0.options.random)().max(1);
         self.0.ask_control(move |token| Event::Create { token, cluster }).await.map(drop)
     }
 }
 
-/// Reads what there is, decides what this start is, and counts it.
+/// Locks and reads the control plane's files, decides how to start, and persists the incremented start count.
 fn find(
     flags: &Flags,
     existing: Option<crate::control::Directory>,
@@ -195,33 +198,33 @@ fn find(
     vfs.create_dir_all(&raft).map_err(Stop::from)?;
     let (store, durable) = Store::open(Arc::new(vfs.clone()), &raft, None).map_err(Stop::from)?;
     let start = decide(flags, existing.as_ref(), file.as_ref(), &durable, &mut || random())?;
-    // Before anything is said to others.
+    // The start count must be durable before any peer is contacted.
     start.file.write(&vfs, dir).map_err(Stop::from)?;
     Ok(Found { disk: vfs, start, store, durable, lock })
 }
 
 impl Boot {
-    /// The present or future owner of the data directory.
+    /// Returns the identity that the data directory has, or must be given.
     pub fn directory(&self) -> Directory {
         self.directory
     }
 
-    /// The cluster as far as it is known: what was agreed on when the node was last here, at least.
+    /// Returns the current view. It is at least as recent as the state that the node knew before it restarted.
     pub fn view(&self) -> Arc<View> {
         self.shared.known_view()
     }
 
-    /// Where this node listens for others.
+    /// Returns the address on which this node listens for peers.
     pub fn address(&self) -> String {
         self.shared.performer.address()
     }
 
-    /// Resolves when the node must stop before its data is open, with the reason.
+    /// Waits for a fatal condition and returns it. For use while the data is being opened.
     pub async fn failed(&self) -> Stop {
         self.shared.failed().await
     }
 
-    /// Serves other nodes and this one's clients from `replica`, whose directory has the identity by now.
+    /// Starts serving peers and clients from `replica`. The data directory must have its identity by now.
     pub async fn serve(self, replica: Arc<dyn Replica>) -> Result<Arc<Node>, Error> {
         let Boot { shared, mut running, directory } = self;
         let Shared { options, performer, .. } = &*shared;
@@ -243,7 +246,8 @@ impl Boot {
             bootstrap,
             filled: Mutex::default(),
         };
-        // The node file must have the epoch before any rows are taken under it. The control plane answers in order.
+        // The epoch must be in the node file before rows are accepted under it. The controller handles inputs in order,
+        // so the file is written by the time `state` returns.
         let _ = shared.inputs.send(Input::Identified).await;
         if shared.state().await.is_err() && shared.has_failed() {
             return Err(shared.failed().await.into());

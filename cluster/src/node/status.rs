@@ -1,4 +1,4 @@
-//! What a node tells of itself and its cluster.
+//! The status that a node reports about itself and its cluster.
 
 use super::hints::HintStatus;
 use crate::control::{CopyStatus, Sighting};
@@ -11,48 +11,46 @@ use model::{Damage, Shard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How the cluster and one node's part in it are.
+/// The status of the cluster and of one node, as seen by that node.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Nodes, placement with its epoch, leader, namespaces.
+    /// Nodes, placement and epoch, leader, and namespaces.
     pub view: Arc<View>,
-    /// Whether every shard has its copies.
     pub shards: Shards,
-    /// How the nodes are: what each last told the leader, and when.
+    /// Each node's last heartbeat to the leader, and its time.
     pub health: Arc<Vec<(NodeId, Sighting)>>,
-    /// How far the work on copies is, as the leader last told.
+    /// Progress of replica copying and jobs, as last reported by the leader.
     pub outlook: Arc<Outlook>,
-    /// For how long this node has seen shards with fewer copies than are wanted, since it was started.
+    /// Total time since startup during which this node saw an under-replicated shard.
     pub short_ms: u64,
-    /// At the leader: how far the copies are of shards that move. Elsewhere nothing.
+    /// Copy progress of each moving shard. Empty except on the leader.
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
-    /// The voters of the control plane.
+    /// The Raft voters.
     pub voters: Arc<BTreeSet<NodeId>>,
-    /// What this node sent and received.
+    /// This node's traffic counters.
     pub transport: Snapshot,
-    /// What waits on the way to each peer.
+    /// Send queue depths, by peer.
     pub queues: BTreeMap<NodeId, Queues>,
-    /// What this node's repair has found and done.
+    /// This node's repair statistics.
     pub repair: repair::Progress,
-    /// What this node keeps for nodes that missed a write.
+    /// Statistics of the hints that this node stores for peers that missed writes.
     pub hints: HintStatus,
-    /// Where this node's own copies may lack samples.
+    /// Ranges in which this node's replicas are damaged and may lack samples.
     pub damage: Vec<Damage>,
-    /// Messages of the control plane that were refused.
+    /// Number of control plane messages that were rejected.
     pub control_refused: u64,
 }
 
-/// Shards by how safe they are.
+/// Shard counts by replication status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shards {
-    /// All.
     pub total: u32,
-    /// With fewer live copies than wanted.
+    /// Number of shards with fewer live replicas than the replication factor.
     pub under_replicated: u32,
-    /// Without a live majority.
+    /// Number of shards without a live majority.
     pub unavailable: u32,
-    /// That move.
+    /// Number of shards being moved.
     pub moving: u32,
-    /// The fewest whole copies of any one that seem to be there.
+    /// Lowest number of live, complete replicas of any shard.
     pub min_copies: u32,
 }

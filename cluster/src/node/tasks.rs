@@ -1,16 +1,16 @@
-//! Tasks, time-outs and blocking work, on top of any [`Performer`].
+//! Tasks, timeouts and blocking work, built on any [`Performer`].
 
 use super::Error;
 use super::performer::{Pending, Performer, Thread};
 use tokio::sync::oneshot;
 
-/// A task that ends when this is dropped.
+/// A task handle that cancels the task when dropped.
 pub struct Task {
     _alive: oneshot::Sender<()>,
 }
 
 impl dyn Performer {
-    /// Runs a task until it is done or its handle is dropped.
+    /// Spawns a task that runs until it completes or its handle is dropped.
     pub fn task(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
         let (_alive, dropped) = oneshot::channel();
         self.spawn(Box::pin(async {
@@ -22,12 +22,12 @@ impl dyn Performer {
         Task { _alive }
     }
 
-    /// Resolves after a while.
+    /// Returns a future that completes after `ms` milliseconds.
     pub fn pause(&self, ms: u64) -> Pending<()> {
         self.wake_at(self.now_ms().saturating_add(ms))
     }
 
-    /// The future's result, unless it takes longer than `ms`.
+    /// Returns the future's output, or `None` if it takes longer than `ms` milliseconds.
     pub async fn within<T>(&self, ms: u64, future: impl Future<Output = T>) -> Option<T> {
         tokio::select! { biased;
             result = future => Some(result),
@@ -35,10 +35,10 @@ impl dyn Performer {
         }
     }
 
-    /// Queues work that may block, at once, and resolves with its result.
+    /// Queues blocking work immediately, and returns a future for its result.
     ///
     /// # Errors
-    /// When the work panics, or the node stops before it has run.
+    /// Fails if the work panics, or if the node stops before it runs.
     pub fn run<T, F>(&self, thread: Thread, work: F) -> impl Future<Output = Result<T, Error>> + use<T, F>
     where
         T: Send + 'static,

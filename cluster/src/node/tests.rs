@@ -1,4 +1,4 @@
-//! Nodes over loopback, with replicas in memory.
+//! Tests of whole nodes over loopback, with in-memory replicas.
 
 use super::*;
 use crate::control::CopyStatus;
@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, interval, timeout};
 
-/// Nothing here takes so long.
+/// A timeout that no passing test reaches.
 const LONG: Duration = Duration::from_secs(30);
 const NOW: i64 = 1_700_000_000_000;
 const SHARDS: u32 = 8;
 
-/// The disk and the data of one node, across restarts.
+/// The disk and data of one node, which survive restarts.
 #[derive(Clone)]
 struct Machine {
     vfs: CrashVfs,
@@ -31,7 +31,7 @@ struct Machine {
     seed: Arc<AtomicU64>,
 }
 
-/// A node at work.
+/// A running node.
 struct Running {
     node: Arc<Node>,
     memory: Memory,
@@ -39,13 +39,13 @@ struct Running {
 }
 
 impl Running {
-    /// As a crash: nothing is closed but what the operating system closes.
+    /// Simulates a crash: aborts the tasks and closes only the sockets, as the operating system would.
     async fn kill(self) {
         drop(self.commit);
         drop(self.node.running.lock().take());
         let performer = &self.node.shared.performer;
         performer.close().await;
-        // The threads of a killed process would write no more.
+        // Drain the worker threads, because a killed process could not write later.
         for thread in [Thread::Hints, Thread::RaftLog] {
             performer.run(thread, || ()).await.unwrap();
         }
@@ -92,7 +92,7 @@ impl Machine {
             let mut often = interval(Duration::from_millis(1));
             loop {
                 often.tick().await;
-                // It fails when a test says so.
+                // Commits fail only when a test injects a failure.
                 let _ = committing.commit();
             }
         });
@@ -109,7 +109,7 @@ async fn until(mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Three nodes with a copy of everything each.
+/// Starts three nodes that each hold a replica of every shard.
 async fn three() -> (Vec<Machine>, Vec<Running>) {
     three_with(SHARDS).await
 }
@@ -155,7 +155,7 @@ async fn write(
     timeout(LONG, appended.durable).await.expect("neither yes nor no")
 }
 
-/// The rows that a node reads, or why not, and the warnings.
+/// Reads all test series through `node`, and returns the number of rows and the warnings.
 async fn read(node: &Arc<Node>, options: ReadOptions) -> Result<(usize, Vec<String>), DataError> {
     let source = node.source(options);
     spawn_blocking(move || {
@@ -213,9 +213,9 @@ async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
     let mut running = vec![machines[0].start(|_| ()).await];
     let node = &running[0].node;
     let key = node.view().key;
-    // Only metadata, or nothing at all.
+    // An empty batch, as from a request with only metadata.
     node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
-    // A series that no node knows, whose labels turn out to be wrong: it does not come again.
+    // An unknown series that is never resent, as happens when its labels fail validation.
     let mut unchecked = (*batch_with_key(key, &series(1, NOW))).clone();
     unchecked.series[0].checked = false;
     let appended = node.sink(None).append(&Arc::new(unchecked), None).unwrap();
@@ -228,7 +228,7 @@ async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
         running.push(machine.start(|options| options.join = vec![join.clone()]).await);
     }
     until(|| running.iter().all(|running| is_whole(&running.node, 3))).await;
-    // The same of a node that is not alone.
+    // The same holds in a cluster of several nodes.
     running[1].node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
     assert!(!running[1].node.view().has_data);
     write(&running[1].node, None, 1, NOW).await.unwrap();
@@ -259,7 +259,7 @@ async fn a_first_write_that_only_this_node_keeps_is_noted_too() {
     running.push(machines[2].start(|options| options.join = vec![join]).await);
     until(|| running.iter().all(|running| running.node.view().nodes.len() == 3)).await;
     assert_eq!(read(&node, ReadOptions::default()).await.unwrap(), (mine.len(), vec![]));
-    // The third gets its share by moves, and what was acknowledged moves along.
+    // The third node gets its shards through moves, which carry the acknowledged rows along.
     until(|| {
         node.view().nodes.keys().all(|id| !node.view().readable_at(*id).is_empty()) && is_whole(&node, 1)
     })
@@ -299,7 +299,7 @@ async fn one_node_with_data_becomes_three_and_no_write_or_read_fails() {
     for one in &running {
         assert_eq!(read(&one.node, ReadOptions::default()).await.unwrap().0, 50 * rounds as usize);
     }
-    // Each of the three has everything by itself: what it was sent, and what it copied.
+    // Each node ends up with all rows, through replicated writes and copying.
     until(|| running.iter().all(|one| one.memory.content() == running[0].memory.content())).await;
     assert_eq!(running[0].memory.content().len(), 50 * rounds as usize);
     for one in &running {
@@ -312,7 +312,7 @@ async fn three_nodes_hold_everything_three_times_and_any_answers() {
     let (_machines, running) = three().await;
     for (i, one) in running.iter().enumerate() {
         write(&one.node, None, 50, NOW + i as i64).await.unwrap();
-        // Known series travel by number, others with their labels: the third time all are known.
+        // Known series are sent by number and new series with their labels. By the third round all are known.
         write(&one.node, Some(Consistency::All), 50, NOW + 10 + i as i64).await.unwrap();
     }
     for one in &running {
@@ -346,7 +346,7 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
     let all = write(&running[0].node, Some(Consistency::All), 30, NOW + 3).await;
     assert!(matches!(all, Err(DataError::Unavailable { .. })), "{all:?}");
 
-    // Two away: neither writes nor majority reads, and what can be had is had only when asked for.
+    // With two nodes down, majority writes and reads fail. Partial results must be requested explicitly.
     running.pop().unwrap().kill().await;
     let one = &running[0];
     let write_failed = write(&one.node, None, 30, NOW + 4).await;
@@ -359,7 +359,7 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
     assert!(rows >= 90 && !warnings.is_empty(), "{rows} {warnings:?}");
     write(&one.node, Some(Consistency::One), 30, NOW + 5).await.unwrap();
 
-    // They come back, at the same addresses, without help.
+    // The nodes restart and recover without intervention.
     running.push(machines[1].start(|_| ()).await);
     running.push(machines[2].start(|options| options.listen = third_address).await);
     let mut often = interval(Duration::from_millis(50));
@@ -379,11 +379,11 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_each_replica() {
-    // As many series in a section as 2,000 a request have with 64 shards.
+    // Gives about as many series per shard as a request of 2,000 series has with 64 shards.
     const SERIES: usize = 500;
     const REQUESTS: usize = 8;
     let (_machines, running) = three_with(16).await;
-    // Values that nothing compresses: all bits of a double.
+    // Incompressible values, with random bits throughout the double.
     let mut lots = 1u64;
     let mut request = |at: i64| {
         let mut series = series(SERIES, at);
@@ -405,7 +405,7 @@ async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_ea
     for at in 0..REQUESTS as i64 {
         sink.append(&request(NOW + 1000 + at), None).unwrap().durable.await.unwrap();
     }
-    // Frames and answers; HTTP's own are nine bytes for each 64 KiB.
+    // Counts requests and responses, but not the HTTP/2 overhead of 9 bytes per 64 KiB.
     let each = (sent() - before) as f64 / (2 * SERIES * REQUESTS) as f64;
     println!("{each:.2} bytes a replicated sample");
     assert!(each <= 12.0, "{each:.2} bytes a replicated sample");
@@ -416,7 +416,7 @@ async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_ea
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_with_more_new_labels_than_a_frame_holds_reaches_every_replica() {
-    // 6,000 series with 4 KiB of labels each are 24 MiB; then the same from a sender that does not know that they exist.
+    // 6,000 series with 4 KiB of labels each are 24 MiB. They are appended unvalidated first, and then validated.
     const SERIES: usize = 6000;
     let (_machines, running) = three().await;
     let long = "x".repeat(4096);
@@ -458,7 +458,7 @@ async fn a_node_that_comes_back_hears_of_the_metric_families_that_it_missed() {
     sink.describe(&[family("missed")]).unwrap();
     until(|| knows(&running[1].memory, "missed")).await;
     running.push(machines[2].start(|options| options.listen = address).await);
-    // Senders tell the same again and again.
+    // Clients resend the same metadata periodically.
     until(|| {
         sink.describe(&[family("early"), family("missed")]).unwrap();
         knows(&running[2].memory, "missed")
@@ -498,7 +498,7 @@ async fn exemplars_come_to_all_copies_and_through_any_node() {
 async fn every_copy_answers_for_the_same_range_whatever_its_clock_says_of_the_retention() {
     const DAY: i64 = 86_400_000;
     let (_machines, running) = three().await;
-    // Ten that are older than the retention to come, ten that are about to expire, ten within.
+    // Relative to the retention set below: ten expired rows, ten about to expire, and ten retained.
     for at in [NOW - 2 * DAY, NOW - DAY + 10_000, NOW - DAY + 100_000] {
         write(&running[0].node, Some(Consistency::All), 10, at).await.unwrap();
     }
@@ -561,21 +561,21 @@ async fn starts_that_do_not_fit_are_refused_and_name_the_way_out() {
     let first = machine.start(|_| ()).await;
     let address = first.node.address();
 
-    // The same directory a second time.
+    // The data directory is already in use.
     let error = machine.boot(machine.options()).await.err().unwrap();
     assert!(error.to_string().contains("--data-dir"), "{error}");
-    // An address in use.
+    // The address is already in use.
     let other = Machine::new(2);
     let error = other.boot(Options { listen: address.clone(), ..other.options() }).await.err().unwrap();
     assert!(error.to_string().contains("--cluster-listen"), "{error}");
-    // A token that is none.
+    // A malformed token.
     let error = other.boot(Options { token: Some("a b".into()), ..other.options() }).await.err().unwrap();
     assert!(error.to_string().contains("token"), "{error}");
     // Another cluster's token.
     let joining = Options { join: vec![address.clone()], token: Some("another".into()), ..other.options() };
     let error = other.boot(joining).await.err().unwrap();
     assert!(error.reason() == Reason::Token && error.to_string().contains("--join-token"), "{error}");
-    // A directory of a cluster of its own.
+    // The data directory belongs to another cluster.
     let mut stranger = Machine::new(3);
     let own = stranger.start(|_| ()).await;
     own.node.stop().await;
@@ -651,7 +651,7 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     };
     let second = machines[1].start(slowly).await;
     let files = u64::from(SHARDS) * (3 << 20);
-    // The leader is told how far it is.
+    // The leader receives progress reports.
     let is_told = || {
         let copies = first.node.status().copies;
         let sum = |of: fn(&CopyStatus) -> Option<u64>| copies.values().filter_map(of).sum::<u64>();
@@ -665,7 +665,7 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     second.node.limit_filling(0).await;
     until(|| [&first, &second].iter().all(|running| is_whole(&running.node, 2))).await;
     assert_eq!(second.memory.content(), first.memory.content());
-    // Only what was given up is forgotten, whatever was decided before.
+    // A stale request to forget a shard has no effect unless the current view says that the shard was given up.
     let (shard, since) = (model::Shard(0), second.node.view().placement.changed(model::Shard(0)));
     (0..=since).for_each(|since| second.node.shared.forget(shard, since));
     assert_eq!(second.memory.content(), first.memory.content());

@@ -1,4 +1,4 @@
-//! One write of this node's clients: steps its [`Request`] on the caller's thread, and then in a task of its own.
+//! Drives one client write: its [`Request`] is stepped first on the caller's thread, and then asynchronously.
 
 use super::hints;
 use super::performer::Ask;
@@ -13,24 +13,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// The memory of answered requests that wait for slow replicas. Beyond it these replicas get hints instead.
+/// Maximum memory held by answered writes that still wait for slow replicas. Above it, those replicas get hints.
 const LINGERING_BYTES_MAX: usize = 256 << 20;
 
-/// Is shown a request at the moment of its answer.
+/// Callback that lets the simulator inspect a request at the moment it is answered.
 pub type Witness = Box<dyn FnOnce(&Request) + Send>;
 
-/// A write that has chosen its placement.
+/// A client write in progress, with its placement already chosen.
 pub struct Write {
     shared: Arc<Shared>,
     request: Request,
-    /// Not yet performed.
+    /// Effects that have not been executed yet.
     effects: Vec<Effect>,
     under_way: Race<Event>,
     deadline_ms: u64,
     answer: Option<Result<(), Error>>,
     client: Option<oneshot::Sender<Result<(), Error>>>,
     witness: Option<Witness>,
-    /// Its share of [`Shared::lingering_bytes`].
+    /// This write's contribution to [`Shared::lingering_bytes`].
     lingering_bytes: usize,
 }
 
@@ -72,10 +72,10 @@ impl Write {
         }
     }
 
-    /// Appends to the own replica and sends the rows to the others. Only the simulator has a witness.
+    /// Appends the rows to the local replica and sends them to the other replicas. Only the simulator passes `witness`.
     ///
     /// # Errors
-    /// As [`model::Sink::append`].
+    /// Same as [`model::Sink::append`].
     pub fn append(mut self, witness: Option<Witness>) -> Result<Appended, Error> {
         self.witness = witness;
         self.perform();
@@ -84,7 +84,7 @@ impl Write {
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
             Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),
-            // Only its client waits for it, so it ends with the client.
+            // A purely local write needs no task: only the client waits for it, and dropping the future cancels it.
             None if self.request.is_own() => Box::pin(self.run()),
             _ => {
                 let (client, answer) = oneshot::channel();
@@ -97,7 +97,7 @@ impl Write {
         Ok(Appended { durable, written, unknown, rejected })
     }
 
-    /// Ends when no replica is waited for, and gives the client's answer.
+    /// Runs until no replica's response is outstanding, and returns the result for the client.
     async fn run(mut self) -> Result<(), Error> {
         let shared = self.shared.clone();
         let (mut late, mut is_late) = (shared.performer.wake_at(self.deadline_ms), false);
@@ -116,12 +116,12 @@ impl Write {
         self.answer.take().unwrap_or_else(|| Err(stopped()))
     }
 
-    /// Gives the request the node's present state, and then the event.
+    /// Steps the request with any change of view or memory pressure, and then with `event`.
     fn step(&mut self, event: Event) {
         let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
         let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::Changed(view));
         let is_crowded = self.shared.lingering_bytes.load(Ordering::Relaxed) > LINGERING_BYTES_MAX;
-        // The view of an event may be older than the present one.
+        // Ignore the view carried by the event: it may be older than the current view.
         let event = (!matches!(event, Event::Changed(_))).then_some(event);
         for event in [changed, is_crowded.then_some(Event::Crowded), event].into_iter().flatten() {
             self.request.step(now, event, &mut self.effects);
@@ -156,7 +156,7 @@ impl Write {
         if let Some(answer) = self.answer.clone()
             && let Some(client) = self.client.take()
         {
-            // The client may be gone; the request goes on for the replicas.
+            // The client may have disconnected; replication continues regardless.
             let _ = client.send(answer);
             self.lingering_bytes = self.request.batches().map(|batch| bytes_of(&batch)).sum();
             self.shared.lingering_bytes.fetch_add(self.lingering_bytes, Ordering::Relaxed);
