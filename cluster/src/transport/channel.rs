@@ -1,4 +1,4 @@
-//! One HTTP/2 connection to a peer, encrypted if both can.
+//! One HTTP/2 connection to a peer, encrypted if both sides support TLS.
 
 use super::handshake::{Refused, Token};
 use super::net::{self, Counted, Stream};
@@ -15,20 +15,20 @@ use std::task::{Context, Poll};
 use tokio::task::JoinHandle;
 use tonic::body::Body;
 
-/// Why there is no connection: for people, and the refusal if it was one.
+/// A connection failure: a human-readable message, and the refusal if the connection was rejected.
 pub(super) type Unconnected = (String, Option<Refused>);
 
 /// The peer to connect to, and this node's credentials.
 pub(super) struct Dial<'a> {
     pub address: &'a str,
-    /// `None`: any node at the address, to join its cluster.
+    /// The expected node id. `None` accepts any node at the address, for joining its cluster.
     pub peer: Option<NodeId>,
     pub token: Option<&'a Token>,
     pub tls: Option<&'a Tls>,
 }
 
 impl Dial<'_> {
-    /// A connection, and the token if calls on it need one.
+    /// Connects, and returns the stream with the token that requests must carry if the stream is unencrypted.
     async fn connect(&self, counters: &Arc<Counters>) -> Result<(Stream, Option<Token>), Unconnected> {
         if let Some(tls) = self.tls {
             match tls.connect(self.socket(counters).await?, self.peer).await {
@@ -51,7 +51,7 @@ impl Dial<'_> {
     }
 }
 
-/// An open connection, closed when this is dropped.
+/// A guard that closes the connection when dropped.
 pub(super) struct Connection(JoinHandle<()>);
 
 impl Drop for Connection {
@@ -60,12 +60,12 @@ impl Drop for Connection {
     }
 }
 
-/// Opens streams on a connection.
+/// A handle for opening streams on a connection.
 #[derive(Clone)]
 pub(super) struct Channel {
     sender: SendRequest<Body>,
     origin: Uri,
-    /// What each call must send, if the connection is not encrypted.
+    /// The token that each request must carry. `None` on an encrypted connection.
     pub token: Option<Token>,
 }
 
@@ -91,7 +91,7 @@ impl Channel {
             .await
             .map_err(|error| (error.to_string(), None))?;
         let driving = tokio::spawn(async move {
-            // The streams of a connection report its end.
+            // Connection errors are reported through the connection's streams.
             let _ = connection.await;
         });
         Ok((Channel { sender, origin, token }, Connection(driving)))

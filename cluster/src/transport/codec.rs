@@ -1,14 +1,14 @@
-//! Frames for tonic.
+//! The tonic codec for frames.
 
 use super::frame::Frame;
 use std::marker::PhantomData;
 use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, EncodeBuf};
 
-/// Small frames that wait together go out together, and a big one is not copied many times while it grows.
+/// Buffer size in bytes. Lets queued small frames share one write, and limits reallocation for large frames.
 const BUFFER: usize = 64 << 10;
 
-/// Sends `E` and receives `D`.
+/// A codec that encodes frames of type `E` and decodes frames of type `D`.
 pub(super) struct Codec<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Codec<E, D> {

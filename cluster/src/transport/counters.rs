@@ -1,4 +1,4 @@
-//! What went over the network, counted.
+//! Network traffic counters.
 
 use super::{Kind, Refusal};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,7 +15,7 @@ impl Pair {
     }
 }
 
-/// Counts since the start.
+/// Traffic counters since startup.
 #[derive(Default)]
 pub struct Counters {
     sent: [Pair; Kind::ALL.len()],
@@ -27,31 +27,29 @@ pub struct Counters {
     connections: AtomicU64,
 }
 
-/// Frames and their bytes, gRPC's own five a frame among them.
+/// A number of frames and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// How many.
     pub frames: u64,
-    /// How long together.
+    /// Total size, including gRPC's five-byte prefix for each frame.
     pub bytes: u64,
 }
 
-/// [`Counters`] at one moment.
+/// A snapshot of [`Counters`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// By [`Kind::ALL`]; requests and answers.
+    /// Requests and responses sent, in the order of [`Kind::ALL`].
     pub sent: [Flow; Kind::ALL.len()],
-    /// By [`Kind::ALL`]; requests and answers.
+    /// Requests and responses received, in the order of [`Kind::ALL`].
     pub received: [Flow; Kind::ALL.len()],
-    /// By [`Refusal::ALL`].
+    /// Number of refusals, in the order of [`Refusal::ALL`].
     pub refused: [u64; Refusal::ALL.len()],
-    /// Bytes written to sockets, HTTP's own and pings among them.
+    /// Bytes written to sockets, including HTTP/2 overhead and pings.
     pub socket_sent: u64,
-    /// Bytes read from sockets.
     pub socket_received: u64,
-    /// Attempts to connect to peers.
+    /// Number of outgoing connection attempts.
     pub connects: u64,
-    /// Connections of peers that are open now.
+    /// Number of incoming connections that are currently open.
     pub connections: u64,
 }
 
@@ -90,7 +88,6 @@ impl Counters {
         self.connections.fetch_sub(1, Relaxed);
     }
 
-    /// All of it now.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             sent: self.sent.each_ref().map(Pair::read),

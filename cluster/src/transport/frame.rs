@@ -1,69 +1,67 @@
-//! Frames, as bytes. A gRPC message is one frame; its length is gRPC's.
+//! The wire encoding of frames. Each frame is one gRPC message, so gRPC supplies its length.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::Kind;
 use bytes::{Buf, BufMut, Bytes};
 
-/// Longest body. A header adds [`HEADER_BYTES_MAX`].
+/// Maximum size of a frame body. The header adds up to [`HEADER_BYTES_MAX`].
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// Longest header: kind or status, and two varints.
+/// Maximum size of a frame header: the kind or status byte, and two varints.
 pub const HEADER_BYTES_MAX: usize = 1 + 10 + 5;
 
-/// What gRPC puts before each message.
+/// Size of the prefix that gRPC adds to each message.
 const PREFIX_BYTES: usize = 5;
 
-/// A frame that asks or tells.
+/// A request or a one-way message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What it is about.
     pub kind: Kind,
-    /// By which the answer is told from others; 0 if none is wanted.
+    /// Id that matches the response to this request. 0 for a one-way frame or a request with its own stream.
     pub id: u64,
-    /// How long the caller waits, in milliseconds; 0 for a frame that goes one way.
+    /// The caller's timeout, or 0 for a one-way frame.
     pub timeout_ms: u32,
-    /// The payload, for the handler of its kind.
+    /// Opaque payload, interpreted by the handler for `kind`.
     pub body: Bytes,
 }
 
-/// How a request went.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Status {
-    /// The body is the answer, or a part of it.
+    /// Success. The body is the response, or one chunk of it.
     Done = 0,
-    /// Nothing was done: there is too much to do.
+    /// The peer is overloaded. The request had no effect.
     Busy = 1,
-    /// The body says why not, for people.
+    /// Failure. The body is a human-readable error message.
     Failed = 2,
 }
 
-/// A frame that answers.
+/// A response frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// How it went.
     pub status: Status,
-    /// Of the request; 0 for the chunks of a streamed answer.
+    /// Id of the request, or 0 for the chunks of a streamed response.
     pub id: u64,
-    /// The answer, or why there is none.
+    /// The response payload or the error message, depending on `status`.
     pub body: Bytes,
 }
 
-/// Bytes that are no frame.
+/// The error for bytes that are not a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a malformed frame ({0}); it was written by another program, or damaged on the way")]
 pub struct Malformed(pub &'static str);
 
-/// What is sent as a gRPC message.
+/// A value that is sent as one gRPC message.
 pub trait Frame: Sized + Send + Sync + 'static {
-    /// Appends the bytes.
+    /// Appends the encoded frame to `out`.
     fn encode(&self, out: &mut impl BufMut);
 
-    /// Takes all of `bytes`.
+    /// Decodes a frame, consuming all of `bytes`.
     fn decode(bytes: &mut impl Buf) -> Result<Self, Malformed>;
 
-    /// How many bytes it has, on the wire with what gRPC puts before it.
+    /// Returns the size on the wire, including gRPC's prefix.
     fn wire_bytes(&self) -> usize;
 }
 
@@ -131,7 +129,7 @@ fn put_varint(out: &mut impl BufMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-/// In its shortest form, so that a frame has one form only.
+/// Decodes a varint. Only the shortest encoding is accepted, so that each frame has exactly one encoding.
 fn take_varint(bytes: &mut impl Buf) -> Result<u64, Malformed> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {

@@ -1,4 +1,4 @@
-//! How a node that is no member yet asks others, and how one that waits for a cluster is found by those that wait, too.
+//! Join requests from non-members, and the server that answers while a node is waiting for a cluster.
 
 use super::channel::{Channel, Dial};
 use super::codec::Codec;
@@ -17,24 +17,24 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-/// Addresses that a name may have. The name of all nodes of a cluster has one for each.
+/// Maximum number of addresses used from one DNS name. A cluster-wide name resolves to one address per node.
 const ADDRESSES_MAX: usize = 256;
 
-/// What a stranger says of itself.
+/// The identity that a non-member presents: an [`Identity`] without a cluster id or address.
 #[derive(Clone)]
 pub struct Stranger {
-    /// The node that it is or wants to be: a node that meets itself says so.
+    /// The node's current or intended id. It lets a node detect that it has called itself.
     pub node: NodeId,
-    /// Its run.
     pub run: Run,
-    /// The secret of the cluster.
     pub token: Option<Token>,
-    /// `None`: nothing is encrypted.
+    /// `None` disables encryption.
     pub tls: Option<Arc<Tls>>,
 }
 
-/// Asks the node at an address that this one, a stranger to it, may ask: the answer is that of its [`super::Handler::join`]. A name may have several
-/// addresses, among them the own one and those of nodes that have no cluster yet: all are asked, and the first answer counts.
+/// Sends a join request to `address` and returns the response of the remote [`super::Handler::join`].
+///
+/// A name may resolve to several addresses, including this node and other nodes that have no cluster yet. All are tried
+/// concurrently, and the first successful response wins.
 pub async fn join(
     address: &str,
     stranger: &Stranger,
@@ -57,7 +57,7 @@ pub async fn join(
             asked.unwrap_or_else(|_| Err((late(), None)))
         });
     }
-    // Why, and of how many.
+    // Number of addresses that failed with each error message.
     let mut refusals: BTreeMap<String, usize> = BTreeMap::new();
     let mut reasons = BTreeSet::new();
     while let Some(asked) = asking.join_next().await {
@@ -67,7 +67,7 @@ pub async fn join(
                 *refusals.entry(why).or_default() += 1;
                 reasons.extend(reason);
             }
-            // It is only aborted with this.
+            // The tasks are aborted only when this future is dropped.
             Err(_) => {}
         }
     }
@@ -78,7 +78,7 @@ pub async fn join(
     });
     let why = told.collect::<Vec<_>>().join(", ");
     let why = if why.is_empty() { "its name has no address".to_owned() } else { why };
-    // That of a member counts more than that of this node itself, or of one that waits.
+    // A member's refusal takes precedence over a refusal from this node itself or from a waiting node.
     let weight = |reason: &Refusal| matches!(reason, Refusal::Waiting | Refusal::Node);
     Err(failed(why, reasons.into_iter().min_by_key(weight)))
 }
@@ -114,11 +114,10 @@ async fn ask(
     }
 }
 
-/// Answers every caller that this node belongs to no cluster yet, until it is dropped.
+/// A server that tells every caller that this node has no cluster yet. It stops when dropped.
 pub struct Waiting(JoinHandle<()>);
 
 impl Waiting {
-    /// Answers at `listener`.
     pub fn start(listener: Listener, stranger: Stranger, bounds: Bounds) -> Waiting {
         let Stranger { node, run, token, tls } = stranger;
         let identity = Arc::new(Identity { cluster: 0, node, run, token, tls, address: String::new() });

@@ -1,8 +1,8 @@
-//! One lane to one peer: what waits to be sent, the calls that wait for an answer, and the connection.
+//! One lane to one peer: its send queue, pending requests and connection.
 //!
 //! ```text
-//!   Connecting ──► Up ──► Broken ──► Up …        at first, frames wait for the connection;
-//!        └─────────────────▲                   once it was found to be away, they fail at once
+//!   Connecting ──► Up ──► Broken ──► Up …      while Connecting, frames are queued;
+//!        └─────────────────▲                   while Broken, sends fail immediately
 //! ```
 
 use super::channel::{Channel, Connection, Dial, Unconnected};
@@ -28,10 +28,10 @@ pub(super) const FRAMES: &str = "/sarsen.Peer/Frames";
 pub(super) const CALL: &str = "/sarsen.Peer/Call";
 pub(super) const JOIN: &str = "/sarsen.Peer/Join";
 
-/// A connection that lived so long was good; the next one is tried without a longer pause.
+/// Minimum lifetime of a connection that resets the reconnect backoff.
 const GOOD: Duration = Duration::from_secs(1);
 
-/// Between two attempts, however often the peer calls.
+/// Part of the reconnect delay that an incoming connection from the peer cannot cut short.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// One lane to one peer.
@@ -41,23 +41,23 @@ pub(super) struct Link {
     bounds: Bounds,
     counters: Arc<Counters>,
     state: Mutex<State>,
-    /// Wakes calls that wait for the first connection.
+    /// Notified when the phase changes, to wake streamed calls that wait for the first connection.
     changed: Notify,
-    /// The peer has called.
+    /// Notified when the peer connects to this node.
     called: Notify,
 }
 
 #[derive(Default)]
 struct State {
     phase: Phase,
-    /// Of the connection that takes from the queue; an earlier one takes nothing any more.
+    /// Generation of the connection that may drain the queue. The streams of older connections end.
     generation: u64,
     queue: VecDeque<Request>,
     queue_bytes: usize,
     waker: Option<Waker>,
     next_id: u64,
     waiting: HashMap<u64, Waiting>,
-    /// For streams of their own on this connection.
+    /// The current connection, on which streamed calls open their own streams.
     channel: Option<Channel>,
 }
 
@@ -74,13 +74,13 @@ enum Phase {
     Broken(String),
 }
 
-/// What a link needs to connect.
+/// The parameters that a link needs to connect.
 pub(super) struct Way {
     pub identity: Arc<Identity>,
     pub table: Arc<Table>,
-    /// Where the cluster has agreed that the peer is.
+    /// The peer's address according to the replicated state.
     pub address: String,
-    /// Where to look for peers while none answers.
+    /// Fallback addresses to try while no peer is reachable.
     pub join: Arc<[String]>,
     pub seed: u64,
     pub events: mpsc::UnboundedSender<Event>,
@@ -99,28 +99,28 @@ impl Link {
         })
     }
 
-    /// The peer has called, so it is up. A pending reconnect starts at once.
+    /// Signals that the peer has connected to this node and is therefore up. This cuts the reconnect delay short.
     pub fn called(&self) {
         self.called.notify_one();
     }
 
-    /// Whether the peer has answered on the connection that there is now.
+    /// Whether the link has a connection with a completed handshake.
     pub fn is_up(&self) -> bool {
         matches!(self.state.lock().phase, Phase::Up)
     }
 
-    /// Frames that wait to be sent, their bytes, and answers that are waited for.
+    /// Returns the number of queued frames, their size in bytes, and the number of pending requests.
     pub fn depth(&self) -> (usize, usize, usize) {
         let state = self.state.lock();
         (state.queue.len(), state.queue_bytes, state.waiting.len())
     }
 
-    /// Sends what needs no answer.
+    /// Queues a one-way frame.
     pub fn send(&self, kind: Kind, body: Bytes) -> Result<(), Error> {
         self.enter(kind, 0, body, None).map(drop)
     }
 
-    /// Sends what is to be answered within `within`. It has its place in the order when this returns.
+    /// Queues a request with the timeout `within`. The frame is queued before this returns, which fixes its order.
     pub fn call(
         self: &Arc<Link>,
         kind: Kind,
@@ -180,7 +180,7 @@ impl Link {
         Ok(id)
     }
 
-    /// A stream of its own for one call, answered in chunks.
+    /// Sends a request on a new stream and returns the streamed response.
     pub async fn stream(
         &self,
         identity: &Identity,
@@ -226,7 +226,7 @@ impl Link {
         self.counters.received(kind, bytes);
     }
 
-    /// What the peer, or the connection to it, means by a status.
+    /// Converts a gRPC status from the peer or the connection into a transport error.
     pub fn error(&self, status: &tonic::Status) -> Error {
         let (node, why) = (self.node, status.message().to_owned());
         match status.code() {
@@ -236,7 +236,7 @@ impl Link {
         }
     }
 
-    /// Keeps the connection, for ever.
+    /// Keeps the link connected, reconnecting with exponential backoff. Never returns.
     pub async fn keep(self: Arc<Link>, way: Way) {
         let mut lots = way.seed ^ self.node.0 as u64 ^ (self.lane as u64) << 32;
         let (first, longest) = self.bounds.backoff;
@@ -270,12 +270,12 @@ impl Link {
             if began.elapsed() <= GOOD {
                 tries += 1;
             }
-            // Elsewhere it was only looked for, and another node may be there.
+            // Do not report failures at fallback addresses, where another node may listen, except for real refusals.
             let elsewhere = |refused: &Refused| matches!(refused.reason, Refusal::Node | Refusal::Cluster);
             let counts =
                 address == way.address || refused.as_ref().is_some_and(|refused| !elsewhere(refused));
             if told != why && counts {
-                // The lanes to a peer come and go together; one of them says so.
+                // All lanes to a peer tend to fail together, so only the control lane logs a warning.
                 match self.lane {
                     Lane::Control => {
                         tracing::warn!(node = %self.node, %address, %why, "no connection to a peer");
@@ -293,7 +293,7 @@ impl Link {
             }
             self.down(why);
             pause = if began.elapsed() > GOOD { first } else { (pause * 2).min(longest) };
-            // Between half of it and all of it, so that peers do not come back in step.
+            // Jitter of 50 to 100 % of the backoff keeps peers from reconnecting in lockstep.
             let pausing = pause / 2 + pause.mul_f64(draw(&mut lots) / 2.0);
             tokio::time::sleep(pausing.min(PAUSE_MIN)).await;
             tokio::select! {
@@ -305,7 +305,7 @@ impl Link {
 
     fn tell(&self, way: &Way, event: Event) {
         if self.lane == Lane::Control {
-            // The receiver is gone when the node stops.
+            // The receiver is dropped when the node stops.
             let _ = way.events.send(event);
         }
     }
@@ -335,7 +335,7 @@ impl Link {
             .await
             .map_err(|status| (format!("{address}: {}", status.message()), Refused::of(&status)))?;
         let run = handshake::answered(answers.metadata()).map_err(failed)?;
-        // An old copy may serve before it is told that it is one.
+        // Check the server's run too: a node on a stale data directory may serve before it learns that it is stale.
         way.table.meet(self.node, run).map_err(|refused| failed(refused.why))?;
         let answers = answers.into_inner();
         let mut state = self.state.lock();
@@ -345,7 +345,7 @@ impl Link {
         Ok((answers, connection))
     }
 
-    /// Hands answers to the calls that wait for them, until the connection ends.
+    /// Dispatches responses to the pending requests until the connection ends.
     async fn receive(&self, mut answers: Streaming<Answer>) -> Unconnected {
         loop {
             let answer = match answers.message().await {
@@ -357,14 +357,15 @@ impl Link {
                 }
             };
             let bytes = answer.wire_bytes();
-            // No entry: the caller has given up.
+            // A missing entry means that the request timed out or was cancelled.
             let Some(waiting) = self.state.lock().waiting.remove(&answer.id) else { continue };
             self.counters.received(waiting.kind, bytes);
             let _ = waiting.answer.send(outcome(self.node, answer));
         }
     }
 
-    /// Fails what is under way, and ends the stream of frames: that holds the connection open.
+    /// Marks the link as broken and fails all pending requests. Also ends the outgoing stream, which would otherwise
+    /// keep the connection open.
     pub fn down(&self, why: String) {
         let (queue, waiting, sender);
         {
@@ -388,7 +389,7 @@ impl Link {
     }
 }
 
-/// What an answer means to the caller.
+/// Converts a response frame into the caller's result.
 pub(super) fn outcome(node: NodeId, answer: Answer) -> Result<Bytes, Error> {
     match answer.status {
         Status::Done => Ok(answer.body),
@@ -403,7 +404,7 @@ fn milliseconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
-/// A number from 0 to 1: splitmix64 (Steele, Lea and Flood 2014).
+/// Returns a pseudorandom number in `[0, 1)`, using splitmix64 (Steele, Lea and Flood 2014).
 fn draw(lots: &mut u64) -> f64 {
     *lots = lots.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (*lots ^ (*lots >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -411,7 +412,7 @@ fn draw(lots: &mut u64) -> f64 {
     ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// A caller that has given up is not waited for, and what it asked is not sent if it was not yet.
+/// A guard that unregisters a pending request when dropped. If the frame is still queued, it is then not sent.
 struct Forget(Arc<Link>, u64);
 
 impl Drop for Forget {
@@ -420,7 +421,7 @@ impl Drop for Forget {
     }
 }
 
-/// The queue of a link as the stream that one connection sends.
+/// The outgoing stream of one connection, which drains the link's queue.
 struct Outgoing {
     link: Arc<Link>,
     generation: u64,

@@ -1,24 +1,26 @@
-//! Frames between nodes, over one gRPC service with opaque bodies. `docs/format/transport.md` draws them.
+//! The transport between nodes: frames with opaque bodies over one gRPC service. `docs/format/transport.md` describes
+//! the wire format.
 //!
 //! ```text
-//!   to each peer, four connections of one's own, so that none waits behind another:
+//!   four outgoing connections (lanes) to each peer, to avoid head-of-line blocking:
 //!     control  one stream of frames: Raft messages, heartbeats, proposals
 //!     write    one stream of frames: rows, metadata
-//!     bulk     a stream for each call: reads and repair, answers in chunks
-//!     files    the same for blocks
+//!     bulk     one stream per request, with chunked responses: reads and repair
+//!     files    one stream per request, with chunked responses: blocks
 //!
 //!   call ─► queue (bounded) ─► stream ─► peer: handler ─► reply ─► stream ─► caller, by id
 //! ```
 //!
-//! It carries and knows nothing of what it carries. Connections are [`tls`]. Every stream begins with a [`handshake`] that names
-//! the cluster and both nodes. What must stay true:
+//! The transport does not interpret frame bodies. Connections use [`tls`]. Every stream begins with a [`handshake`]
+//! that names the cluster and both nodes. Invariants:
 //!
-//! * Frames of a lane arrive in the order in which they were sent, or not at all; a lost connection fails what was under way.
-//! * Nothing blocks the caller: a full queue is [`Error::Busy`] at once, a peer that is away [`Error::Unreachable`] at once.
-//! * A peer that stops answering is noticed within seconds, by pings, and a call ends at its deadline whatever happens.
-//! * Bytes from a peer are bounded before memory is taken for them, and whatever they are, the stream ends and the node goes on.
+//! * The frames of a lane arrive in order or not at all. A lost connection fails all pending requests.
+//! * Sending never blocks. A full queue gives [`Error::Busy`] and a disconnected peer [`Error::Unreachable`], both
+//!   immediately.
+//! * Pings detect an unresponsive peer within seconds, and every request ends by its deadline.
+//! * Sizes from a peer are checked before memory is allocated. Invalid input ends its stream, never the node.
 //!
-//! Locks: a link's state is locked alone and never across an `await`.
+//! Lock order: the peer table, then a link's state. Neither lock is held across an `await`.
 
 mod channel;
 mod codec;
@@ -46,32 +48,32 @@ use bytes::Bytes;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What a frame is about.
+/// The type of a frame's body. It determines the lane and the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// Raft messages, one way.
+    /// One-way Raft messages.
     Raft = 0,
-    /// Calls of the control plane: heartbeats, proposals.
+    /// Control plane requests, such as heartbeats and proposals.
     Control = 1,
-    /// Rows.
+    /// Replicated rows.
     Write = 2,
-    /// Metadata of metric families.
+    /// Metric metadata, exemplars and clock polls.
     Describe = 3,
-    /// Selections and lookups; answered in chunks.
+    /// Series selections and lookups. The response is streamed.
     Read = 4,
-    /// Digests and exports; answered in chunks.
+    /// Digests and row exports for repair. The response is streamed.
     Repair = 5,
-    /// Blocks as files; answered in chunks.
+    /// Block file transfers. The response is streamed.
     Bootstrap = 6,
 }
 
 impl Kind {
-    /// All of them, by their numbers.
+    /// All variants, in discriminant order.
     pub const ALL: [Kind; 7] =
         [Kind::Raft, Kind::Control, Kind::Write, Kind::Describe, Kind::Read, Kind::Repair, Kind::Bootstrap];
 
-    /// For metrics.
+    /// Returns the name used in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Raft => "raft",
@@ -84,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// Whether it is answered in chunks.
+    /// Whether the response is streamed in chunks.
     pub fn is_streamed(self) -> bool {
         matches!(self.lane(), Lane::Bulk | Lane::Files)
     }
@@ -99,7 +101,7 @@ impl Kind {
     }
 }
 
-/// A connection to a peer.
+/// One of the separate connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     Control,
@@ -112,28 +114,28 @@ impl Lane {
     const ALL: [Lane; 4] = [Lane::Control, Lane::Write, Lane::Bulk, Lane::Files];
 }
 
-/// Bounds and pace. Every queue has its bound here.
+/// Limits and timeouts of the transport.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Longest body of a frame.
+    /// Maximum size of a frame body.
     pub frame_bytes_max: usize,
-    /// Frames that wait to be sent to one peer on one lane, or for its answer.
+    /// Maximum number of queued frames, and of pending requests, per peer and lane.
     pub queue_frames_max: usize,
-    /// Bytes that wait to be sent to one peer on one lane.
+    /// Maximum bytes queued per peer and lane.
     pub queue_bytes_max: usize,
-    /// Requests of one peer on one lane that are worked on at a time; more wait in its queue.
+    /// Maximum number of requests served concurrently per peer and lane. Further requests wait at the sender.
     pub served_frames_max: usize,
-    /// Streamed calls that one connection may have at a time.
+    /// Maximum number of concurrent streams per connection.
     pub streams_max: u32,
-    /// Connections of all peers.
+    /// Maximum number of incoming connections from all peers together.
     pub connections_max: usize,
-    /// To connect and exchange identities.
+    /// Timeout for connecting and completing the handshake.
     pub connect_timeout: Duration,
-    /// Between pings.
+    /// Interval between keep-alive pings.
     pub ping_interval: Duration,
-    /// A peer that does not answer a ping for so long is away.
+    /// Timeout for a ping, after which the connection is closed.
     pub ping_timeout: Duration,
-    /// First and longest pause between attempts to connect.
+    /// Initial and maximum delay between connection attempts.
     pub backoff: (Duration, Duration),
 }
 
@@ -154,106 +156,98 @@ impl Default for Bounds {
     }
 }
 
-/// Where a peer is, and what is known of it.
+/// A peer's address and start count, from the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
     /// `host:port`.
     pub address: String,
-    /// How often it was started, as far as is known. A peer that reports fewer starts runs on an old copy of its directory.
+    /// The peer's known start count. A peer that reports a lower count runs on a stale copy of its data directory.
     pub starts: u64,
 }
 
-/// What is noticed of peers.
+/// A notification from the transport about a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It answers.
+    /// The control lane to the peer has connected.
     Seen(NodeId),
-    /// It does not, or not any more.
+    /// The control lane to the peer failed to connect, or lost its connection.
     Lost(NodeId),
-    /// There is a connection for rows and metadata, a new one: what was sent before, and not answered, may be lost.
+    /// The write lane to the peer has connected. Unacknowledged rows and metadata sent earlier may have been lost.
     Connected(NodeId),
-    /// It was started more often than is known from elsewhere.
+    /// The peer reported a start count higher than the count in the replicated state.
     Started(NodeId, Run),
-    /// A caller expects another node, of another cluster, at this address. Told at each call.
+    /// A caller expects a node of another cluster at this address. Emitted for every such request.
     Claimed {
-        /// Where the call came from.
         from: IpAddr,
-        /// The cluster that the caller names. It names none to a node whose certificate it does not trust.
+        /// The caller's cluster id. `None` if the caller did not send it because it distrusts this node's certificate.
         cluster: Option<u128>,
-        /// The node that it wants.
+        /// The node id that the caller expects.
         node: NodeId,
     },
-    /// It answered, and does not want to have to do with this node.
+    /// The peer is reachable, but the handshake was rejected.
     Refused {
-        /// The peer that refused.
         by: NodeId,
-        /// Why, to be decided on.
         reason: Refusal,
-        /// Why, for people.
+        /// Human-readable message.
         why: String,
     },
 }
 
-/// What a peer asks of this node. Called in the order of sending, one after the other for each peer and lane, on threads that must
-/// not be blocked.
+/// Handles requests from peers. For each peer and lane, calls are sequential and in sending order. The methods run on
+/// runtime threads and must not block.
 pub trait Handler: Send + Sync + 'static {
-    /// A frame. `reply` is `None` for what goes one way.
+    /// Handles a frame. `reply` is `None` for a one-way frame.
     fn frame(&self, from: NodeId, kind: Kind, body: Bytes, timeout: Duration, reply: Option<Reply>);
 
-    /// A call that is answered in chunks, from any thread.
+    /// Handles a request with a streamed response. `emit` may be moved to another thread.
     fn stream(&self, from: NodeId, kind: Kind, body: Bytes, timeout: Duration, emit: Emitter);
 
-    /// A node that belongs to no cluster yet and has the token wants to join.
+    /// Handles a join request from an authenticated non-member.
     fn join(&self, from: IpAddr, body: Bytes, timeout: Duration, reply: Reply);
 }
 
-/// Why a call came to nothing. What it asked for may have happened unless it says otherwise.
+/// A failed request. The peer may still have executed it, unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Nothing was sent: too much waits already.
+    /// The send queue is full. Nothing was sent.
     #[error("the queue to node {0} is full")]
     Busy(NodeId),
-    /// Nothing was sent: there is no connection.
+    /// There is no connection. Nothing was sent.
     #[error("node {node} cannot be reached: {why}")]
     Unreachable {
-        /// The peer.
         node: NodeId,
-        /// Of the last attempt.
+        /// Error message of the last connection attempt.
         why: String,
     },
-    /// The connection was lost.
+    /// The connection was lost before the response arrived.
     #[error("the connection to node {0} was lost before it answered")]
     Lost(NodeId),
-    /// No answer in time.
+    /// The request timed out.
     #[error("node {0} did not answer in time")]
     Deadline(NodeId),
-    /// The peer could not or would not.
+    /// The peer responded with an error.
     #[error("node {node} answered: {why}")]
     Failed {
-        /// The peer.
         node: NodeId,
-        /// Its words.
+        /// The peer's error message.
         why: String,
     },
-    /// The peer has too much to do.
+    /// The peer is overloaded.
     #[error("node {0} has too much to do")]
     PeerBusy(NodeId),
-    /// Longer than any frame may be.
+    /// The body exceeds the maximum frame size. Nothing was sent.
     #[error("a body of {got} bytes, and a frame has at most {max}")]
     TooLarge {
-        /// Its length.
         got: usize,
-        /// The bound.
         max: usize,
     },
-    /// The node at an address did not let this one join, or could not be asked.
+    /// A join request was rejected, or the address could not be reached.
     #[error("{address}: {why}")]
     Join {
-        /// The address that was asked.
         address: String,
-        /// Why, from the answer if there was one.
+        /// Error message, from the response if there was one.
         why: String,
-        /// Why, to be decided on, if it was refused by the handshake.
+        /// The reason, if the handshake was rejected.
         reason: Option<Refusal>,
     },
 }

@@ -1,4 +1,4 @@
-//! Sockets: the one place where connections to and from other nodes are made.
+//! TCP sockets. All connections between nodes are opened and accepted here.
 
 use super::Counters;
 use std::io;
@@ -9,24 +9,24 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What is read ahead of the reader of one stream, and of one connection. A frame of many megabytes takes several round trips,
-/// and a slow reader holds up its own stream only.
+/// HTTP/2 flow-control window of a stream, in bytes. It is smaller than the connection's window, so a slow reader
+/// stalls only its own stream. A frame of many megabytes takes several round trips.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Longest HTTP/2 frame that is sent or taken.
+/// Maximum size in bytes of an HTTP/2 frame.
 pub(super) const HTTP_FRAME: u32 = 64 << 10;
-/// Longest headers of a request.
+/// Maximum total size in bytes of a request's headers.
 pub(super) const HEADERS_MAX: u32 = 8 << 10;
 
 /// A connection, with or without TLS.
 pub type Stream = Box<dyn Duplex>;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
-/// Listens for other nodes.
+/// A TCP listener for connections from peers.
 #[derive(Clone, Debug)]
 pub struct Listener {
     inner: Arc<TcpListener>,
@@ -34,14 +34,13 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Begins to listen; no caller is answered before the [`super::Transport`] has it.
+    /// Binds `address`. Connections are not served until the listener is passed to a [`super::Transport`].
     pub async fn bind(address: &str) -> io::Result<Listener> {
         let inner = TcpListener::bind(address).await?;
         let address = inner.local_addr()?;
         Ok(Listener { inner: Arc::new(inner), address })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -53,14 +52,13 @@ impl Listener {
     }
 }
 
-/// Connects to another node.
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-/// Counts what goes through.
+/// A stream wrapper that counts the bytes read and written.
 pub(super) struct Counted<S> {
     stream: S,
     counters: Arc<Counters>,

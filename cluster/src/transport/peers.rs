@@ -1,4 +1,4 @@
-//! All peers: a handle to send by, and the table of known nodes.
+//! The [`Transport`] handle for sending to peers, and the table of known peers.
 
 use super::frame::{Answer, Frame};
 use super::handshake::{self, Identity, Known, Refused, Run};
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
-/// The way to other nodes, and theirs to this one.
+/// The outgoing connections to all peers, and the server for incoming connections.
 pub struct Transport {
     identity: Arc<Identity>,
     bounds: Bounds,
@@ -30,7 +30,7 @@ pub struct Transport {
     server: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// The known peers. Asked for each stream, by both sides.
+/// The table of known peers. Both the client and the server side consult it during handshakes.
 pub(super) struct Table {
     peers: Mutex<Peers>,
     events: mpsc::UnboundedSender<Event>,
@@ -39,7 +39,7 @@ pub(super) struct Table {
 #[derive(Default)]
 struct Peers {
     peers: BTreeMap<NodeId, Peer>,
-    /// The newest runs that peers have said of themselves.
+    /// The latest run that each peer has reported in a handshake.
     met: BTreeMap<NodeId, Run>,
     removed: BTreeSet<NodeId>,
     stopped: bool,
@@ -47,7 +47,7 @@ struct Peers {
 
 struct Peer {
     at: PeerAddress,
-    /// Where it said that it is, if that is not where the cluster has agreed on.
+    /// The address that the peer advertised in its handshake, if different from that in the replicated state.
     heard: Option<String>,
     links: [Arc<Link>; Lane::ALL.len()],
     tasks: Vec<JoinHandle<()>>,
@@ -65,13 +65,14 @@ impl Table {
         Table { peers: Mutex::default(), events }
     }
 
-    /// A caller expects another node, of another cluster, at this address.
+    /// Reports that a caller expects a node of another cluster at this address.
     pub fn claimed(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
-        // When the node stops, the receiver is gone.
+        // The receiver is dropped when the node stops.
         let _ = self.events.send(Event::Claimed { from, cluster, node });
     }
 
-    /// Where a peer may be, the likeliest first: where it said, where the cluster has agreed on, and as long as no peer answers at `join`.
+    /// Returns the candidate addresses of a peer, most likely first: the address from its handshake, the address in the
+    /// replicated state and, while no peer is connected, the `join` addresses.
     pub fn addresses(&self, node: NodeId, join: &[String]) -> Vec<String> {
         let table = self.peers.lock();
         let Some(peer) = table.peers.get(&node) else { return Vec::new() };
@@ -82,7 +83,7 @@ impl Table {
         all
     }
 
-    /// A peer has opened a lane to this node.
+    /// Records that a peer has connected and advertised `address`, and wakes the links that wait to reconnect to it.
     pub fn called(&self, node: NodeId, address: Option<&str>) {
         if let Some(peer) = self.peers.lock().peers.get_mut(&node) {
             peer.heard = address.filter(|address| **address != peer.at.address).map(str::to_owned);
@@ -94,9 +95,9 @@ impl Table {
 impl Known for Table {
     fn meet(&self, node: NodeId, run: Run) -> Result<(), Refused> {
         let mut peers = self.peers.lock();
-        // Of others nothing is kept: a caller with the token could name any number of nodes.
+        // Store nothing about unknown nodes: a caller with the token could invent any number of node ids.
         let Some(agreed) = peers.peers.get(&node).map(|peer| peer.at.starts) else { return Ok(()) };
-        // Which process registered a start is for the control plane to judge, which knows it.
+        // Only the control plane knows which boot id registered a start, so compare only the start count here.
         let agreed = Run { starts: agreed, boot: run.boot };
         let met = peers.met.get(&node).copied().filter(|met| met.starts >= agreed.starts);
         if let Some(why) = handshake::outdated(node, run, met.unwrap_or(agreed)) {
@@ -105,7 +106,7 @@ impl Known for Table {
         if met != Some(run) {
             peers.met.insert(node, run);
             if run.starts > agreed.starts {
-                // When the node stops, the receiver is gone.
+                // The receiver is dropped when the node stops.
                 let _ = self.events.send(Event::Started(node, run));
             }
         }
@@ -117,19 +118,20 @@ impl Known for Table {
     }
 }
 
-/// What waits on the way to a peer, over all lanes.
+/// Queue depths for one peer, summed over all lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queues {
-    /// Frames that wait to be sent.
+    /// Number of frames waiting to be sent.
     pub frames: usize,
-    /// Their bytes.
+    /// Total size of the frames waiting to be sent.
     pub bytes: usize,
-    /// Answers that are waited for.
+    /// Number of requests waiting for a response.
     pub waiting: usize,
 }
 
 impl Transport {
-    /// Serves peers from `listener` and is ready to send. While no peer answers where it should be, they are looked for at `join`. `seed` is for the pauses between attempts to connect.
+    /// Starts serving peers on `listener`. The `join` addresses are tried while no peer is reachable at its known
+    /// address. `seed` seeds the jitter of the reconnect backoff.
     pub fn start(
         listener: Listener,
         identity: Identity,
@@ -153,17 +155,14 @@ impl Transport {
         (Arc::new(transport), noticed)
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What was counted.
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters
     }
 
-    /// What waits, by peer.
     pub fn queues(&self) -> BTreeMap<NodeId, Queues> {
         let depth = |peer: &Peer| {
             let mut all = Queues::default();
@@ -178,7 +177,7 @@ impl Transport {
         self.table.peers.lock().peers.iter().map(|(node, peer)| (*node, depth(peer))).collect()
     }
 
-    /// Connects to these, and to no others any more. Those in `removed` are refused.
+    /// Connects to `peers`, disconnects from all other nodes, and rejects connections from the `removed` nodes.
     pub fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, removed: &BTreeSet<NodeId>) {
         let mut table = self.table.peers.lock();
         if table.stopped {
@@ -224,12 +223,13 @@ impl Transport {
         Ok(peer.links[kind.lane() as usize].clone())
     }
 
-    /// Sends what needs no answer and may get lost.
+    /// Sends a one-way frame. Delivery is not guaranteed.
     pub fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error> {
         self.link(to, kind)?.send(kind, body)
     }
 
-    /// Asks. The frame has its place in the order, or was refused, when this returns; the future only waits.
+    /// Sends a request. The frame is queued or rejected before this returns, which fixes its order. The future only
+    /// waits for the response.
     pub fn call(
         &self,
         to: NodeId,
@@ -241,7 +241,7 @@ impl Transport {
         async move { calling?.await }
     }
 
-    /// Asks for what comes in chunks. Dropping them tells the peer to stop.
+    /// Sends a request with a streamed response. Dropping the returned [`Chunks`] cancels the request.
     pub async fn stream(
         &self,
         to: NodeId,
@@ -255,7 +255,7 @@ impl Transport {
         Ok(Chunks { node: to, kind, link, answers, deadline, ended: false })
     }
 
-    /// Ends all connections and takes no more.
+    /// Closes all connections and stops accepting new connections.
     pub async fn stop(&self) {
         let peers = {
             let mut table = self.table.peers.lock();
@@ -280,7 +280,7 @@ impl Drop for Transport {
     }
 }
 
-/// An answer in parts.
+/// A streamed response.
 pub struct Chunks {
     node: NodeId,
     kind: Kind,
@@ -291,7 +291,7 @@ pub struct Chunks {
 }
 
 impl Chunks {
-    /// The next part; `None` after the last one. Nothing comes after an error.
+    /// Returns the next chunk, or `None` after the last chunk or after an error.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
         if self.ended {
             return None;

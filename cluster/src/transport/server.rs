@@ -1,4 +1,4 @@
-//! The other side: takes connections, checks the caller, hands frames to the [`Handler`].
+//! The server side: accepts connections, authenticates callers and passes frames to the [`Handler`].
 
 use super::codec::Codec;
 use super::frame::{self, Answer, Frame, Request, Status};
@@ -33,16 +33,16 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Status as GrpcStatus, Streaming};
 
-/// A frame takes as many of its stream's places as it has of these bytes, and one more.
+/// Body bytes per semaphore permit. A request takes one permit, plus one for each full multiple of this size.
 const PLACE_BYTES: usize = 64 << 10;
-/// Chunks of a streamed answer that wait for the network.
+/// Maximum number of chunks of a streamed response that are queued for the network.
 const CHUNKS_MAX: usize = 4;
-/// Pairs of (address, reason) that are remembered, so that each is logged once.
+/// Maximum number of (address, reason) pairs that are remembered so that each refusal is logged once.
 const TOLD_MAX: usize = 1024;
-/// How long accepting pauses after the operating system had no more files.
+/// Delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves peers.
+/// The server for connections from peers.
 #[derive(Clone)]
 pub(super) struct Server(Arc<Shared>);
 
@@ -53,7 +53,7 @@ struct Shared {
     counters: Arc<Counters>,
     handler: Arc<dyn Handler>,
     told: Mutex<BTreeSet<(IpAddr, Refusal)>>,
-    /// The node belongs to no cluster yet.
+    /// Whether the node has no cluster yet.
     waits: bool,
 }
 
@@ -76,7 +76,7 @@ impl Server {
         }))
     }
 
-    /// Of a node that belongs to no cluster yet: it says so, and nothing else.
+    /// Creates the server of a node that has no cluster yet. It rejects every request with that reason.
     pub fn waiting(identity: Arc<Identity>, bounds: Bounds) -> Server {
         let (events, _) = mpsc::unbounded_channel();
         Server(Arc::new(Shared {
@@ -90,7 +90,7 @@ impl Server {
         }))
     }
 
-    /// Until it is dropped, and its connections with it.
+    /// Accepts connections until the future is dropped, which also closes them.
     pub async fn run(self, listener: Listener) {
         let places = Arc::new(Semaphore::new(self.0.bounds.connections_max));
         let mut connections = JoinSet::new();
@@ -121,7 +121,7 @@ impl Server {
         }
     }
 
-    /// Waits for the first byte, and makes the TLS handshake if it begins one.
+    /// Peeks at the first byte, and performs the TLS handshake if that byte starts one.
     async fn admit(&self, stream: TcpStream, from: IpAddr) -> Option<(Stream, Proof)> {
         let Shared { identity, counters, table, waits, .. } = &*self.0;
         let mut first = [0];
@@ -140,7 +140,7 @@ impl Server {
                 return None;
             }
         };
-        // A caller with another token does not trust this node either, so it makes no call that would name its cluster.
+        // A caller with a different token distrusts this node too, and never sends the headers that name its cluster.
         if let (Proof::Refused(Refused { reason: Refusal::Token, .. }), Some(wanted)) = (&proof, wanted)
             && wanted != identity.node
         {
@@ -152,7 +152,7 @@ impl Server {
     async fn connection(self, stream: TcpStream, from: IpAddr) {
         let Shared { bounds, counters, .. } = &*self.0;
         let _opened = Opened::new(counters);
-        // A peer makes its first call within the time for connecting.
+        // The peer must send its first request within the connect timeout.
         let deadline = Instant::now() + bounds.connect_timeout;
         let Ok(Some((stream, proof))) = timeout_at(deadline, self.admit(stream, from)).await else { return };
         if let Proof::Refused(refused) = &proof {
@@ -187,7 +187,7 @@ impl Server {
         }
     }
 
-    /// Counted always, logged once for an address and a reason.
+    /// Counts a refusal, and logs it the first time for each address and reason.
     fn refuse(&self, from: IpAddr, refused: &Refused) {
         self.0.counters.refused(refused.reason);
         let mut told = self.0.told.lock();
@@ -211,7 +211,7 @@ impl Server {
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let longest = self.0.bounds.frame_bytes_max + frame::HEADER_BYTES_MAX;
         let path = request.uri().path();
-        // Neither is anything to be told of.
+        // The next two refusals are expected during startup, so they are neither counted nor logged.
         if path == JOIN && handshake::is_self(&identity, &metadata) {
             return handshake::itself().status().into_http();
         }
@@ -252,7 +252,7 @@ impl Server {
     }
 }
 
-/// Nothing is asked of a node that waits.
+/// The handler of a node that has no cluster yet. Requests are rejected before they reach it.
 struct Nobody;
 
 impl Handler for Nobody {
@@ -267,7 +267,7 @@ impl Handler for Nobody {
     }
 }
 
-/// Counts a connection as long as it is there.
+/// A guard that counts a connection as open until it is dropped.
 struct Opened(Arc<Counters>);
 
 impl Opened {
@@ -283,18 +283,18 @@ impl Drop for Opened {
     }
 }
 
-/// A member whose handshake was good.
+/// A member that has passed the handshake.
 #[derive(Clone)]
 struct Caller {
     server: Server,
     from: IpAddr,
     node: NodeId,
-    /// While this is held, the caller may be called back without TLS.
+    /// While this is held, this node may connect to the caller without TLS.
     _in_clear: Option<Arc<()>>,
 }
 
 impl Caller {
-    /// What cannot be read ends the stream.
+    /// Records a refusal if the stream ended because of an invalid or oversized frame.
     fn malformed(&self, status: &GrpcStatus) {
         if matches!(status.code(), tonic::Code::InvalidArgument | tonic::Code::OutOfRange) {
             let why = format!("node {} sent what is no frame: {}", self.node, status.message());
@@ -303,7 +303,7 @@ impl Caller {
     }
 }
 
-/// Answers on their way to the network. What an answered request took of its stream's places is free when its answer is sent.
+/// Queue of responses for the network. Each holds its request's permits, which are released when it is sent.
 type Answers = mpsc::UnboundedSender<Result<(Answer, Option<OwnedSemaphorePermit>), GrpcStatus>>;
 
 struct Frames(Caller);
@@ -319,7 +319,7 @@ impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
 
     fn call(&mut self, request: tonic::Request<Streaming<Request>>) -> Self::Future {
         let caller = self.0.clone();
-        // Bounded by the stream's places: an answer holds its request's until it is sent.
+        // The semaphore bounds this channel, because each response holds its request's permits until it is sent.
         let (answers, sending) = mpsc::unbounded_channel();
         let own = caller.server.0.identity.run;
         tokio::spawn(receive(caller, request.into_inner(), answers));
@@ -329,7 +329,7 @@ impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
     }
 }
 
-/// Reads frames in order, as far as there are places.
+/// Reads frames in order and dispatches them. Stops reading while the stream has too few free permits.
 async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answers) {
     let Shared { bounds, counters, handler, .. } = &*caller.server.0;
     let all = bounds.served_frames_max;
@@ -344,7 +344,7 @@ async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answer
             Ok(None) => return,
             Err(status) => {
                 caller.malformed(&status);
-                // The stream is over whether or not the peer hears why.
+                // The stream ends even if the error cannot be delivered.
                 let _ = answers.send(Err(status));
                 return;
             }
@@ -355,7 +355,7 @@ async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answer
         if frame.id != 0 {
             let wanted = (1 + frame.body.len() / PLACE_BYTES).min(all);
             let wanted = u32::try_from(wanted).unwrap_or(u32::MAX);
-            // It is never closed.
+            // The semaphore is never closed.
             let Ok(place) = places.clone().acquire_many_owned(wanted).await else { return };
             reply = Some(Reply {
                 kind: frame.kind,
@@ -367,7 +367,7 @@ async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answer
     }
 }
 
-/// The answers of one stream.
+/// The outgoing responses of one stream.
 struct Sending(mpsc::UnboundedReceiver<Result<(Answer, Option<OwnedSemaphorePermit>), GrpcStatus>>);
 
 impl tokio_stream::Stream for Sending {
@@ -378,7 +378,7 @@ impl tokio_stream::Stream for Sending {
     }
 }
 
-/// Where one answer goes. Dropped without one, it says that there is none.
+/// A handle for sending the response to one request. Dropping it unused sends an error response.
 #[must_use]
 pub struct Reply {
     kind: Kind,
@@ -392,17 +392,16 @@ enum To {
 }
 
 impl Reply {
-    /// Answers.
     pub fn send(mut self, body: impl Into<Bytes>) {
         self.finish(Status::Done, body.into());
     }
 
-    /// Says that there is too much to do; nothing was done.
+    /// Responds that this node is overloaded and the request had no effect.
     pub fn busy(mut self) {
         self.finish(Status::Busy, Bytes::new());
     }
 
-    /// Says why there is no answer.
+    /// Responds with an error message.
     pub fn fail(mut self, why: impl Into<String>) {
         self.finish(Status::Failed, Bytes::from(why.into()));
     }
@@ -412,7 +411,7 @@ impl Reply {
         let id = if let To::Stream { id, .. } = &to { *id } else { 0 };
         let answer = Answer { status, id, body };
         self.counters.sent(self.kind, answer.wire_bytes());
-        // The caller may be gone.
+        // The caller may have disconnected.
         match to {
             To::Stream { answers, place, .. } => drop(answers.send(Ok((answer, Some(place))))),
             To::Once(once) => drop(once.send(answer)),
@@ -451,7 +450,7 @@ impl tower_service::Service<tonic::Request<Request>> for Call {
     }
 }
 
-/// The chunks of one call.
+/// The outgoing chunks of one streamed response.
 struct Emitting(mpsc::Receiver<Answer>);
 
 impl tokio_stream::Stream for Emitting {
@@ -462,28 +461,28 @@ impl tokio_stream::Stream for Emitting {
     }
 }
 
-/// The rest of an answer is no longer wanted: the caller is gone, or its time is up.
+/// The error for a streamed response whose caller has disconnected or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the caller is gone")]
 pub struct Stopped;
 
-/// Where the chunks of one answer go. The answer is complete when this is dropped.
+/// A handle for sending the chunks of a streamed response. Dropping it completes the response.
 pub struct Emitter {
     kind: Kind,
     counters: Arc<Counters>,
     chunks: mpsc::Sender<Answer>,
-    /// Until then the caller waits for what it has asked for.
+    /// The time at which the caller's timeout expires.
     deadline: Instant,
     runtime: Handle,
 }
 
 impl Emitter {
-    /// Whether the next chunk has to wait for the caller to take those before.
+    /// Whether the chunk queue is full, so that the next chunk would block.
     pub fn is_full(&self) -> bool {
         self.chunks.capacity() == 0
     }
 
-    /// Whether the caller has given up.
+    /// Whether the caller has cancelled the request or disconnected.
     pub fn is_stopped(&self) -> bool {
         self.chunks.is_closed()
     }
@@ -494,7 +493,7 @@ impl Emitter {
         answer
     }
 
-    /// Sends an answer when the network has room, but not after the caller's deadline: it may be there and not take anything.
+    /// Queues a response frame. Waits for space only until the deadline, because a connected caller may stop reading.
     fn send(&self, answer: Answer) -> Result<(), Stopped> {
         let answer = match self.chunks.try_send(answer) {
             Ok(()) => return Ok(()),
@@ -505,17 +504,17 @@ impl Emitter {
         sent.ok().and_then(Result::ok).ok_or(Stopped)
     }
 
-    /// Sends a chunk. Blocks while the network has no room; not for threads of the runtime.
+    /// Sends a chunk. Blocks while the queue is full, so it must not be called on a runtime thread.
     pub fn emit(&self, body: impl Into<Bytes>) -> Result<(), Stopped> {
         self.send(self.answer(Status::Done, body.into()))
     }
 
-    /// Says why the answer is not complete. Blocks; not for threads of the runtime.
+    /// Ends the response with an error message. May block, so it must not be called on a runtime thread.
     pub fn fail(self, why: impl Into<String>) {
         let _ = self.send(self.answer(Status::Failed, Bytes::from(why.into())));
     }
 
-    /// Says that there is too much to do. Only instead of the first chunk.
+    /// Responds that this node is overloaded. Valid only before the first chunk.
     pub fn busy(self) {
         let _ = self.chunks.try_send(self.answer(Status::Busy, Bytes::new()));
     }

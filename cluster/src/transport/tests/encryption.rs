@@ -1,4 +1,4 @@
-//! Which nodes get on with each other, and when the token travels in clear.
+//! Tests of TLS compatibility between nodes, and of when the token is sent in plaintext.
 
 use super::*;
 
@@ -6,7 +6,7 @@ async fn node(number: u128, tls: Option<Arc<Tls>>) -> Running {
     start(Identity { tls, ..identity(number) }, quick(), &Peer::new(Manner::Echo)).await
 }
 
-/// Two nodes that call each other, once both have an answer.
+/// Starts two nodes and waits until each has connected to the other.
 async fn meet(one: Option<Arc<Tls>>, two: Option<Arc<Tls>>) -> (Running, Running) {
     let (mut one, mut two) = (node(1, one).await, node(2, two).await);
     connect(&one.0, 2, two.0.address());
@@ -16,7 +16,7 @@ async fn meet(one: Option<Arc<Tls>>, two: Option<Arc<Tls>>) -> (Running, Running
     (one, two)
 }
 
-/// Why a call of one node to another is refused at first.
+/// Returns the refusal that a join request from the first node to the second gets.
 async fn first_refusal(one: Option<Arc<Tls>>, two: Option<Arc<Tls>>) -> (Refusal, String) {
     let two = node(2, two).await;
     let address = two.0.address().to_string();
@@ -44,7 +44,7 @@ async fn a_certificate_of_another_time_is_refused_and_the_next_one_fits_both_clo
     let ahead = |days| encrypted(credentials(SECRET, None, days));
     let (reason, why) = first_refusal(ahead(0), ahead(-2)).await;
     assert!(reason == Refusal::Expired && why.contains("expired on Dec 31"), "{why}");
-    // The second clock shows the first day of 1970.
+    // An offset of -20,454 days sets the second clock to 1970-01-01.
     for days in [365, -20_454] {
         meet(ahead(0), ahead(days)).await;
     }
@@ -55,7 +55,7 @@ async fn a_peer_is_called_in_clear_only_while_it_calls_in_clear() {
     let tls = with(Fallback::Proven).unwrap();
     let (mut new, old) = (node(1, Some(tls.clone())).await, node(2, None).await);
     connect(&new.0, 2, old.0.address());
-    // Each attempt with TLS is garbage to the old node.
+    // The node without TLS counts each TLS attempt as garbage.
     until(|| old.0.counters().snapshot().refused[Refusal::Garbage as usize] > 12).await;
     while let Ok(event) = new.1.try_recv() {
         assert_eq!(event, Event::Lost(TWO));

@@ -1,4 +1,4 @@
-//! The transport over loopback.
+//! Tests of the transport over loopback.
 
 mod encryption;
 
@@ -14,16 +14,16 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 
-/// Nothing here takes so long.
+/// A timeout that no passing test reaches.
 const LONG: Duration = Duration::from_secs(20);
 
-/// What a handler does with frames.
+/// The behaviour of the test handler when it receives a frame.
 #[derive(Clone, Copy, PartialEq)]
 enum Manner {
     Echo,
-    /// Keeps the replies.
+    /// Stores the reply handles without responding.
     Hold,
-    /// Drops the replies.
+    /// Drops the reply handles.
     Forget,
     Busy,
 }
@@ -32,9 +32,9 @@ struct Peer {
     manner: Mutex<Manner>,
     seen: Mutex<Vec<(NodeId, Kind, Bytes)>>,
     held: Mutex<Vec<(Bytes, Reply)>>,
-    /// Chunks that streamed calls got rid of.
+    /// Number of chunks sent for streamed requests.
     emitted: watch::Sender<usize>,
-    /// Streamed calls that noticed that they are no longer wanted.
+    /// Number of streamed requests that ended because the caller went away or timed out.
     stopped: watch::Sender<usize>,
 }
 
@@ -64,7 +64,7 @@ impl Handler for Serving {
         }
     }
 
-    /// The body is how many chunks, of how many bytes.
+    /// The body is the number of chunks and their size in bytes, separated by a space.
     fn stream(&self, _: NodeId, _: Kind, body: Bytes, _: Duration, emit: Emitter) {
         let peer = self.0.clone();
         let text = String::from_utf8(body.to_vec()).unwrap();
@@ -100,7 +100,7 @@ fn token(number: u128) -> Token {
     Token::new(&Token::draw(number)).unwrap()
 }
 
-/// Of a node with this token, whose clock is so many days ahead.
+/// Returns the credentials of a node with the token `secret` and a clock that is `days` ahead.
 fn credentials(secret: u128, previous: Option<u128>, days: i64) -> Credentials {
     let clock = Arc::new(move || model::Timestamp(NOW_MS + days * 86_400_000));
     Credentials::new(&token(secret), previous.map(token).as_ref(), clock.into())
@@ -157,7 +157,7 @@ async fn next(events: &mut UnboundedReceiver<Event>) -> Event {
     timeout(LONG, events.recv()).await.expect("no event").unwrap()
 }
 
-/// Skips others.
+/// Discards events until `wanted` arrives.
 async fn wait_for(events: &mut UnboundedReceiver<Event>, wanted: Event) {
     while next(events).await != wanted {}
 }
@@ -171,7 +171,7 @@ async fn until(mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Two nodes, 1 connected to 2.
+/// Starts two nodes and connects node 1 to node 2.
 async fn pair(manner: Manner, bounds: Bounds) -> (Running, Running, Arc<Peer>) {
     let peer = Peer::new(manner);
     let two = start(identity(2), bounds, &peer).await;
@@ -192,7 +192,7 @@ async fn frames_arrive_in_order_many_at_a_time_and_answers_find_their_callers() 
     let order: Vec<_> = peer.seen.lock().iter().map(|(_, _, body)| body.clone()).collect();
     let sent: Vec<_> = (0..500u32).map(|i| Bytes::from(i.to_string())).collect();
     assert_eq!(order, sent);
-    // Answers in the opposite order.
+    // Respond in reverse order.
     let held = std::mem::take(&mut *peer.held.lock());
     held.into_iter().rev().for_each(|(body, reply)| reply.send(body));
     for (call, body) in calls.into_iter().zip(sent) {
@@ -206,7 +206,7 @@ async fn frames_arrive_in_order_many_at_a_time_and_answers_find_their_callers() 
 
 #[tokio::test]
 async fn control_does_not_wait_behind_rows() {
-    // The peer takes no rows any more: its places are taken, and the window of the stream fills up.
+    // The peer stops reading rows: its permits run out, and the stream's flow-control window fills up.
     let bounds = Bounds { served_frames_max: 4, queue_bytes_max: 1 << 30, ..quick() };
     let ((one, _e1), _two, _peer) = pair(Manner::Hold, bounds).await;
     let rows: Vec<_> = (0..64)
@@ -236,7 +236,7 @@ async fn a_peer_that_restarts_is_lost_and_seen_again() {
 
     let again = Peer::new(Manner::Echo);
     let _two = start_at(&address, identity(2), quick(), &again).await;
-    // Each lane comes back on its own.
+    // Each lane reconnects independently.
     wait_for(&mut events, Event::Connected(TWO)).await;
     let answer = one.call(TWO, Kind::Write, Bytes::from_static(b"y"), LONG).await;
     assert_eq!(answer, Ok(Bytes::from_static(b"y")));
@@ -247,7 +247,7 @@ async fn a_peer_that_calls_is_called_back_at_once() {
     let reserved = Listener::bind("127.0.0.1:0").await.unwrap();
     let address = reserved.address().to_string();
     drop(reserved);
-    // A peer that was away is tried again after half a minute at the earliest.
+    // With this backoff, the next attempt is at least 30 seconds away.
     let minute = Duration::from_secs(60);
     let patient = Bounds { backoff: (minute, minute), ..quick() };
     let mut one = start(identity(1), patient, &Peer::new(Manner::Echo)).await;
@@ -266,7 +266,7 @@ async fn a_full_queue_says_so_at_once() {
     let calls: Vec<_> = (0..10).map(|_| one.call(TWO, Kind::Write, Bytes::new(), LONG)).collect();
     assert_eq!(one.call(TWO, Kind::Write, Bytes::new(), LONG).await, Err(Error::Busy(TWO)));
     assert_eq!(one.send(TWO, Kind::Raft, Bytes::new()), Ok(()), "another lane");
-    // A caller that gives up makes room.
+    // Cancelling requests frees their queue slots.
     drop(calls);
     until(|| one.queues()[&TWO] == Queues::default()).await;
     let call = one.call(TWO, Kind::Write, Bytes::new(), Duration::from_millis(1));
@@ -274,7 +274,7 @@ async fn a_full_queue_says_so_at_once() {
 
     let bounds = Bounds { queue_bytes_max: 1000, ..quick() };
     let one = start(identity(1), bounds, &Peer::new(Manner::Echo)).await.0;
-    // No node listens there yet, so nothing leaves the queue.
+    // The listener never completes a handshake, so frames stay in the queue.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     connect(&one, 2, silent.local_addr().unwrap());
     assert_eq!(one.send(TWO, Kind::Write, Bytes::from(vec![0; 900])), Ok(()));
@@ -298,7 +298,7 @@ async fn a_call_ends_at_its_deadline_and_when_its_handler_gives_up_or_is_busy() 
 async fn stream(one: &Transport, body: &'static str, within: Duration) -> Chunks {
     let deadline = Instant::now() + LONG;
     loop {
-        // The lane for streams may come up after the one whose event was waited for.
+        // The bulk lane may connect later than the control lane, whose event the test waited for.
         match one.stream(TWO, Kind::Read, Bytes::from_static(body.as_bytes()), within).await {
             Ok(chunks) => return chunks,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
@@ -328,7 +328,7 @@ async fn a_streamed_answer_waits_for_its_reader_and_stops_without_one() {
     let mut chunks = stream(&one, "1000000 1000000", LONG).await;
     assert!(chunks.next().await.is_some());
     let emitted = || *peer.emitted.borrow();
-    // Windows, chunks that wait, and buffers: some megabytes, and then no more.
+    // The sender fills a few megabytes of windows, queues and buffers, and then blocks.
     let mut last = 0;
     let mut often = interval(Duration::from_millis(100));
     often.tick().await;
@@ -361,7 +361,7 @@ async fn a_streamed_call_ends_at_its_deadline() {
 #[tokio::test]
 async fn a_streamed_answer_that_is_not_taken_is_given_up_at_the_deadline() {
     let ((one, _e1), _two, peer) = pair(Manner::Echo, quick()).await;
-    // Its connection is alive, but the caller does not read.
+    // The connection stays alive, but the caller does not read.
     let chunks = stream(&one, "1000000 1000000", Duration::from_millis(300)).await;
     until(|| *peer.stopped.borrow() == 1).await;
     drop(chunks);
@@ -387,7 +387,7 @@ async fn a_peer_that_accepts_and_never_answers_is_away() {
     wait_for(&mut events, Event::Lost(TWO)).await;
 }
 
-/// Passes bytes on until told to stop; then it keeps the connections and passes nothing.
+/// Starts a TCP proxy. Once `frozen` is set, it keeps its connections open but forwards nothing.
 async fn proxy(to: String, frozen: watch::Receiver<bool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -428,7 +428,7 @@ async fn a_peer_that_falls_silent_is_noticed_by_pings() {
     wait_for(&mut events, Event::Lost(TWO)).await;
 }
 
-/// What node 2 says to a node 1 that is changed by `change`, and that node 2 counts it.
+/// Returns node 2's refusal of a node 1 whose identity is modified by `change`, and checks that it is counted.
 async fn refusal(change: impl Fn(&mut Identity), known: u64, removed: bool) -> (Refusal, String) {
     let (two, _e2) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
     let peer = PeerAddress { address: "127.0.0.1:1".to_owned(), starts: known };
@@ -501,7 +501,7 @@ async fn a_start_is_remembered_by_who_was_called_and_an_old_copy_of_that_moment_
     assert_eq!(attempt(6, 60).await, Event::Seen(TWO), "the same process once more");
     assert_eq!(attempt(7, 70).await, Event::Seen(TWO));
     wait_for(&mut events, Event::Started(NodeId(1), Run { starts: 7, boot: 70 })).await;
-    // Agreed on by now: nothing to tell, and nothing forgotten.
+    // The start is now committed: no event is needed, and the boot id must still be remembered.
     let agreed = PeerAddress { address: "127.0.0.1:2".to_owned(), starts: 7 };
     two.set_peers(&BTreeMap::from([(NodeId(1), agreed)]), &BTreeSet::new());
     assert!(matches!(attempt(7, 71).await, Event::Refused { reason: Refusal::Copied, .. }));
@@ -574,7 +574,7 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
     // A waiting node cannot tell yet whether the token is wrong.
     let (reason, why) = ask(&other).await;
     assert!(reason == Some(Refusal::Waiting) && why.contains("waits for a cluster"), "{why}");
-    // As soon as it is a member it answers at the same address, with its own connections only.
+    // Once it is a member, it serves join requests at the same address.
     drop(waiting);
     let (transport, _events) = Transport::start(
         listener,
@@ -597,7 +597,7 @@ async fn talk(address: std::net::SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut rest = Vec::new();
-    // It ends, in whatever way.
+    // The connection must close; an error is acceptable.
     let _ = timeout(LONG, stream.read_to_end(&mut rest)).await.expect("the connection stays open");
 }
 
@@ -618,7 +618,7 @@ async fn garbage_and_silence_end_their_connection_and_nothing_else() {
     );
 }
 
-/// A stream of frames in which anything may be.
+/// A frame of arbitrary bytes.
 struct Raw(Vec<u8>);
 
 impl Frame for Raw {

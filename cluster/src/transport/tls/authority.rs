@@ -1,7 +1,7 @@
-//! The certificate authority that follows from a join token.
+//! The certificate authority derived from a join token.
 //!
-//! Every node that has the token derives the same key. So the token pins the authority, no key is stored or sent, and a node gets its certificates
-//! while the control plane is down.
+//! Every node that has the token derives the same key. The token therefore pins the authority, no key is stored or
+//! sent, and a node can issue its certificates while the control plane is down.
 
 use crate::transport::Token;
 use rcgen::{
@@ -15,19 +15,20 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use x509_parser::prelude::X509Certificate;
 
-/// The name that every certificate of a token's authority is for. Which node it is, the headers of a call say.
+/// The DNS name in every certificate issued by a token's authority. The handshake headers identify the node.
 pub const NODE_NAME: &str = "node.sarsen.internal";
 
-/// Begins the common name of every such authority.
+/// Prefix of the common name of every token's authority.
 const TITLE: &str = "Sarsen join token";
 const SALT: &[u8] = b"sarsen certificate authority 1";
-/// A certificate lets its reader try tokens offline. These rounds make each try of a token that a person chose cost some milliseconds.
+/// PBKDF2 rounds for user-chosen tokens. A certificate allows offline guessing of the token, and these rounds make each
+/// guess cost several milliseconds.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
-/// PKCS #8 of an Ed25519 key, up to its seed (RFC 8410, section 7).
+/// PKCS #8 encoding of an Ed25519 key, up to but excluding its seed (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-/// The last second of the year 9999. X.509 has no later one.
+/// Unix time of the last second of the year 9999, the latest time that X.509 can represent.
 const SECONDS_MAX: u64 = 253_402_300_799;
-/// Begins a serial number, so that its length is fixed.
+/// First byte of every serial number. It is nonzero so that the encoded length is fixed.
 const SERIAL_TAG: u8 = 1;
 
 /// Signs certificates for the nodes that share a token.
@@ -50,12 +51,14 @@ impl Authority {
         Authority { params, key }
     }
 
-    /// This authority's certificate, signed by `signer`: by itself as a root, or by an earlier authority for nodes that know only that one.
+    /// Returns this authority's certificate, signed by `signer`. A self-signed certificate is a root. Signing with the
+    /// previous token's authority makes it acceptable to nodes that know only that token.
     pub fn certificate(&self, signer: &Authority) -> CertificateDer<'static> {
         signer.sign(&self.params, &self.key)
     }
 
-    /// A new key and its certificate. Times are seconds since the epoch; [`issued_at`] reads `now` back.
+    /// Generates a key and issues its certificate. Times are Unix seconds. `now` is stored in the serial number, from
+    /// which [`issued_at`] reads it.
     pub fn issue(
         &self,
         now: u64,
@@ -86,7 +89,8 @@ fn valid_for(name: &str, seconds: RangeInclusive<u64>) -> CertificateParams {
     params
 }
 
-/// What the issuer's clock showed, if the certificate claims to be of a token's authority. Nothing is verified here.
+/// Returns the issue time in Unix seconds, if the certificate claims to come from a token's authority. Does not verify
+/// the certificate.
 pub(super) fn issued_at(certificate: &X509Certificate) -> Option<u64> {
     let issuer = certificate.issuer().iter_common_name().next()?.as_str().ok()?;
     let seconds = certificate.raw_serial().strip_prefix(&[SERIAL_TAG])?.first_chunk()?;

@@ -1,7 +1,8 @@
-//! The certificate that a node presents, and those that it accepts.
+//! The certificate that a node presents, and the certificates that it accepts.
 //!
-//! With a join token, every connection gets a new key and certificate, so none has to be renewed. A wrong clock must not cut a node off: a
-//! certificate says when it was issued, and a node makes its next ones valid at the times that its peers' clocks have shown.
+//! With a join token, every connection gets a new key and certificate, so nothing needs renewal. Clock skew must not
+//! isolate a node. Each certificate therefore carries its issue time, and a node widens the validity of its later
+//! certificates to cover the skew that it has seen in its peers' certificates.
 
 use super::authority::{Authority, NODE_NAME, issued_at};
 use super::trust::Trust;
@@ -14,34 +15,34 @@ use rustls::{CertificateError, Error, RootCertStore};
 use std::sync::Arc;
 use x509_parser::prelude::X509Certificate;
 
-/// A certificate of the token's authority is valid for this many seconds before and after it is issued.
+/// Minimum validity, before and after the issue time, of a certificate from the token's authority.
 const MARGIN_S: u64 = 24 * 3600;
 
 /// Certificates that the user provides.
 #[derive(Clone, Debug, Default)]
 pub struct Provided {
-    /// Presented instead of a certificate of the token's authority.
+    /// The certificate and key to present instead of a certificate from the token's authority.
     pub own: Option<Arc<CertifiedKey>>,
-    /// Accepted of peers.
+    /// The authorities and name against which to verify the peers' provided certificates.
     pub trust: Option<Trust>,
-    /// Whether the token has ceased to admit a peer.
+    /// Whether only provided certificates are accepted, so that the token no longer authenticates a peer.
     pub is_exclusive: bool,
 }
 
-/// What a node proves itself with, and judges its peers by.
+/// The material with which a node authenticates itself and verifies its peers.
 pub struct Credentials {
     authority: Authority,
-    /// The authority's certificate, signed by that of the previous token.
+    /// The authority's certificate, cross-signed by the previous token's authority.
     bridge: Option<CertificateDer<'static>>,
     tokens: Trust,
     provided: Mutex<Arc<Provided>>,
     clock: model::Clock,
-    /// The most seconds that a peer's clock was behind this node's, and ahead of it.
+    /// Largest observed skew of any peer's clock: seconds behind this node, and seconds ahead of it.
     skew_s: Mutex<(u64, u64)>,
 }
 
 impl Credentials {
-    /// Of a node with this token. It also gets on with nodes that have only the `previous` one.
+    /// Derives credentials from `token`. They also interoperate with nodes that have only the `previous` token.
     pub fn new(token: &Token, previous: Option<&Token>, clock: model::Clock) -> Credentials {
         let (authority, previous) = (Authority::of(token), previous.map(Authority::of));
         let mut roots = RootCertStore::empty();
@@ -58,7 +59,7 @@ impl Credentials {
         }
     }
 
-    /// Replaces the provided certificates, for later connections.
+    /// Replaces the user-provided certificates. Existing connections are not affected.
     pub fn provide(&self, provided: Provided) {
         *self.provided.lock() = Arc::new(provided);
     }
@@ -71,7 +72,7 @@ impl Credentials {
         u64::try_from(self.clock.now().0 / 1000).unwrap_or(0)
     }
 
-    /// The certificate for one connection.
+    /// Returns the certificate to present on a new connection.
     pub(super) fn present(&self) -> Arc<CertifiedKey> {
         if let Some(own) = &self.provided.lock().own {
             return own.clone();
@@ -83,7 +84,8 @@ impl Credentials {
         Arc::new(CertifiedKey::new([leaf].into_iter().chain(self.bridge.clone()).collect(), key))
     }
 
-    /// Whether a peer that has the key of this chain is a node of the cluster.
+    /// Verifies that a peer's certificate chain belongs to this cluster, and records the peer's clock skew. The TLS
+    /// handshake must already have proved that the peer holds the key.
     pub(super) fn judge(&self, chain: &[CertificateDer<'_>]) -> Result<(), Refused> {
         let foreign = |why: &str| Refused { reason: Refusal::Certificate, why: why.to_owned() };
         let leaf = chain.first().and_then(|leaf| x509_parser::parse_x509_certificate(leaf).ok());

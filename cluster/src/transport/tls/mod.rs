@@ -1,7 +1,7 @@
-//! Mutual TLS 1.3 between nodes, and when a node may do without it.
+//! Mutual TLS 1.3 between nodes, and the rules for falling back to plaintext.
 //!
-//! Releases without TLS send the token in clear, and the token is the key to everything. So a node never sends it just because an address does not
-//! answer TLS: see [`Fallback`]. Inside TLS the token is not sent at all.
+//! Releases without TLS send the token in plaintext, and the token grants full access to the cluster. A node therefore
+//! does not send it merely because an address does not speak TLS; see [`Fallback`]. The token is never sent over TLS.
 
 mod authority;
 mod credentials;
@@ -29,65 +29,62 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 pub const FIRST_BYTE: u8 = 0x16;
 
 const HTTP2: &[u8] = b"h2";
-/// HTTP/2, chosen by a node that has no cluster yet. That its token is another says nothing against the caller's.
+/// ALPN id with which a node that has no cluster yet selects HTTP/2. A token mismatch with such a node does not mean
+/// that the caller's token is wrong.
 const WAITING: &[u8] = b"sarsen-waiting";
 
-/// When a node talks in clear to a peer that does not speak TLS.
+/// The policy for using plaintext with a peer that does not speak TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
-    /// Never.
     Never,
-    /// While that peer calls in clear with the right token, so that nothing is given away. Also to join, with a token that may be of a cluster
-    /// without TLS.
+    /// Only while the peer itself connects in plaintext with the correct token, so that nothing new is disclosed. Also
+    /// for joining with a user-chosen or older token, which may belong to a cluster without TLS.
     Proven,
-    /// Always.
     Always,
 }
 
-/// A node's side of TLS.
+/// A node's TLS configuration and state.
 pub struct Tls {
-    /// What it presents and accepts.
     pub credentials: Credentials,
     fallback: Fallback,
-    /// Peers that call in clear. Each of their streams holds the value.
+    /// Peers that connect in plaintext. Each of a peer's open streams holds a strong reference to the value.
     clear: Mutex<BTreeMap<NodeId, Weak<()>>>,
     is_member: AtomicBool,
 }
 
-/// Why there is no encrypted connection to a peer.
+/// The reason why a TLS connection to a peer failed.
 pub(super) enum Failure {
-    /// The peer answered with something other than TLS.
+    /// The peer responded with something other than TLS.
     NoTls,
-    /// The peer's certificate is not of this cluster.
+    /// The peer's certificate failed verification.
     Refused(Refused),
     Io(io::Error),
 }
 
-/// What a connection proves of its caller.
+/// The authentication result for an incoming connection.
 #[derive(Clone)]
 pub(super) enum Proof {
-    /// It is a node of this cluster.
+    /// The caller's certificate proves that it may access this cluster.
     Certificate,
-    /// Nothing: each call must have the token.
+    /// The connection is plaintext, so each request must carry the token.
     Clear,
-    /// It is refused, whatever it asks.
+    /// Authentication failed, and every request is rejected.
     Refused(Refused),
 }
 
 impl Tls {
-    /// With these credentials.
     pub fn new(credentials: Credentials, fallback: Fallback) -> Tls {
         Tls { credentials, fallback, clear: Mutex::default(), is_member: AtomicBool::new(false) }
     }
 
-    /// The peers that call this node without encryption now.
+    /// Returns the peers that currently have plaintext streams to this node.
     pub fn peers_in_clear(&self) -> Vec<NodeId> {
         let mut clear = self.clear.lock();
         clear.retain(|_, streams| streams.strong_count() > 0);
         clear.keys().copied().collect()
     }
 
-    /// Notes that a peer calls in clear with the right token, until the result is dropped.
+    /// Records that a peer has connected in plaintext with the correct token, until the returned guard is dropped.
     pub(super) fn note_clear(&self, peer: NodeId) -> Arc<()> {
         let mut clear = self.clear.lock();
         let streams = clear.get(&peer).and_then(Weak::upgrade).unwrap_or_default();
@@ -95,7 +92,8 @@ impl Tls {
         streams
     }
 
-    /// Notes that the node has its cluster. It still asks the addresses of `--join` after a restart, and anything may listen there by now.
+    /// Records that the node is a member, which restricts the plaintext fallback. A restarted member still contacts its
+    /// `--join` addresses, where anything may be listening by now.
     pub(super) fn note_member(&self) {
         self.is_member.store(true, Ordering::Relaxed);
     }
@@ -104,7 +102,7 @@ impl Tls {
         if self.credentials.trusts_token() { self.fallback } else { Fallback::Never }
     }
 
-    /// Whether the token may go in clear to a peer that does not speak TLS. `None`: to a node that this one asks to join.
+    /// Whether the token may be sent in plaintext to a peer that does not speak TLS. `peer` is `None` when joining.
     pub(super) fn may_call_in_clear(&self, peer: Option<NodeId>, token: Option<&Token>) -> bool {
         match (self.fallback(), peer) {
             (Fallback::Never, _) => false,
@@ -117,7 +115,7 @@ impl Tls {
         }
     }
 
-    /// What a connection without TLS is worth.
+    /// Returns the authentication result for an incoming plaintext connection.
     pub(super) fn proof_in_clear(&self) -> Proof {
         if self.fallback() != Fallback::Never {
             return Proof::Clear;
@@ -127,7 +125,7 @@ impl Tls {
         Proof::Refused(Refused { reason: Refusal::Unencrypted, why: why.to_owned() })
     }
 
-    /// The caller's handshake. The result is a connection to a node of this cluster.
+    /// Performs the client side of the TLS handshake, and verifies that the server belongs to this cluster.
     pub(super) async fn connect(&self, stream: Stream, peer: Option<NodeId>) -> Result<Stream, Failure> {
         let mut config = ClientConfig::builder_with_protocol_versions(&[&TLS13])
             .dangerous()
@@ -154,7 +152,7 @@ impl Tls {
         }
     }
 
-    /// The handshake of the node that is called. Also gives the node that the caller wants to reach.
+    /// Performs the server side of the TLS handshake. Also returns the node id that the caller requested through SNI.
     pub(super) async fn accept(
         &self,
         stream: Stream,

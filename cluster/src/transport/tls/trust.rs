@@ -1,7 +1,8 @@
-//! Whether a peer's certificate is one of this cluster.
+//! Verification of peer certificates.
 //!
-//! The handshake proves only that the peer has the key of its certificate ([`KeyOnly`]). The chain is verified right after it ([`Trust`]), before
-//! anything is sent or served. A TLS alert could not tell the peer what is wrong, nor would both sides see each other's certificate.
+//! The TLS handshake proves only that the peer holds its certificate's key ([`KeyOnly`]). The chain is verified right
+//! afterwards ([`Trust`]), before anything is sent or served. Failing the handshake instead would send a TLS alert,
+//! which cannot explain the problem, and one side would never see the other's certificate.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -16,20 +17,19 @@ use std::time::Duration;
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| rustls::crypto::ring::default_provider().signature_verification_algorithms);
 
-/// Authorities, and the name that their certificates for nodes have. The name keeps out what else they sign.
+/// Trusted authorities and the name that node certificates must have. The name excludes other certificates from the
+/// same authorities.
 #[derive(Clone, Debug)]
 pub struct Trust {
-    /// The authorities.
     pub roots: RootCertStore,
-    /// The name.
     pub name: ServerName<'static>,
 }
 
 impl Trust {
-    /// Verifies a chain, its leaf first, at a time in seconds since the epoch.
+    /// Verifies a chain, leaf first, at the time `at` in Unix seconds.
     ///
     /// # Errors
-    /// When it is no valid chain for the name.
+    /// Fails if the chain is invalid or the leaf lacks the required name.
     pub fn verify(&self, chain: &[CertificateDer<'_>], at: u64) -> Result<(), Error> {
         let (leaf, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         let leaf = ParsedCertificate::try_from(leaf)?;
@@ -39,14 +39,14 @@ impl Trust {
     }
 }
 
-/// Takes any certificate whose key the peer has. It identifies no peer by itself.
+/// A verifier that accepts any certificate whose key the peer holds. On its own it does not authenticate the peer.
 #[derive(Debug)]
 pub struct KeyOnly {
-    /// Whether a client must have a certificate.
+    /// Whether clients must present a certificate.
     pub is_mandatory: bool,
 }
 
-/// The methods that the verifiers of both sides have.
+/// Defines the signature methods shared by the client and server verifiers.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
