@@ -1,24 +1,26 @@
-//! How fast blocks may come.
+//! The rate limiter for block transfers.
 //!
-//! A bucket of bytes that fills with time. While clients wait longer than usual it fills more slowly, down to a sixteenth, and recovers
-//! step by step: halving at once and growing slowly finds the pace that does not hurt.
+//! It is a token bucket with an adaptive rate (additive increase, multiplicative decrease). While client latency is
+//! elevated, the rate halves at each step, down to a sixteenth of the limit. Afterwards it grows by a sixteenth per
+//! step.
 
-/// The foreground is hurt when its latency is so many percent of what is usual.
+/// Client latency, in percent of its baseline, above which the rate is reduced.
 const HURT_PERCENT: u64 = 150;
-/// The pace is counted in these parts of the limit.
+/// Number of steps into which the rate limit is divided.
 const PARTS: u64 = 16;
-/// A change of the pace has to show before the next one.
+/// Minimum interval between rate changes, so that each change can take effect.
 const CHANGE_MS: u64 = 1_000;
-/// What was not used is kept for so long.
+/// Capacity of the bucket, as time at the current rate.
 const BURST_MS: u64 = 250;
 
-/// Bytes that may be asked for.
+/// A token bucket of the bytes that may be requested.
 #[derive(Debug)]
 pub(super) struct Budget {
     bytes_per_s: u64,
     parts: u64,
     changed_ms: u64,
-    /// Below zero after a piece that was larger than what was left. In thousandths of a byte, so that short ticks are not lost.
+    /// Tokens in thousandths of a byte, so that short ticks are not rounded away. Negative after a request that was
+    /// larger than the balance.
     allowance: i128,
     filled_ms: u64,
 }
@@ -28,17 +30,17 @@ impl Budget {
         Budget { bytes_per_s, parts: PARTS, changed_ms: 0, allowance: 0, filled_ms: 0 }
     }
 
-    /// The limit; 0 pauses.
+    /// Sets the rate limit. 0 pauses transfers.
     pub fn set(&mut self, bytes_per_s: u64) {
         self.bytes_per_s = bytes_per_s;
     }
 
-    /// The pace of the moment.
+    /// Returns the current rate, after any reduction for client latency.
     pub fn bytes_per_s(&self) -> u64 {
         (u128::from(self.bytes_per_s) * u128::from(self.parts) / u128::from(PARTS)) as u64
     }
 
-    /// What the foreground sees.
+    /// Adjusts the rate according to the recent client latency and its baseline.
     pub fn foreground(&mut self, now_ms: u64, latency_us: u64, usual_us: u64) {
         if now_ms.saturating_sub(self.changed_ms) < CHANGE_MS {
             return;
@@ -55,7 +57,7 @@ impl Budget {
         self.allowance = (self.allowance + rate * i128::from(elapsed)).min(rate * i128::from(BURST_MS));
     }
 
-    /// Whether so many bytes may be asked for now; if so, they count.
+    /// Deducts `bytes` and returns true if the balance is positive. Otherwise returns false.
     pub fn take(&mut self, bytes: u64) -> bool {
         let may = self.allowance > 0;
         if may {
@@ -69,7 +71,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// Bytes of pieces of `piece` that get through in `ms`.
+    /// Returns the bytes that the budget admits within `ms`, in requests of `piece` bytes.
     fn through(budget: &mut Budget, from_ms: u64, ms: u64, piece: u64) -> u64 {
         let mut bytes = 0;
         for now in (from_ms..from_ms + ms).step_by(7) {

@@ -1,25 +1,25 @@
-//! What goes into a [`super::Bootstrap`] and what comes out.
+//! The options, events and effects of [`super::Bootstrap`].
 
 use super::work::{Done, Local};
 use crate::machine;
 use model::Shard;
 
-/// How bootstrap is paced.
+/// Limits and timeouts of bootstrap.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Bytes a second of this node, whatever the cluster allows besides ([`crate::view::View::move_bytes_per_second`]); 0 for no limit.
+    /// This node's rate limit; 0 means no limit. [`crate::view::View::move_bytes_per_second`] applies in addition.
     pub bytes_per_s: u64,
-    /// Bytes of one piece: at least a page, at most [`super::PIECE_BYTES_MAX`].
+    /// Size of each requested piece of a block. Rounded to whole pages, and at most [`super::PIECE_BYTES_MAX`].
     pub piece_bytes: u64,
-    /// Questions that one peer has at a time.
+    /// Maximum number of concurrent requests to one peer.
     pub peer_max: usize,
-    /// Pieces that are asked for or being written.
+    /// Maximum number of pending requests and piece writes together.
     pub under_way_max: usize,
-    /// Blocks that are begun and not finished.
+    /// Maximum number of concurrent block imports.
     pub imports_max: usize,
-    /// How long a peer may take for an answer.
+    /// Timeout for a request to a peer.
     pub timeout_ms: u32,
-    /// What this node has of a shard that it has given up is forgotten after so long. Longer than a query takes that began before.
+    /// Delay before deleting a shard that this node has given up. Must exceed the duration of queries in progress.
     pub forget_after_ms: u64,
 }
 
@@ -37,90 +37,87 @@ impl Default for Options {
     }
 }
 
-/// What happens to bootstrap. It fills the copies that this node makes under the last view.
+/// An input to bootstrap. The latest view determines which shards it copies.
 pub type Event = machine::Event<Done, Notice>;
 
-/// What bootstrap asks for. Peers answer by [`super::serve`], and [`super::perform`] does the work.
+/// An output of bootstrap. Peers handle its requests with [`super::serve`]; [`super::perform`] runs its storage work.
 pub type Effect = machine::Effect<Local, Report>;
 
-/// News for bootstrap.
+/// A control message for bootstrap.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// Another [`Options::bytes_per_s`].
+    /// Changes [`Options::bytes_per_s`]; 0 means no limit.
     Rate {
-        /// 0 for no limit.
         bytes_per_s: u64,
     },
-    /// Nothing more is asked for, until it goes on: moves to this node stand still, passes included.
+    /// Pauses or resumes requests. A pause stalls moves to this node, including their later repair passes.
     Pause(bool),
-    /// How long clients wait, and how long they do when nothing is copied. At most once a second counts.
+    /// Reports client latency, to which the rate adapts. At most one report per second takes effect.
     Foreground {
-        /// Of late.
+        /// Recent client latency.
         latency_us: u64,
-        /// As a rule.
+        /// Baseline client latency, without block transfers.
         usual_us: u64,
     },
 }
 
-/// News from bootstrap.
+/// A message from bootstrap to the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// A shard has as much as blocks could bring: the passes of its copy may begin, for [`crate::repair::Notice::Filled`].
+    /// The block transfer for a shard has ended, so its repair passes may start ([`crate::repair::Notice::Filled`]).
     Filled(Filled),
-    /// Do [`model::Replica::forget`] with those of these shards that are [`super::is_given_up`] at that moment, and accept no view in between. The
-    /// result is not reported. Each with [`crate::placement::Placement::changed`].
+    /// Asks the node to call [`model::Replica::forget`] on each shard for which [`super::is_given_up`] still holds. The
+    /// node must not accept a view between that check and the call, and does not report the result. Each shard is
+    /// paired with its [`crate::placement::Placement::changed`] epoch.
     Forget(Vec<(Shard, u64)>),
 }
 
-/// What came of filling a shard.
+/// The result of the block transfer for one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filled {
-    /// Which.
     pub shard: Shard,
-    /// When the move began for which it was: [`crate::placement::Placement::changed`].
+    /// Epoch at which the move began ([`crate::placement::Placement::changed`]).
     pub since: u64,
-    /// Blocks that came.
+    /// Number of blocks imported.
     pub blocks: u64,
-    /// Their bytes.
+    /// Number of bytes imported.
     pub bytes: u64,
-    /// Windows of time that could not be brought from any peer. None: all that was offered is here.
+    /// Number of time windows that no peer could supply. 0 if everything that was offered is here.
     pub missed: u64,
-    /// Why it ended early: this node could not, or no other copy answered.
+    /// The reason why the transfer ended early, such as a local error or no reachable replica.
     pub failure: Option<String>,
 }
 
-/// How far one copy is that this node makes.
+/// Progress of the block transfer for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyProgress {
-    /// Of which shard.
     pub shard: Shard,
-    /// Bytes of blocks that are here.
+    /// Bytes of blocks received so far.
     pub bytes_done: u64,
-    /// Bytes of blocks that there are to be; `None` until the others have said what they have.
+    /// Total bytes of blocks expected. `None` until the peers have listed their blocks.
     pub bytes_total: Option<u64>,
 }
 
-/// How far bootstrap is, since it last had nothing to do.
+/// Overall bootstrap progress since bootstrap was last idle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Shards that wait.
+    /// Number of shards not started yet.
     pub waiting: u64,
-    /// Shards under way.
+    /// Number of shards in progress.
     pub running: u64,
-    /// Shards that are filled.
+    /// Number of shards finished.
     pub filled: u64,
-    /// Bytes of the blocks that are to come, and came, as far as is known: of shards that wait it is not.
+    /// Total bytes received and still expected. Excludes shards whose blocks have not been listed yet.
     pub bytes_total: u64,
-    /// Bytes that are here.
     pub bytes_done: u64,
-    /// Blocks that are here.
+    /// Number of blocks imported.
     pub blocks: u64,
-    /// Bytes a second, of late.
+    /// Recent transfer rate.
     pub bytes_per_s: u64,
-    /// When the bytes are here at this rate, in milliseconds; `None`: nothing comes.
+    /// Estimated time remaining at the recent rate. `None` if the transfer is stalled.
     pub eta_ms: Option<u64>,
-    /// What peers sent that was not what they had said.
+    /// Number of responses rejected as malformed or inconsistent with the peer's listing.
     pub refused: u64,
-    /// Questions that came to nothing.
+    /// Number of failed requests.
     pub failed: u64,
 }

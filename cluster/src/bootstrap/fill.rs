@@ -1,4 +1,4 @@
-//! One shard on its way: what peers offer, what was chosen of it, how far each block is.
+//! The block transfer for one shard (a *fill*): the blocks that peers offer, the chosen blocks, and their progress.
 
 use super::window::{self, Window};
 use crate::placement::NodeId;
@@ -6,26 +6,25 @@ use model::{Digest, SealedBlock, Shard, TimeRange};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-/// Blocks of one peer that are remembered. What is behind them is left to repair.
+/// Maximum number of blocks listed per peer. Further blocks are left to repair.
 const OFFERED_MAX: usize = 32 << 10;
 
-/// A block that is being copied: its window, and a number that is never given again.
+/// Identifies a block transfer: the index of its window, and a sequence number that is never reused.
 pub(super) type Key = (usize, u64);
 
-/// How far a fill is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Peers are asked what they have, not before this.
+    /// Requesting the peers' block lists, starting no earlier than `not_before_ms`.
     Listing { not_before_ms: u64 },
-    /// What is here already is being looked at.
+    /// Reading the local block ids and window digests.
     Surveying,
-    /// Blocks come.
+    /// Transferring blocks.
     Copying,
-    /// What is left over is being removed.
+    /// Removing unfinished imports.
     Ending,
 }
 
-/// What one peer has said so far.
+/// The part of a peer's block list received so far.
 #[derive(Debug, Default)]
 pub(super) struct List {
     pub blocks: Vec<SealedBlock>,
@@ -33,10 +32,10 @@ pub(super) struct List {
     pub is_complete: bool,
 }
 
-/// How far a block is.
+/// The stage of a block transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Its tail is to be asked for.
+    /// The block's tail has not been requested yet.
     Tail,
     TailAsked,
     Beginning,
@@ -44,22 +43,20 @@ pub(super) enum Stage {
     Finishing,
 }
 
-/// A block on its way.
+/// The transfer of one block.
 #[derive(Debug)]
 pub(super) struct Copy {
     pub block: SealedBlock,
-    /// The peers that have this file.
+    /// Peers that have an identical file.
     pub sources: Vec<NodeId>,
     pub stage: Stage,
-    /// Pieces that are to be asked for.
+    /// Byte ranges still to be requested.
     pub todo: VecDeque<Range<u64>>,
-    /// Pieces that are asked for, or being written.
+    /// Number of pieces that are requested or being written.
     pub under_way: usize,
-    /// Bytes that are here.
     pub bytes: u64,
 }
 
-/// Bytes and blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub bytes_total: u64,
@@ -67,37 +64,37 @@ pub(super) struct Tally {
     pub blocks: u64,
 }
 
-/// A shard that is being filled.
+/// The block transfer for one shard.
 pub(super) struct Fill {
     pub shard: Shard,
-    /// When the move began for which it is.
+    /// Epoch at which the shard's move began.
     pub since: u64,
-    /// Never given again: what was begun for an earlier fill of the shard is not for this one.
+    /// Unique id of this fill, so that late results from an earlier fill of the shard are ignored.
     pub number: u64,
-    /// Copies of others that answer.
+    /// Number of other live replicas of the shard.
     pub live: usize,
     pub phase: Phase,
-    /// How often peers were asked for lists again.
+    /// Number of times that listing has been restarted.
     pub round: u32,
     pub lists: BTreeMap<NodeId, List>,
-    /// All peers that are asked.
+    /// The peers in use as sources.
     pub peers: BTreeSet<NodeId>,
     windows: Vec<Window>,
-    /// Digests of the windows here, before anything came.
+    /// Local digest of each window, taken before this round's transfers.
     digests: Vec<Digest>,
-    /// Blocks that are here, or have come.
+    /// Ids of the local blocks, including those imported by this fill.
     here: BTreeSet<u128>,
     pub copies: BTreeMap<Key, Copy>,
-    /// Those of `copies` that have begun, and those that have not.
+    /// Keys of `copies` that have started. The others are in `waiting`.
     pub begun: BTreeSet<Key>,
     pub waiting: BTreeSet<Key>,
     next: u64,
-    /// Blocks that no peer can give any more: what came of them is to be removed.
+    /// Ids of the blocks that no peer can supply any more, whose partial imports must be removed.
     pub dropped: Vec<u128>,
     pub tally: Tally,
-    /// No caller waits for it any more.
+    /// Whether the move was cancelled or superseded, so that the result is not reported.
     pub is_stopped: bool,
-    /// Why it ends early.
+    /// The reason for ending early, if any.
     pub failure: Option<String>,
 }
 
@@ -128,14 +125,14 @@ impl Fill {
         fill
     }
 
-    /// Asks these peers, from the beginning.
+    /// Restarts the listing phase with `peers`.
     pub fn list_again(&mut self, peers: &[NodeId], not_before_ms: u64) {
         self.lists = peers.iter().map(|peer| (*peer, List::default())).collect();
         self.peers = peers.iter().copied().collect();
         self.phase = Phase::Listing { not_before_ms };
     }
 
-    /// A page of a list.
+    /// Records one page of a peer's block list.
     pub fn listed(&mut self, peer: NodeId, blocks: Vec<SealedBlock>, more: bool) {
         let Some(list) = self.lists.get_mut(&peer) else { return };
         list.blocks.extend(blocks);
@@ -147,7 +144,7 @@ impl Fill {
         self.lists.values().all(|list| list.is_complete)
     }
 
-    /// Divides what was offered; the windows that have to be looked at here.
+    /// Groups the offered blocks into windows, and returns the time ranges whose local digests are needed.
     pub fn divide(&mut self) -> Vec<TimeRange> {
         let lists = std::mem::take(&mut self.lists);
         self.windows = window::divide(lists.into_iter().map(|(peer, list)| (peer, list.blocks)).collect());
@@ -155,7 +152,7 @@ impl Fill {
         self.windows.iter().map(|window| window.range).collect()
     }
 
-    /// What is here is known: chooses.
+    /// Records the local block ids and window digests, and chooses the blocks to fetch for each window.
     pub fn surveyed(&mut self, ids: Vec<u128>, digests: Vec<Digest>) {
         self.phase = Phase::Copying;
         self.here = ids.into_iter().collect();
@@ -163,7 +160,7 @@ impl Fill {
         (0..self.windows.len()).for_each(|at| self.choose(at));
     }
 
-    /// Takes the best offer for a window, unless its content is here.
+    /// Queues the missing blocks of the best offer for window `at`, unless the local data has the same digest.
     fn choose(&mut self, at: usize) {
         let window = &mut self.windows[at];
         let Some((_, blocks)) = window.choose(self.shard) else { return };
@@ -185,7 +182,7 @@ impl Fill {
         }
     }
 
-    /// More of a block is here.
+    /// Records that `bytes` more of a block are stored.
     pub fn came(&mut self, key: Key, bytes: u64) {
         if let Some(copy) = self.copies.get_mut(&key) {
             copy.bytes += bytes;
@@ -193,7 +190,7 @@ impl Fill {
         }
     }
 
-    /// A block is visible.
+    /// Records that a block is completely imported.
     pub fn finished(&mut self, key: Key) {
         let Some(copy) = self.forget(key) else { return };
         self.tally.bytes_done += copy.block.bytes - copy.bytes;
@@ -210,7 +207,7 @@ impl Fill {
         self.copies.remove(&key)
     }
 
-    /// A peer cannot give what it has offered of a window. If no other peer has the same files, another offer is chosen.
+    /// Discards a peer's offer for window `at`. If a block then has no source left, chooses another offer.
     pub fn forsake(&mut self, at: usize, peer: NodeId) {
         let Some(window) = self.windows.get_mut(at) else { return };
         window.offers.remove(&peer);
@@ -229,7 +226,7 @@ impl Fill {
         }
     }
 
-    /// A peer is not asked any more.
+    /// Stops using a peer for this fill.
     pub fn leave(&mut self, peer: NodeId) {
         if !self.peers.remove(&peer) {
             return;
@@ -242,12 +239,12 @@ impl Fill {
         }
     }
 
-    /// Whether it is known how much is to come.
+    /// Whether the total size of the transfer is known.
     pub fn is_sized(&self) -> bool {
         matches!(self.phase, Phase::Copying | Phase::Ending)
     }
 
-    /// Windows whose content could not be brought.
+    /// Returns the number of windows that have not been transferred completely.
     pub fn missed(&self) -> u64 {
         self.windows.iter().filter(|window| !window.is_filled).count() as u64
     }

@@ -1,14 +1,15 @@
-//! Shards of which this node is no replica any more, and when what it has of them is forgotten.
+//! Tracks the shards that this node no longer replicates, and schedules the deletion of their local data.
 
 use crate::placement::Phase;
 use crate::view::{Health, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
-/// Between two looks at a shard: rows that were late, or that a restart has brought back.
+/// Interval between repeated deletions of a shard. They remove rows that arrived late or that a restart brought back.
 const AGAIN_MS: u64 = 60_000;
 
-/// Whether a view says that this node is no replica of a shard, as it was since that epoch: others hold it, all of them, and it does not move.
+/// Whether only other nodes hold `shard` in this view, no move is in progress, and the shard's placement last changed
+/// at epoch `since`.
 pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
     let placement = &view.placement;
     let replicas = placement.replicas(shard);
@@ -18,7 +19,7 @@ pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
         && replicas.iter().all(|replica| replica.node != view.me)
 }
 
-/// Since when which shards are given up, and when each is due.
+/// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.
 #[derive(Default)]
 pub(super) struct GivenUp(BTreeMap<Shard, (u64, u64)>);
 
@@ -35,7 +36,8 @@ impl GivenUp {
         self.0 = given_up.collect();
     }
 
-    /// What is due now. While a replica seems to be away, this copy is kept: a manual repair may still need it.
+    /// Returns the shards that are due for deletion, and reschedules them. A shard is kept while any of its replicas is
+    /// not up, because a manual repair may still need this copy.
     pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
         let up = |shard: Shard| {
             let mut nodes =

@@ -1,4 +1,4 @@
-//! Which bytes are asked for, from which peer, and when.
+//! The bootstrap state machine, which decides which bytes to request, from which peer, and when.
 
 use super::budget::Budget;
 use super::event::{CopyProgress, Effect, Event, Filled, Notice, Options, Progress, Report};
@@ -15,34 +15,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Shards that are looked at together; more wait.
+/// Maximum number of shards filled concurrently.
 const FILLS_MAX: usize = 64;
-/// Lists, and tails, of blocks that wait to be begun are asked for one after the other; so many are tried if their sources are busy.
+/// Maximum number of a fill's waiting blocks that one step tries to start, so that busy sources can be skipped.
 const TRIED_MAX: usize = 16;
-/// Times in a row that a peer fails before nothing more is asked of it for what is under way.
+/// Consecutive failures after which a peer is dropped from all running fills.
 const PEER_FAILURES: u32 = 3;
-/// The same for answers under another placement, which end by themselves.
+/// Consecutive epoch mismatches after which a peer is dropped. The limit is high because they are usually transient.
 const MISFITS_MAX: u32 = 150;
-/// First and longest pause after a failure of a peer.
+/// Initial and maximum backoff after a failed request to a peer.
 const BACK_OFF_MS: (u64, u64) = (250, 8_000);
-/// Pause after an answer under another placement.
+/// Delay before retrying a peer after an epoch mismatch.
 const MISFIT_MS: u64 = 200;
-/// An answer that is so much later than asked for will not come.
+/// Additional time after a request's timeout before the machine itself treats the request as failed.
 const GRACE_MS: u64 = 2_000;
-/// Times that peers are asked again what they have, when something could not be brought.
+/// Maximum number of times that a fill restarts listing because blocks could not be fetched.
 const ROUNDS_MAX: u32 = 3;
-/// Pause before that.
+/// Delay before a fill restarts listing.
 const ROUND_MS: u64 = 3_000;
-/// How often the rate is measured.
+/// Interval between measurements of the transfer rate.
 const RATE_MS: u64 = 1_000;
 
-/// A shard, and the number of its fill.
+/// Identifies a fill: its shard and its [`Fill::number`].
 type Of = (Shard, u64);
 
-/// What a question asks for.
+/// The subject of a pending request.
 #[derive(Clone, Debug)]
 enum What {
-    /// In which round.
+    /// A page of the block list, in the given listing round.
     List(u32),
     Tail(Key),
     Piece(Key, Range<u64>),
@@ -55,24 +55,24 @@ struct Question {
     until_ms: u64,
 }
 
-/// What is being done here, and which peer has sent what for it.
+/// A pending storage operation, with the peer that supplied its data where there is one.
 enum Task {
     Survey,
     Begin(Key, NodeId),
     Write(Key, NodeId, Range<u64>),
     Finish(Key),
     Abandon,
-    /// The last of a fill.
+    /// The final cleanup of a fill.
     End,
 }
 
 struct Work {
-    /// `None`: of none that is under way.
+    /// `None` for the cleanup at startup, which belongs to no fill.
     of: Option<Of>,
     task: Task,
 }
 
-/// One peer, over all shards.
+/// Request and failure state of one peer, across all shards.
 #[derive(Default)]
 struct Peer {
     under_way: usize,
@@ -81,15 +81,15 @@ struct Peer {
     not_before_ms: u64,
 }
 
-/// A copy that this node makes.
+/// A shard that is moving to this node.
 struct Coming {
-    /// When the move began: it names it.
+    /// Epoch at which the move began, which identifies the move.
     since: u64,
-    /// Bytes that came, when the fill has ended.
+    /// Bytes received, set once the fill has ended.
     ended: Option<u64>,
 }
 
-/// The bootstrap of one node.
+/// The bootstrap state machine of one node.
 pub struct Bootstrap {
     options: Options,
     budget: Budget,
@@ -103,9 +103,9 @@ pub struct Bootstrap {
     works: BTreeMap<u64, Work>,
     writes: usize,
     token: u64,
-    /// What earlier runs left, and is of no use, is gone.
+    /// Whether the obsolete partial imports from before the restart have been removed.
     is_swept: bool,
-    /// Of fills that have ended.
+    /// Totals of the fills that have ended.
     ended: Tally,
     filled: u64,
     refused: u64,
@@ -145,8 +145,8 @@ impl Machine for Bootstrap {
 }
 
 impl Bootstrap {
-    /// Of a node that has just started. `tokens_from` names the first question, so that late answers to an earlier life are not taken for
-    /// answers of this one.
+    /// Creates the state machine at startup. Request tokens start after `tokens_from`, which should differ between runs
+    /// so that late responses to an earlier run are ignored.
     pub fn new(options: Options, tokens_from: u64) -> Bootstrap {
         let piece_bytes = options.piece_bytes.clamp(BLOCK_PAGE, PIECE_BYTES_MAX) / BLOCK_PAGE * BLOCK_PAGE;
         Bootstrap {
@@ -180,7 +180,6 @@ impl Bootstrap {
         })
     }
 
-    /// How far it is.
     pub fn progress(&self) -> Progress {
         let Tally { bytes_total, bytes_done, blocks } = self.tally();
         let left = u128::from(bytes_total.saturating_sub(bytes_done)) * 1000;
@@ -199,7 +198,7 @@ impl Bootstrap {
         }
     }
 
-    /// How far each copy is that this node makes.
+    /// Returns the progress of each shard that is moving to this node.
     pub fn copies(&self) -> Vec<CopyProgress> {
         let of = |(&shard, coming): (&Shard, &Coming)| {
             if let Some(bytes) = coming.ended {
@@ -217,7 +216,7 @@ impl Bootstrap {
         self.coming.iter().map(of).collect()
     }
 
-    /// Shards that are still to be filled. One whose fill was stopped ends before it begins again.
+    /// Returns the shards whose fill has not started. A stopped fill must end before its shard is filled again.
     fn waiting(&self) -> impl Iterator<Item = Shard> {
         let begun = |shard: &Shard| self.fills.contains_key(shard);
         let waits = self.coming.iter().filter(move |(shard, coming)| coming.ended.is_none() && !begun(shard));
@@ -239,7 +238,7 @@ impl Bootstrap {
         if elapsed >= RATE_MS {
             let done = self.tally().bytes_done;
             let rate = done.saturating_sub(self.measured.1).saturating_mul(1000) / elapsed;
-            // Seconds differ: the last one counts a quarter.
+            // Exponential moving average, in which the latest measurement has a weight of 1/4.
             self.bytes_per_s = if self.bytes_per_s == 0 { rate } else { (3 * self.bytes_per_s + rate) / 4 };
             self.measured = (now_ms, done);
         }
@@ -249,13 +248,13 @@ impl Bootstrap {
         self.follow(now_ms, &view);
         self.given_up.see(now_ms, &view, self.options.forget_after_ms);
         if self.view.is_none() {
-            // Where a copy is on its way, what an earlier run left may be of use; nowhere else.
+            // On the first view, remove leftover partial imports, except for shards that are still moving here.
             let all = (0..view.shards()).map(|shard| Shard(shard as u16));
             let shards: Vec<Shard> = all.filter(|shard| !self.coming.contains_key(shard)).collect();
             self.work(None, Task::Abandon, Local::Abandon { shards, only: None }, effects);
         }
         let has_deleted = self.view.as_ref().is_some_and(|before| before.deleted < view.deleted);
-        // A fill does not wait for the time-outs of a peer that is down or removed.
+        // Do not wait for requests to time out if their peer is down or removed.
         let in_vain = self.questions.iter().filter(|(_, question)| !view.is_live(question.peer));
         for token in in_vain.map(|(token, _)| *token).collect::<Vec<_>>() {
             if let Some(question) = self.take(token) {
@@ -276,7 +275,7 @@ impl Bootstrap {
         self.view = Some(view);
     }
 
-    /// Takes over which copies this node makes.
+    /// Updates the set of shards that are moving to this node, and stops the fills of moves that no longer exist.
     fn follow(&mut self, now_ms: u64, view: &View) {
         let placement = &view.placement;
         let mine = placement.moving().filter(|shard| placement.phase(*shard) == MovePhase::Copying(view.me));
@@ -300,7 +299,7 @@ impl Bootstrap {
         self.token
     }
 
-    /// The fill for which something was begun, if it still goes on.
+    /// Returns the fill identified by `of`, unless it has failed or is ending.
     fn fill(&mut self, of: Of) -> Option<&mut Fill> {
         let goes_on =
             |fill: &&mut Fill| fill.number == of.1 && fill.phase != Phase::Ending && fill.failure.is_none();
@@ -322,7 +321,7 @@ impl Bootstrap {
         Some(question)
     }
 
-    /// Asks, if the peer and the budget allow it.
+    /// Sends a request if the rate limit allows it, and returns whether it did.
     fn ask(
         &mut self,
         now_ms: u64,
@@ -349,7 +348,7 @@ impl Bootstrap {
         self.questions.len() + self.writes < self.options.under_way_max
     }
 
-    /// Of these peers the one with the least to do that may be asked.
+    /// Returns the peer with the fewest pending requests among those that are below their limit and not in backoff.
     fn free(&self, now_ms: u64, peers: &[NodeId]) -> Option<NodeId> {
         let nobody = Peer::default();
         let state = |peer: &NodeId| self.peers.get(peer).unwrap_or(&nobody);
@@ -415,7 +414,7 @@ impl Bootstrap {
         }
     }
 
-    /// What was asked for is still to be asked for.
+    /// Requeues the subject of an unanswered request.
     fn restore(&mut self, question: Question) {
         let Some(fill) = self.fill(question.of) else { return };
         match &question.what {
@@ -444,12 +443,13 @@ impl Bootstrap {
         }
     }
 
-    /// Nothing more is asked of a peer for what is under way.
+    /// Drops a peer from all running fills.
     fn lose(&mut self, peer: NodeId) {
         self.fills.values_mut().for_each(|fill| fill.leave(peer));
     }
 
-    /// What a peer sent is not what it said that it has.
+    /// Handles a response that is malformed or does not match the peer's listing. The peer is no longer used for that
+    /// window, or for the whole fill if the response was a list.
     fn lied(&mut self, question: Question, why: &str, effects: &mut Vec<Effect>) {
         let Question { of, peer, what, .. } = question;
         let Some(fill) = self.fill(of) else { return };
@@ -499,7 +499,7 @@ impl Bootstrap {
                 self.lied(Question { of, peer, what: What::Piece(key, range), until_ms: 0 }, &why, effects);
             }
             (Task::Finish(key), Done::Refused(why)) => {
-                // All pages match their checksums, so every peer with this file has the same contents.
+                // Every page passed its checksum, so all peers with this file have the same bad content.
                 let sources = fill.copies.get(&key).map(|copy| copy.sources.clone());
                 for peer in sources.unwrap_or_default() {
                     self.lied(Question { of, peer, what: What::Tail(key), until_ms: 0 }, &why, effects);
@@ -512,7 +512,7 @@ impl Bootstrap {
 
     fn end(&mut self, fill: &Fill) {
         let Tally { bytes_total, bytes_done, blocks } = &mut self.ended;
-        // What does not come any more does not count.
+        // Bytes that will no longer arrive are left out of the total.
         *bytes_total += fill.tally.bytes_done;
         *bytes_done += fill.tally.bytes_done;
         *blocks += fill.tally.blocks;
@@ -543,7 +543,7 @@ impl Bootstrap {
         })));
     }
 
-    /// Begins whatever may begin.
+    /// Starts new fills and advances the running fills, beginning with the shards that have the fewest live replicas.
     fn go(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
         self.budget.set(match self.is_paused {
@@ -565,7 +565,7 @@ impl Bootstrap {
             self.fills.values().map(|fill| (fill.live, fill.shard)).collect();
         order.sort_unstable();
         for (_, shard) in order {
-            // It is put back whole: what is asked for of the others is counted outside of it.
+            // The fill is taken out of the map during `advance`, so `self.fills` then holds only the other fills.
             let Some(mut fill) = self.fills.remove(&shard) else { continue };
             self.advance(now_ms, &view, &mut fill, effects);
             self.fills.insert(shard, fill);
@@ -621,12 +621,12 @@ impl Bootstrap {
         }
     }
 
-    /// Whether something is being done here for a fill.
+    /// Whether a storage operation is pending for the fill.
     fn is_busy(&self, fill: &Fill) -> bool {
         self.works.values().any(|work| work.of == Some((fill.shard, fill.number)))
     }
 
-    /// Removes what is left over, when no task writes it any more.
+    /// Starts removing the fill's unfinished imports, unless a storage operation is still pending for it.
     fn wind_up(&mut self, fill: &mut Fill, effects: &mut Vec<Effect>) {
         let of = Some((fill.shard, fill.number));
         if self.is_busy(fill) {
@@ -703,7 +703,7 @@ impl Bootstrap {
 }
 
 impl Fill {
-    /// What was asked for of a block did not come, or not as it should.
+    /// Requeues a tail or piece whose request failed or returned bad data.
     fn gave_back(&mut self, what: &What) {
         let (What::Tail(key) | What::Piece(key, _)) = what else { return };
         let Some(copy) = self.copies.get_mut(key) else { return };
@@ -717,18 +717,18 @@ impl Fill {
     }
 }
 
-/// A limit in bytes a second, where 0 stands for none.
+/// Converts a rate limit in which 0 means no limit into a plain upper bound.
 fn bounded(bytes_per_s: u64) -> u64 {
     if bytes_per_s == 0 { u64::MAX } else { bytes_per_s }
 }
 
-/// A range in pieces.
+/// Splits a byte range into pieces of at most `piece_bytes`.
 fn pieces(range: Range<u64>, piece_bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start, end } = range;
     (start..end).step_by(piece_bytes as usize).map(move |at| at..(at + piece_bytes).min(end))
 }
 
-/// The other live nodes with a copy of a shard that answers reads.
+/// Returns the other live nodes that hold a complete replica of `shard`.
 fn live(view: &View, shard: Shard) -> Vec<NodeId> {
     let replicas = view.placement.replicas(shard).iter();
     let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);

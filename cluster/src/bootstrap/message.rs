@@ -1,4 +1,4 @@
-//! What is asked for blocks, and answered. `docs/format/bootstrap.md` draws the bytes.
+//! The requests and responses of bootstrap. `docs/format/bootstrap.md` describes their encoding.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -6,81 +6,77 @@ use crate::wire::{Malformed, Reader, Writer};
 use bytes::Bytes;
 use model::{Digest, SealedBlock, Shard, TimeRange};
 
-/// Of these messages.
+/// Version of the message format.
 const VERSION: u8 = 1;
-/// Blocks of one page of a list.
+/// Maximum number of blocks in one page of a block list.
 pub(super) const PAGE_BLOCKS: usize = 1024;
-/// Bytes of one piece, and of one tail.
+/// Maximum size of a piece or of a block's tail.
 pub const PIECE_BYTES_MAX: u64 = 4 << 20;
-/// Bytes of one block.
+/// Maximum size of a block.
 const BLOCK_BYTES_MAX: u64 = 1 << 40;
-/// Bytes of the reason why something failed.
+/// Maximum length in bytes of an error message.
 const REASON_MAX: usize = 512;
 
-/// A question to another replica.
+/// A bootstrap request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The placement that the asking node knows.
+    /// The sender's placement epoch.
     pub epoch: u64,
-    /// Of which shard.
     pub shard: Shard,
-    /// What.
     pub ask: Ask,
 }
 
-/// What is asked.
+/// The operation requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Which sealed blocks there are, in the order of their ids.
+    /// Lists the sealed blocks in id order, one page at a time.
     Blocks {
-        /// Behind this id; from the first one on.
+        /// Only ids greater than this are listed. `None` starts at the beginning.
         after: Option<u128>,
     },
-    /// Bytes of one of them.
+    /// Reads a byte range of a sealed block.
     Piece {
-        /// Which.
         id: u128,
-        /// The first.
+        /// Offset in bytes.
         at: u64,
-        /// How many.
+        /// Length in bytes.
         len: u64,
     },
 }
 
-/// An answer.
+/// The response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Ask::Blocks`].
+    /// The response to [`Ask::Blocks`].
     Blocks {
-        /// In the order of their ids.
+        /// Sorted by id.
         blocks: Vec<SealedBlock>,
-        /// Whether there are others behind the last one.
+        /// Whether another page follows.
         more: bool,
     },
-    /// To [`Ask::Piece`]: as many bytes as were asked for.
+    /// The response to [`Ask::Piece`], with exactly the requested number of bytes.
     Piece(Bytes),
-    /// There is no such block any more.
+    /// The block no longer exists.
     Gone,
-    /// The block was found damaged.
+    /// The block is damaged.
     Damaged,
-    /// The question was asked under an older placement than this replica knows.
+    /// The request's epoch is older than the replica's.
     Stale {
-        /// The one it knows.
+        /// The replica's epoch.
         epoch: u64,
     },
-    /// It was asked under a newer one.
+    /// The request's epoch is newer than the replica's.
     Behind {
-        /// The one it knows.
+        /// The replica's epoch.
         epoch: u64,
     },
-    /// This replica has no copy of the shard that answers reads.
+    /// The node has no readable replica of the shard.
     NotHeld {
-        /// Which.
         shard: Shard,
     },
-    /// It could not be answered.
+    /// The request failed on the replica.
     Failed {
-        /// For people.
+        /// Human-readable error message.
         why: String,
     },
 }
@@ -143,7 +139,6 @@ fn block(input: &mut Reader<'_>) -> Result<SealedBlock, Malformed> {
 }
 
 impl Request {
-    /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -165,7 +160,6 @@ impl Request {
         out.0
     }
 
-    /// From bytes of a peer.
     pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
         let mut input = Reader::new(bytes, "question for blocks");
         version(&mut input)?;
@@ -188,7 +182,7 @@ impl Request {
     }
 }
 
-/// The bytes of a [`Reply::Piece`], to be filled with what `read` says.
+/// Encodes a [`Reply::Piece`] of `len` bytes, which `read` fills in place. Returns `None` if `read` returns false.
 pub(super) fn piece<E>(
     len: u64,
     read: impl FnOnce(&mut [u8]) -> Result<bool, E>,
@@ -205,7 +199,6 @@ pub(super) fn piece<E>(
 }
 
 impl Reply {
-    /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
@@ -246,7 +239,7 @@ impl Reply {
         out.0
     }
 
-    /// From bytes of a peer. The bytes of a piece are not copied.
+    /// Decodes a response without copying the bytes of a piece.
     pub fn decode(bytes: Bytes) -> Result<Reply, Malformed> {
         let mut input = Reader::new(&bytes, "answer with blocks");
         version(&mut input)?;
@@ -254,7 +247,7 @@ impl Reply {
             1 => {
                 let more = flag(&mut input)?;
                 let blocks = input.list(block)?;
-                // A page that leads to the same place again would never end.
+                // Every page must advance the cursor, or listing would never end.
                 if blocks.len() > PAGE_BLOCKS
                     || !blocks.is_sorted_by(|a, b| a.id < b.id)
                     || more && blocks.is_empty()
@@ -280,7 +273,7 @@ impl Reply {
                 if why.len() > REASON_MAX {
                     return Err(input.malformed());
                 }
-                // It goes to a log: whatever it is, it is one line.
+                // The message will be logged, so replace control characters to keep it on one line.
                 let line = String::from_utf8_lossy(why);
                 Reply::Failed { why: line.chars().map(|c| if c.is_control() { ' ' } else { c }).collect() }
             }

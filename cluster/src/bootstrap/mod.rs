@@ -1,35 +1,38 @@
-//! Bootstrap: a copy of a shard is filled with the sealed blocks of the others, as files.
+//! Bootstrap fills a new replica of a shard by copying sealed block files from the other replicas.
 //!
 //! ```text
-//!              this node fetches                                       a peer answers (`serve`)
-//!  which blocks have you? ───────────────────────────────────────────► all live peers: lists
-//!     time is divided into windows; for each the most complete copy is chosen, equal ones are spread over all peers;
-//!     what is here already, by digest or by file, is not fetched
-//!  the tail of a block ──────────────────────────────────────────────► checksums of all its pages
-//!     begun: what an earlier run left is verified and goes on
-//!  its missing pieces, several at a time, from any peer with the file ──► bytes
-//!     every page verified before it is written; complete: synced, renamed, visible
+//!              this node fetches                                          a peer responds (`serve`)
+//!  list blocks ─────────────────────────────────────────────────────────► every live replica: its block list
+//!     group the blocks into time windows; take each window's most complete offer, spreading ties over the peers;
+//!     skip data that is already here, by digest or by block id
+//!  read a block's tail ─────────────────────────────────────────────────► the checksums of all its pages
+//!     begin the import; verify and keep the pages from before a restart
+//!  read the missing pieces, concurrently, from any peer with the file ──► bytes
+//!     verify each page before writing it; when complete, sync, rename and make visible
 //! ```
 //!
-//! Which shards, the view says: those of which this node makes a copy, [`crate::placement::Phase::Copying`]. It comes before the passes that
-//! compare and pull rows ([`crate::repair`]), which begin when it has ended, well or badly: it need not end with everything, it makes that there is
-//! little left to pull. What proves that a copy is complete are the passes alone. A [`Bootstrap`] decides and does nothing: time, the view, answers and
-//! the results of [`perform`] come in, [`Effect`]s go out. `docs/format/bootstrap.md` draws the messages.
+//! The view determines the shards: those in [`crate::placement::Phase::Copying`] to this node. The transfer for one
+//! shard is called a *fill*. When a fill ends, successfully or not, [`crate::repair`] makes passes that compare and
+//! pull rows. Only those passes prove that the replica is complete; bootstrap merely leaves them little to pull.
 //!
-//! The other way round: what this node has of a shard that it has given up is forgotten, when its placement is settled, some minutes have passed,
-//! and all nodes that hold it seem to be there. A node may get the shard back at any moment, and rely on what it has. So between the last look at the
-//! view and the forgetting no other view is accepted ([`Report::Forget`]): what is forgotten came under older placements than the one that says so, and
-//! whatever this node does as a replica again comes after it. Rows of old placements that arrive later belong to no copy. The next look finds them.
+//! [`Bootstrap`] does no I/O. It takes time, views, responses and the results of [`perform`], and returns [`Effect`]s.
+//! `docs/format/bootstrap.md` describes the messages.
 //!
-//! What must stay true:
+//! Bootstrap also deletes the local data of a shard that this node has given up, once the shard is no longer moving, a
+//! delay of some minutes has passed, and all its replicas are up. The node may get the shard back at any time and then
+//! rely on its local data, so no view may be accepted between the last check and the deletion ([`Report::Forget`]).
+//! Everything deleted was therefore written under an older placement, and any new work as a replica comes afterwards.
+//! Rows that arrive late under an old placement belong to no replica, and the next periodic deletion removes them.
 //!
-//! * A block becomes visible only when each of its pages has passed, whichever peer sent them ([`model::SealedBlocks`]).
-//! * A peer that fails, has lost a block, or sends other bytes than the block's is left for another; it costs its window the time, never
-//!   the content.
-//! * Shards with the fewest live copies come first.
-//! * Each fill ends, however often something fails, unless the cluster is told to pause: tries of peers and rounds of lists are bounded.
-//! * Bytes that are under way or being written are at most [`Options::under_way_max`] pieces; blocks being imported, and what is
-//!   remembered of lists, are bounded as well.
+//! Invariants:
+//!
+//! * A block becomes visible only after every page has passed its checksum, regardless of which peer sent the page
+//!   ([`model::SealedBlocks`]).
+//! * If a peer fails, loses a block or sends wrong bytes, another peer is used. This costs time, never data.
+//! * Shards with the fewest live replicas are filled first.
+//! * Every fill terminates unless bootstrap is paused, because retries and listing rounds are bounded.
+//! * At most [`Options::under_way_max`] pieces are in flight or being written. Concurrent imports and block lists are
+//!   also bounded.
 
 mod budget;
 mod event;

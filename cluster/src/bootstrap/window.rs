@@ -1,21 +1,20 @@
-//! Time divided by what peers offer: a window is as long as blocks of any peer reach over each other.
+//! Groups the blocks that peers offer into windows: disjoint time ranges, each the union of overlapping blocks.
 
 use crate::placement::NodeId;
 use model::{Digest, SealedBlock, Shard, TimeRange};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What peers have of one stretch of time. No block reaches out of it.
+/// The blocks that peers offer for one time range. No block extends beyond the range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Window {
     pub range: TimeRange,
-    /// By peer.
     pub offers: BTreeMap<NodeId, Vec<SealedBlock>>,
-    /// The same content is here, or has come.
+    /// Whether the chosen offer's content is here, either from the start or after the transfer.
     pub is_filled: bool,
 }
 
-/// The windows of what peers offer, the newest first: it is asked for most.
+/// Groups the offered blocks into windows. The newest window comes first, because recent data is queried most.
 pub(super) fn divide(offers: BTreeMap<NodeId, Vec<SealedBlock>>) -> Vec<Window> {
     let mut all: Vec<(NodeId, SealedBlock)> = offers
         .into_iter()
@@ -40,7 +39,7 @@ pub(super) fn divide(offers: BTreeMap<NodeId, Vec<SealedBlock>>) -> Vec<Window> 
     windows
 }
 
-/// The digest of what these blocks have together, if it follows from their own.
+/// Returns the combined digest of `blocks`, or `None` if they overlap in time or any of them has no digest.
 pub(super) fn digest(blocks: &[SealedBlock]) -> Option<Digest> {
     let mut spans: Vec<TimeRange> = blocks.iter().map(|block| block.span).collect();
     spans.sort_unstable_by_key(|span| span.min);
@@ -49,8 +48,8 @@ pub(super) fn digest(blocks: &[SealedBlock]) -> Option<Digest> {
 }
 
 impl Window {
-    /// Whose blocks to take: of those with the most samples one, so that windows with equal copies are spread evenly; and the same one
-    /// after a restart, so that what was begun goes on.
+    /// Returns the offer with the most samples. Rendezvous hashing breaks ties, which spreads windows evenly over the
+    /// peers and gives the same choice after a restart, so that partial imports can resume.
     pub fn choose(&self, shard: Shard) -> Option<(NodeId, &[SealedBlock])> {
         let rank = |(peer, blocks): &(&NodeId, &Vec<SealedBlock>)| {
             let samples: u64 = blocks.iter().map(|block| block.samples).sum();
@@ -59,7 +58,7 @@ impl Window {
         self.offers.iter().min_by_key(rank).map(|(peer, blocks)| (*peer, &blocks[..]))
     }
 
-    /// All peers that have this file.
+    /// Returns all peers that have a file identical to `block`.
     pub fn sources(&self, block: &SealedBlock) -> Vec<NodeId> {
         let same =
             |other: &SealedBlock| (other.id, other.bytes, other.seal) == (block.id, block.bytes, block.seal);
@@ -67,7 +66,7 @@ impl Window {
     }
 }
 
-/// Rendezvous: each peer draws a lot for each window, always the same.
+/// Returns the rendezvous hash of a peer for the window that starts at `at`.
 fn lot(at: i64, shard: Shard, peer: NodeId) -> u64 {
     let mut mixed = at as u64 ^ u64::from(shard.0) << 48 ^ peer.0 as u64 ^ (peer.0 >> 64) as u64;
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! What bootstrap does with a replica's files: here, and for peers that ask. Blocking.
+//! The storage operations of bootstrap, both for local imports and for requests from peers. All of them block.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -8,75 +8,66 @@ use crate::wire::Malformed;
 use bytes::Bytes;
 use model::{Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, TimeRange};
 
-/// Something to be done with this node's own data.
+/// A storage operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Local {
-    /// What is here already: the blocks, and the digests of these windows.
+    /// Reads the ids of the local blocks and the digests of `windows`.
     Survey {
-        /// Of which shard.
         shard: Shard,
-        /// When.
         windows: Vec<TimeRange>,
     },
-    /// Begin to import a block.
+    /// Begins or resumes the import of a block.
     Begin {
-        /// Of which shard.
         shard: Shard,
-        /// Which.
         block: SealedBlock,
-        /// As it came.
+        /// The block's tail as received, not yet verified.
         tail: Bytes,
-        /// The last deletion that had been made when it was asked for.
+        /// Number of the latest series deletion in this node's view when the tail arrived.
         deleted: i64,
     },
-    /// Take a piece of it.
+    /// Verifies and writes a piece of a block that is being imported.
     Write {
-        /// Of which shard.
         shard: Shard,
-        /// Of which block.
         id: u128,
-        /// Where it begins.
+        /// Offset in bytes.
         at: u64,
-        /// As it came.
+        /// The bytes as received, not yet verified.
         piece: Bytes,
     },
-    /// Make a block visible of which everything is there.
+    /// Makes a completely imported block visible.
     Finish {
-        /// Of which shard.
         shard: Shard,
-        /// Which.
         id: u128,
     },
-    /// Remove what is left of imports that are not finished.
+    /// Removes unfinished imports.
     Abandon {
-        /// Of these shards.
         shards: Vec<Shard>,
-        /// Of one block only.
+        /// If set, only the import of this block is removed.
         only: Option<u128>,
     },
 }
 
-/// What came of a [`Local`].
+/// The result of a [`Local`] operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// To [`Local::Survey`].
+    /// The result of [`Local::Survey`].
     Surveyed {
-        /// The blocks, ascending.
+        /// Ids of the local blocks, in ascending order.
         ids: Vec<u128>,
-        /// In the order of the windows.
+        /// One digest per window, in the order requested.
         digests: Vec<Digest>,
     },
-    /// To [`Local::Begin`].
+    /// The result of [`Local::Begin`].
     Begun(Import),
-    /// To [`Local::Write`], [`Local::Finish`] and [`Local::Abandon`].
+    /// Success of [`Local::Write`], [`Local::Finish`] or [`Local::Abandon`].
     Finished,
-    /// What the peer sent is not what the block is. Nothing was changed.
+    /// The data from the peer failed verification. Nothing was changed.
     Refused(String),
-    /// It could not be done here.
+    /// The operation failed locally.
     Failed(String),
 }
 
-/// Does it.
+/// Executes a storage operation on `replica`.
 pub fn perform(replica: &dyn Replica, local: Local) -> Done {
     match try_perform(replica, local) {
         Ok(done) => done,
@@ -110,8 +101,8 @@ fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
     replica.sealed().ok_or_else(|| Error::ReadOnly { reason: "this replica has no files".to_owned() })
 }
 
-/// Answers a peer's question. The transport has authenticated the peer. This function checks which shards the replica holds, and under which
-/// placement. A question that makes no sense is an error, for the connection to end.
+/// Handles a bootstrap request from a peer that the transport has authenticated. Checks the epoch and that this node
+/// holds a readable replica of the shard. Returns an error only if the request is malformed.
 pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u8>, Malformed> {
     let Request { epoch, shard, ask } = Request::decode(request)?;
     let known = view.epoch();

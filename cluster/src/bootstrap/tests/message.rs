@@ -1,4 +1,4 @@
-//! Messages as bytes.
+//! Tests of the message encoding.
 
 use super::super::message::PAGE_BLOCKS;
 use super::super::*;

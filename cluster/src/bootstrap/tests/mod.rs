@@ -23,7 +23,7 @@ fn everything_comes_once_from_all_peers_at_the_same_time() {
     assert_eq!(net.me.imports().0, 0, "something is left over");
     let sources: BTreeSet<NodeId> = net.asked.iter().map(|asked| asked.0).collect();
     assert_eq!(sources.len(), 3);
-    // The size of one copy, whichever peers sent it.
+    // The total is the size of one replica, regardless of which peers sent the bytes.
     let progress = net.bootstrap.progress();
     assert_eq!(
         (progress.bytes_done, progress.bytes_total, progress.blocks),
@@ -31,7 +31,7 @@ fn everything_comes_once_from_all_peers_at_the_same_time() {
     );
     assert_eq!(net.asked.iter().map(|asked| asked.2).sum::<u64>(), net.bytes_of(1));
     assert_eq!((progress.running, progress.waiting, progress.filled, progress.eta_ms), (0, 0, 4, Some(0)));
-    // Asked again, nothing is fetched.
+    // A second fill fetches nothing.
     let before = net.asked.len();
     net.fill_all();
     net.run_until_filled(2 * ALL.len());
@@ -54,7 +54,7 @@ fn one_file_that_several_peers_have_comes_from_all_of_them() {
 fn what_is_here_by_digest_is_not_fetched() {
     let mut net = Net::new(3);
     net.populate(4, 100 << 10);
-    // The same rows, in no file, of all windows but the last.
+    // This node already has the rows of all windows but the last, though not in block files.
     for i in 0..24 {
         let labels = crate::testing::labels("m", &[("i", &i.to_string())]);
         let rows: Vec<_> = (0..12).map(|n| (n * 25, n as f64 + f64::from(i))).collect();
@@ -76,7 +76,7 @@ proptest! {
         let mut net = Net::new(seed);
         net.populate(6, 150 << 10);
         (net.loss, net.twice, net.delay_ms) = (loss, twice, delay_ms);
-        // A bit of every tenth answer.
+        // Flip one bit in 10 % of the responses.
         let lie: network::Lie = |dice: &mut Dice, mut reply: Vec<u8>| {
             if dice.percent(10) {
                 let at = dice.roll() as usize % reply.len();
@@ -92,7 +92,7 @@ proptest! {
         }
         net.filled.clear();
         for _ in 0..20 {
-            // What failed is asked for again, as the owner of the shard does.
+            // Retry by starting new moves until everything has arrived.
             net.filled.clear();
             net.fill_all();
             net.run_until_filled(ALL.len());
@@ -110,7 +110,7 @@ proptest! {
 fn after_a_restart_what_is_on_the_disk_does_not_come_again() {
     let mut net = Net::with_copies(5, 3);
     net.populate(3, 2 << 20);
-    // Copies are on their way to this node: what an earlier run left of them is of use.
+    // These shards are still moving here after the restart, so their partial imports are reused.
     let coming = net.bring_copies();
     net.run(150);
     let ((parts, before), total) = (net.me.imports(), net.bytes_of_shards(1, &coming));
@@ -124,7 +124,7 @@ fn after_a_restart_what_is_on_the_disk_does_not_come_again() {
             |memory: &crate::testing::Memory| model::Replica::digest(memory, *shard, model::TimeRange::ALL);
         assert_eq!(digest(&net.me).unwrap(), digest(&net.peers[&NodeId(1)].0).unwrap());
     }
-    // Of a copy whose move was given up meanwhile nothing is kept.
+    // Partial imports are removed if the move was cancelled before the restart.
     let mut given_up = Net::new(5);
     given_up.populate(3, 2 << 20);
     let before = given_up.view.clone();
@@ -146,7 +146,7 @@ fn peers_that_go_away_are_left_for_others_and_their_return_is_used() {
     net.away = vec![NodeId(1), NodeId(2)];
     net.run_until_filled(ALL.len());
     assert!(is_whole(&net.filled) && net.is_equal_to(3));
-    // No peer is reachable: the fill ends and reports that. It can be requested again.
+    // With no reachable peer, the fill ends with a failure. A later move can try again.
     let mut net = Net::new(7);
     net.populate(6, 400 << 10);
     net.away = vec![NodeId(1), NodeId(2), NodeId(3)];
@@ -166,7 +166,7 @@ fn peers_that_go_away_are_left_for_others_and_their_return_is_used() {
 
 #[test]
 fn a_fill_does_not_wait_for_a_peer_that_is_down() {
-    // It goes down while it is asked for its list, or for pieces.
+    // The peer goes down during listing (0 ms) or during the transfer (100 ms).
     for after_ms in [0, 100] {
         let mut net = Net::new(8);
         net.options.timeout_ms = 60_000;
@@ -195,7 +195,8 @@ fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
     let mut net = Net::new(8);
     net.populate(5, 300 << 10);
     let first = net.peers[&NodeId(1)].0.clone();
-    // All peers have the same files. One file of the first peer rots. The second peer loses all its files once their copy has begun.
+    // All peers have the same files. The first peer's files are corrupt, and the second peer loses its files during the
+    // transfer.
     net.peers.values().for_each(|(memory, _)| memory.copy_files(&first));
     let blocks = SealedBlocks::list(&first, Shard(0)).unwrap();
     blocks.iter().for_each(|block| first.rot_file(Shard(0), block.id, 70_000));
@@ -212,7 +213,7 @@ fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
             .iter()
             .any(|(level, text)| *level == crate::machine::Level::Warn && text.contains("shard 0"))
     );
-    // Where all have a rotten one, the window is missed, and said to be.
+    // If a window's block is corrupt on every peer, the window is reported as missed.
     let mut net = Net::new(9);
     net.populate(2, 300 << 10);
     for (memory, _) in net.peers.values() {
@@ -229,14 +230,14 @@ fn blocks_that_vanish_or_rot_at_one_peer_come_from_another() {
 fn shards_with_the_fewest_live_copies_come_first() {
     let mut net = Net::new(10);
     net.populate(4, 400 << 10);
-    // Two shards lose a copy.
+    // Two shards lose a replica.
     let risky = [Shard(2), Shard(3)];
     let drops = risky.map(|shard| Change::Begin { shard, from: Some(NodeId(3)), to: None });
     let placement = net.view.placement.change(&drops).unwrap();
     let ends = risky.map(|shard| Change::Finish { shard, since: placement.epoch() });
     let placement = placement.change(&ends).unwrap();
     net.show(crate::view::View { placement, ..(*net.view).clone() });
-    // Bytes are scarce, so that the order shows; blocks that have begun are finished whatever comes.
+    // A low rate limit makes the order visible. Blocks that have started are finished regardless of priority.
     net.step(Event::Notice(Notice::Rate { bytes_per_s: 2 << 20 }));
     net.delay_ms = 1;
     net.fill_all();
@@ -260,7 +261,7 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     assert!(progress.bytes_per_s.abs_diff(rate) < rate / 3, "{progress:?}");
     let left = progress.bytes_total - progress.bytes_done;
     assert!(progress.eta_ms.unwrap().abs_diff(left * 1000 / rate) < left * 500 / rate, "{progress:?}");
-    // Clients wait longer than usual: it yields.
+    // Client latency rises, so the rate drops.
     for _ in 0..6 {
         net.step(Event::Notice(Notice::Foreground { latency_us: 9_000, usual_us: 1_000 }));
         net.run(1_000);
@@ -274,7 +275,7 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     net.run(10_000);
     assert_eq!(asked(&net), before);
     assert_eq!(net.bootstrap.progress().eta_ms.is_some(), net.bootstrap.progress().bytes_per_s > 0);
-    // Clients are well again. What the cluster allows counts as well, the lesser of the two.
+    // Client latency recovers. The lower of the node's and the cluster's rate limits applies.
     for _ in 0..16 {
         net.step(Event::Notice(Notice::Foreground { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
@@ -298,7 +299,7 @@ fn under_another_placement_nothing_is_answered_until_they_agree() {
     net.populate(2, 100 << 10);
     let old = net.view.clone();
     let coming = net.bring_copies();
-    // No other node has heard of it.
+    // The peers have not seen the new placement yet.
     let hear = |net: &mut Net, view: &crate::view::View| {
         net.peers.iter_mut().for_each(|(peer, (_, theirs))| {
             *theirs = crate::view::View { me: *peer, ..view.clone() };
@@ -322,7 +323,7 @@ fn a_fill_that_is_stopped_leaves_nothing_and_can_begin_again() {
     net.run(100);
     assert!(net.me.imports().0 > 0);
     net.cancel(&ALL);
-    // At once, while answers and work of the first are under way.
+    // Start a new move immediately, while responses and storage operations of the cancelled fill are pending.
     net.bring(&[Shard(2)]);
     net.run_until_filled(1);
     net.run(5_000);
@@ -357,7 +358,7 @@ fn what_was_given_up_is_forgotten_when_others_hold_it_for_good_and_are_there() {
     net.run_until_filled(coming.len());
     let shard = coming[0];
     let has = |net: &Net| net.me.digest(shard, TimeRange::ALL).unwrap() != Digest::default();
-    // A copy that is being made, a replica, and one that leaves are all wanted.
+    // The data is kept while the replica is initializing, available or leaving.
     net.run(100_000);
     net.change(Change::CutOver { shard, since: net.view.placement.changed(shard) });
     net.change(Change::Finish { shard, since: net.view.placement.changed(shard) });
@@ -365,7 +366,7 @@ fn what_was_given_up_is_forgotten_when_others_hold_it_for_good_and_are_there() {
     net.change(Change::Begin { shard, from: Some(net.view.me), to: None });
     net.run(100_000);
     assert!(has(&net) && net.forgotten.is_empty());
-    // It is given up, and one of the others is away.
+    // The shard is given up, but kept because another replica is down.
     net.change(Change::Finish { shard, since: net.view.placement.changed(shard) });
     let health = |net: &Net, health| {
         let mut view = (*net.view).clone();
@@ -376,7 +377,7 @@ fn what_was_given_up_is_forgotten_when_others_hold_it_for_good_and_are_there() {
     net.show(health(&net, Health::Down));
     net.run(100_000);
     assert!(has(&net));
-    // Back before its time: nothing is forgotten.
+    // The shard starts moving back here, so it is kept.
     net.change(Change::Begin { shard, from: None, to: Some(net.view.me) });
     net.show(health(&net, Health::Up));
     net.run(100_000);
@@ -388,7 +389,7 @@ fn what_was_given_up_is_forgotten_when_others_hold_it_for_good_and_are_there() {
     net.run(2_000);
     assert!(!has(&net));
     assert!(net.forgotten.iter().all(|(at, other)| *other == shard && *at >= since_ms + 60_000));
-    // Looked at again and again: what was late does not stay.
+    // The deletion repeats periodically and removes rows that arrived late.
     for i in 0..24 {
         net.me.put(&crate::testing::labels("m", &[("i", &i.to_string())]), &[(1, 1.0)]);
     }

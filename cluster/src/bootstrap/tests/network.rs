@@ -1,4 +1,4 @@
-//! A node that is filled, its peers, and a network that can be bad.
+//! Test harness: a bootstrapping node, its peers, and an unreliable simulated network.
 
 use super::super::*;
 use crate::machine::{Machine as _, Now};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub const SHARDS: u32 = 4;
 pub const PEERS: u128 = 3;
-/// The node that is filled.
+/// Id of the bootstrapping node.
 pub const ME: u128 = 4;
 pub const TICK_MS: u64 = 50;
 pub const ALL: [Shard; SHARDS as usize] = [Shard(0), Shard(1), Shard(2), Shard(3)];
@@ -29,7 +29,7 @@ pub fn options() -> Options {
     }
 }
 
-/// Splitmix: small and good enough to decide what a network does.
+/// A splitmix64 generator, which drives the network's random behaviour.
 pub struct Dice(pub u64);
 
 impl Dice {
@@ -53,7 +53,7 @@ enum Message {
     Work { life: u32, token: u64, local: Local },
 }
 
-/// Changes the bytes of an answer.
+/// A function that corrupts a response.
 pub type Lie = fn(&mut Dice, Vec<u8>) -> Vec<u8>;
 
 pub struct Net {
@@ -61,7 +61,7 @@ pub struct Net {
     pub view: Arc<View>,
     pub peers: BTreeMap<NodeId, (Memory, View)>,
     pub away: Vec<NodeId>,
-    /// Peers that never answer, while the transport reports nothing.
+    /// Peers that never respond, without the transport reporting a failure.
     pub silent: Vec<NodeId>,
     pub bootstrap: Bootstrap,
     pub dice: Dice,
@@ -69,29 +69,29 @@ pub struct Net {
     order: u64,
     life: u32,
     queue: BTreeMap<(u64, u64), Message>,
-    /// Loss and duplication in percent; the longest delay.
+    /// Probability of message loss, in percent. `twice` is that of duplication, and `delay_ms` the maximum delay.
     pub loss: u64,
     pub twice: u64,
     pub delay_ms: u64,
     pub lie: Option<(NodeId, Lie)>,
     pub options: Options,
-    /// Open questions: whose, and how many bytes of pieces.
+    /// The peer of each pending request, by token.
     open: BTreeMap<u64, NodeId>,
-    /// Pieces asked for, in order, with their shard.
+    /// Peer, shard and length of every requested piece, in order.
     pub asked: Vec<(NodeId, Shard, u64)>,
     pub filled: Vec<Filled>,
-    /// When what was forgotten.
+    /// Time and shard of every deletion.
     pub forgotten: Vec<(u64, Shard)>,
     pub logs: Vec<(crate::machine::Level, String)>,
 }
 
 impl Net {
-    /// Each shard has a copy at each of the nodes 1, 2 and 3.
+    /// Creates a cluster in which nodes 1, 2 and 3 each hold a replica of every shard.
     pub fn new(seed: u64) -> Net {
         Net::with_view(seed, testing::view(ME, PEERS, PEERS as u8, SHARDS))
     }
 
-    /// Each shard has so many copies, at some of the nodes.
+    /// Creates a cluster in which each shard has `copies` replicas, spread over all four nodes.
     pub fn with_copies(seed: u64, copies: u8) -> Net {
         Net::with_view(seed, testing::view(ME, ME, copies, SHARDS))
     }
@@ -126,7 +126,7 @@ impl Net {
         net
     }
 
-    /// This node is to have the shards that it has no copy of; which these are.
+    /// Starts moves to this node for all shards that it does not hold, and returns those shards.
     pub fn bring_copies(&mut self) -> Vec<Shard> {
         let held = self.view.held_by(self.view.me);
         let coming: Vec<Shard> =
@@ -135,7 +135,7 @@ impl Net {
         coming
     }
 
-    /// Moves of these shards to this node begin; where one is under way, another.
+    /// Starts moves of `shards` to this node, cancelling any of their moves in progress.
     pub fn bring(&mut self, shards: &[Shard]) {
         self.cancel(shards);
         let (me, placement) = (self.view.me, &self.view.placement);
@@ -144,7 +144,7 @@ impl Net {
         self.show(View { placement, ..(*self.view).clone() });
     }
 
-    /// Moves of these shards are given up.
+    /// Cancels the moves of `shards`.
     pub fn cancel(&mut self, shards: &[Shard]) {
         let placement = &self.view.placement;
         let moving = shards.iter().filter(|shard| placement.phase(**shard) != Phase::Settled);
@@ -153,13 +153,13 @@ impl Net {
         self.show(View { placement, ..(*self.view).clone() });
     }
 
-    /// Every node sees this change.
+    /// Applies a placement change on every node.
     pub fn change(&mut self, change: Change) {
         let placement = self.view.placement.change(&[change]).unwrap();
         self.show(View { placement, ..(*self.view).clone() });
     }
 
-    /// Every node sees this view.
+    /// Installs `view` on every node.
     pub fn show(&mut self, view: View) {
         for (peer, (_, theirs)) in &mut self.peers {
             *theirs = View { me: *peer, ..view.clone() };
@@ -168,7 +168,7 @@ impl Net {
         self.step(Event::View(self.view.clone()));
     }
 
-    /// The same series at all peers, in files of their own of each of `windows` windows of 100 ms.
+    /// Writes the same series to all peers. Each peer seals its own block for each of `windows` windows of 100 ms.
     pub fn populate(&mut self, windows: i64, bytes: usize) {
         for (number, (memory, _)) in (1u128..).zip(self.peers.values()) {
             for i in 0..24 {
@@ -183,7 +183,7 @@ impl Net {
         }
     }
 
-    /// The process begins anew; what is durable is still there.
+    /// Restarts the node, keeping only its durable data.
     pub fn start(&mut self) {
         self.me.crash();
         (self.life, self.open) = (self.life + 1, BTreeMap::new());
@@ -191,7 +191,7 @@ impl Net {
         self.step(Event::View(self.view.clone()));
     }
 
-    /// All peers are reachable again. Requests sent meanwhile stay unanswered.
+    /// Makes all peers reachable again. Requests sent in the meantime stay unanswered.
     pub fn come_back(&mut self) {
         self.away.clear();
         self.open.clear();
@@ -259,7 +259,7 @@ impl Net {
                 assert!(count <= self.options.peer_max, "{count} questions to one peer");
             }
         }
-        // What runs before this one have begun stays until the fill ends.
+        // Partial imports from before a restart remain until the fill ends.
         let imports_max = 2 * self.options.imports_max * self.life as usize;
         assert!(self.me.imports().0 <= imports_max, "{} imports", self.me.imports().0);
         let progress = self.bootstrap.progress();
@@ -307,7 +307,7 @@ impl Net {
         }
     }
 
-    /// Until so many shards are filled.
+    /// Runs until `count` fills have been reported.
     pub fn run_until_filled(&mut self, count: usize) {
         let end = self.ms + 600_000;
         while self.filled.len() < count {
@@ -320,12 +320,12 @@ impl Net {
         (0..SHARDS as u16).map(|shard| memory.digest(Shard(shard), TimeRange::ALL).unwrap()).collect()
     }
 
-    /// Whether everything of a peer is here.
+    /// Whether this node has the same data as `peer`.
     pub fn is_equal_to(&self, peer: u128) -> bool {
         Net::digests(&self.me) == Net::digests(&self.peers[&NodeId(peer)].0)
     }
 
-    /// Bytes of files of one peer.
+    /// Returns the total size of a peer's block files.
     pub fn bytes_of(&self, peer: u128) -> u64 {
         self.bytes_of_shards(peer, &(0..SHARDS as u16).map(Shard).collect::<Vec<_>>())
     }
