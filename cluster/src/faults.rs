@@ -1,139 +1,140 @@
-//! Mistakes that can be made on purpose, so that the simulation shows that it would notice them.
+//! Bugs that can be injected on purpose, to prove that the simulator detects them.
 //!
-//! Each is a line in the code that it breaks: `if faults::planted(Mistake::…)`. Without the feature `planted-bugs`, which nothing that is
-//! shipped turns on, the answer is `false` at compile time and nothing is left of them. With it, one mistake at a time can be planted in one thread.
+//! Each bug is a branch in the code that it breaks: `if faults::planted(Mistake::…)`. Release builds never enable the
+//! `planted-bugs` feature, so the condition is constant `false` and the branch is compiled out. With the feature, each
+//! thread can have one bug enabled at a time.
 
-/// A mistake.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mistake {
-    /// One replica's word is enough for a write that needs more.
+    /// One replica's acknowledgement satisfies a write that needs more.
     AcknowledgeAtOne,
-    /// A replica that failed, and will get a hint, counts as one that has the rows.
+    /// A replica that failed and will get a hint counts towards the write quorum.
     CountHint,
-    /// A replica answers a frame, and counts itself, before the rows are synced.
+    /// A replica acknowledges rows before they are synced.
     AcknowledgeBeforeSync,
-    /// Writes under another placement are taken.
+    /// A replica accepts writes from a different placement epoch.
     SkipEpochCheck,
-    /// Rows of a series that a replica does not know are dropped, instead of asking for the labels.
+    /// A replica drops the rows of unknown series instead of requesting their labels.
     SkipLabelRequest,
-    /// The numbers of a sender that was started again are taken for those of its last run.
+    /// A replica keeps using a sender's series numbers after the sender has restarted.
     KeepOldNumbers,
-    /// Of two values at one time, the one that is read first wins.
+    /// Of two values with the same timestamp, the value read first wins, ignoring the conflict rule.
     MergeByArrival,
-    /// One replica's answer is taken for a majority.
+    /// One replica's response counts as a read quorum.
     ReadOne,
-    /// What differs between copies is not fetched.
+    /// A read does not fetch the rows that differ between replicas.
     SkipFetch,
-    /// A replica says that it has what another one has, without a look.
+    /// A replica reports that its digests match the requester's without comparing them.
     TrustSummaries,
-    /// A replica answers reads of what it knows to be damaged.
+    /// A replica serves reads from ranges that it knows are damaged.
     ReadDamaged,
-    /// Repair compares which series there are, and not what they have.
+    /// Repair compares only which series exist, not their samples.
     CompareSeriesOnly,
-    /// Repair leaves the newest windows alone, for ever.
+    /// Repair never compares the most recent windows.
     SkipRecentWindows,
-    /// Damage is forgotten before everything was brought back.
+    /// Damage is marked as repaired before all data has been fetched again.
     MendAtOnce,
-    /// A joining node takes every snapshot for news.
+    /// A joining node accepts every snapshot, even if it is older than the node's current state.
     ViewGoesBack,
-    /// The first write does not wait until it is agreed on that there is data.
+    /// The placement can be replaced outright although the cluster has data.
     AdoptOverData,
-    /// The Raft log is written and not synced.
+    /// The Raft log is written but not synced.
     SkipRaftSync,
-    /// Histograms are left out of rows that travel.
+    /// Histograms are omitted from rows sent between nodes.
     DropHistograms,
-    /// A lookup gives what the first answer has.
+    /// A lookup returns only the first replica's results.
     LookUpOne,
-    /// An answer with gaps does not say that it has any.
+    /// A partial result carries no warning.
     SilentGaps,
-    /// A write of a shard that moves needs a majority of the old replicas only.
+    /// A write to a moving shard needs a majority of only the old replicas.
     OldMajorityOnly,
-    /// A copy is called complete before anything was compared with the old ones.
+    /// A new replica is declared complete without any repair pass.
     CutOverUnpassed,
-    /// A copy that has what comes as files is called complete, without any pass.
+    /// A new replica is declared complete as soon as its block transfer ends, without a repair pass.
     TrustFiles,
-    /// A replica answers a copying node while the replica still takes writes under the placement before the move.
+    /// An old replica serves a new replica's repair pass before it has accepted the move's epoch.
     PassBeforeAccepted,
-    /// A move ends although the old replicas may still answer reads as before it.
+    /// A move finishes before enough old replicas have accepted the cut-over.
     FinishUnaccepted,
-    /// Which placement a node has seen is not remembered when it stops.
+    /// A node does not persist the latest epoch that it has seen.
     ForgetEpoch,
-    /// A replica answers reads that were asked under another placement.
+    /// A replica serves reads from a different placement epoch.
     ReadAnyEpoch,
-    /// A replica that gave a shard up still takes rows of it from a node that does not know that yet.
+    /// A node that has given up a shard still accepts its rows from a sender with a stale placement.
     AcceptAfterLeaving,
-    /// A copy answers reads before it is complete.
+    /// A new replica serves reads before it is complete.
     ReadBeforeCutOver,
-    /// A copy is called complete when one of the old ones has been compared.
+    /// A new replica is declared complete after a repair pass over only one old replica.
     PassOne,
-    /// A copy goes before those that stay have everything.
+    /// A replica is dropped before the remaining replicas have all its data.
     DropUnpassed,
-    /// A node is removed although a shard has no other copy.
+    /// A node is removed although it holds the only replica of a shard.
     RemoveAnyway,
-    /// A node that was removed goes on.
+    /// A node keeps running after it was removed.
     StayAfterRemoval,
-    /// Copies are placed without a look at failure domains.
+    /// Placement ignores failure domains.
     IgnoreDomains,
-    /// An operation is begun although it was decided on under another placement.
+    /// A job starts although it was planned under a different placement epoch.
     SkipOperationEpoch,
     /// A repeated request for a running or finished job starts the job again.
     BeginTwice,
-    /// A job goes on although another was begun in its place.
+    /// A job keeps running after another job has superseded it.
     KeepOutdone,
-    /// A replica takes rows from a node that it knows to be removed.
+    /// A replica accepts rows from a node that it knows was removed.
     TakeFromRemoved,
-    /// A node that has not answered for a moment counts as a copy that is there.
+    /// A suspect node counts as up.
     CountSuspect,
-    /// A failed fsync is tried again, and its second answer is taken for the first. The test's disk makes this mistake: nothing below this crate knows of mistakes.
+    /// A failed fsync is retried, and the retry's result is trusted. The simulated disk injects this bug, because lower
+    /// crates cannot use this module.
     RetrySync,
-    /// Names are not synced after files. Made by the disk, too.
+    /// Directories are not synced after their files. The simulated disk injects this bug.
     SkipFolderSync,
-    /// Writes that a node has missed are kept over a deletion, and sent afterwards.
+    /// Hints survive a series deletion and are delivered afterwards.
     KeepHints,
-    /// The first write goes out before the cluster knows that there is data.
+    /// The first write is sent before the cluster has recorded that it has data.
     SkipNote,
-    /// A write goes out under the placement that it was begun under, although there is a newer one.
+    /// A write is sent under its original placement although a newer placement is known.
     KeepPlacement,
-    /// Series that a replica does not know under a newer placement are left out of a write.
+    /// A write that restarts under a newer placement omits the series that the local replica does not know.
     ForgetUnknown,
-    /// Of a write in several parts, only the first one is waited for.
+    /// A write that is split into parts reports the outcome of only the first part.
     FirstPartOnly,
     /// A replica acknowledges rows although it accepted a newer placement while it appended them.
     SkipRecheck,
-    /// A replica acknowledges rows whose sync has failed.
+    /// A replica acknowledges rows although their fsync failed.
     AnswerFailedSync,
-    /// A node that knows of no data reads without asking the leader.
+    /// A node that believes the cluster is empty serves reads without catching up with the leader.
     ReadBeforeNote,
-    /// A node that has a copy of every shard reads only its own.
+    /// A node that holds a replica of every shard reads only locally.
     ReadOwnCopy,
-    /// The second attempt of a read is content with one copy.
+    /// A retried read needs only one replica.
     RetryAtOne,
-    /// An answer to an earlier attempt of a read counts for the present one.
+    /// A response to an earlier attempt of a read counts for the current attempt.
     MixAttempts,
-    /// A node works under a view before it has made the view's deletions.
+    /// A node switches to a view before applying the view's deletions.
     ViewBeforeDeletion,
-    /// A node works under a view whose deletions have failed.
+    /// A node switches to a view although applying its deletions failed.
     AcceptFailedDeletion,
-    /// A node serves its data without the deletions that came while it opened them.
+    /// A node serves its data without applying the deletions committed while the data was being opened.
     OpenWithoutDeletions,
-    /// The node file says "member" before the data directory has its identity.
+    /// The node file records membership before the data directory has its identity.
     MemberBeforeIdentity,
-    /// The control plane goes on before its log is written.
+    /// The control plane proceeds before its Raft log is written.
     PersistedEarly,
-    /// The control plane goes on after its log has failed.
+    /// The control plane proceeds after a write to its Raft log has failed.
     IgnoreLogFailure,
-    /// A node goes on although its node file could not be written.
+    /// A node keeps running although its node file could not be written.
     IgnoreFileFailure,
-    /// Hints for a removed node stay on the disk.
+    /// Hints for a removed node stay on disk.
     KeepHintsOfRemoved,
     /// A node connects to its peers only once it has a view.
     PeersFromView,
-    /// A node tells the leader of a placement that it could not accept.
+    /// A node reports an epoch to the leader as accepted although it could not accept it.
     ClaimAcceptance,
 }
 
 impl Mistake {
-    /// All of them.
     pub const ALL: [Mistake; 62] = [
         Mistake::AcknowledgeAtOne,
         Mistake::CountHint,
@@ -205,26 +206,26 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
 }
 
-/// From now on this thread makes this mistake, or none.
+/// Enables `mistake` on the current thread, or disables injection if it is `None`.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(mistake: Option<Mistake>) {
     PLANTED.set(mistake);
 }
 
-/// Whether this thread is to make this mistake.
+/// Whether `mistake` is enabled on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(mistake: Mistake) -> bool {
     PLANTED.get() == Some(mistake)
 }
 
-/// Never: nothing is planted in what is shipped.
+/// Always false, because this build has no bug injection.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline(always)]
 pub const fn planted(_: Mistake) -> bool {
     false
 }
 
-/// What [`Mistake::MergeByArrival`] is: times that an earlier copy has are taken out of the later ones.
+/// Implements [`Mistake::MergeByArrival`]: removes from each copy the timestamps that an earlier copy has.
 pub(crate) fn first_wins(copies: &mut [model::Samples]) {
     for at in 1..copies.len() {
         let (before, later) = copies.split_at_mut(at);

@@ -1,29 +1,29 @@
-//! The question that a person has first: is my data safe, and what would lose it?
+//! Assesses whether the cluster's data is safe, and explains which failures could lose it.
 
 use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
 use crate::view::{Health, Peer, View};
 use model::Shard;
 
-/// How safe the data of a cluster is, from well to worst.
+/// The safety level of a cluster's data, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Safety {
-    /// Any one node can go this second, and nothing is lost or stops.
+    /// Any single node can fail right now without data loss or downtime.
     Safe,
-    /// Every shard has the copies that were asked for. These are one or two, too few for a node to go without a loss or a stop.
+    /// Every shard has its configured number of replicas, but that is one or two: too few to tolerate a node failure.
     AsConfigured,
-    /// The only node. Everything works, and its disk is the only one that has the data.
+    /// The cluster has one node, and a replication factor above one. Reads and writes work, but no second copy exists.
     OneNode,
-    /// There are fewer whole copies than wanted. Everything can be read and written.
+    /// Some replicas are missing, damaged or read-only. Reads and writes work.
     Degraded,
-    /// Everything can be read. Writes are refused, since too many nodes take none.
+    /// Reads work, but writes to some shards are rejected because too many nodes are read-only.
     ReadOnly,
-    /// Shards lack a majority of their copies.
+    /// Some shards have no live majority.
     Unavailable,
 }
 
 impl Safety {
-    /// One of three words, for programs.
+    /// Returns the machine-readable level: `safe`, `degraded` or `unavailable`.
     pub fn word(self) -> &'static str {
         match self {
             Safety::Safe | Safety::AsConfigured => "safe",
@@ -32,7 +32,7 @@ impl Safety {
         }
     }
 
-    /// For people.
+    /// Returns the human-readable level.
     pub fn title(self) -> &'static str {
         match self {
             Safety::Safe => "SAFE",
@@ -45,7 +45,7 @@ impl Safety {
     }
 }
 
-/// The state of a node in one word: what is agreed on, and what is believed where that is worse.
+/// Returns a node's state as one word: its state in the control plane, or its observed health if that is worse.
 pub fn state(peer: &Peer) -> &'static str {
     match (peer.state, peer.health) {
         (NodeState::Joining, _) => "joining",
@@ -58,7 +58,7 @@ pub fn state(peer: &Peer) -> &'static str {
     }
 }
 
-/// What a person should know of a node that is not simply up.
+/// Returns an explanation for the user if a node needs attention.
 pub fn explain(id: NodeId, peer: &Peer) -> Option<String> {
     let own = match (peer.state, peer.health) {
         (NodeState::Lost, _) => {
@@ -83,23 +83,22 @@ pub fn explain(id: NodeId, peer: &Peer) -> Option<String> {
     Some(own)
 }
 
-/// Copies of a shard: live, listed, and how many are a majority.
+/// Replica counts of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
-    /// On nodes that answer.
+    /// Number of readable replicas on nodes that are up.
     pub live: usize,
-    /// That hold everything, as the placement says.
+    /// Number of readable replicas according to the placement.
     pub listed: usize,
-    /// That reads need.
+    /// Number of replicas that a majority read needs.
     pub need: usize,
-    /// So many more nodes may go before writes or reads stop, or a damaged copy is the last one: while the shard moves, writes need its old and its
-    /// new copies.
+    /// Number of further node failures that the shard tolerates. Damaged replicas do not count for reads, nor read-only
+    /// replicas for writes. During a move, writes need a majority of both the old and the new replicas.
     pub spare: usize,
-    /// Whether enough copies take writes.
+    /// Whether enough replicas are writable to reach the write quorum.
     pub takes_writes: bool,
 }
 
-/// The copies of each shard.
 pub fn copies(view: &View) -> Vec<Copies> {
     let peer = |node: &NodeId| view.nodes.get(node).filter(|peer| peer.health == Health::Up);
     let live = |set: &[NodeId]| set.iter().filter(|node| peer(node).is_some()).count();
@@ -128,13 +127,13 @@ pub fn copies(view: &View) -> Vec<Copies> {
     view.placement.shards().iter().enumerate().map(of).collect()
 }
 
-/// The nodes that hold copies and are as `is` says, in words.
+/// Returns "id (address)" for each node that holds replicas and satisfies `is`.
 fn holders(view: &View, is: impl Fn(&Peer) -> bool) -> Vec<String> {
     let held = view.nodes.iter().filter(|(id, peer)| is(peer) && !view.held_by(**id).is_empty());
     held.map(|(id, peer)| format!("{id} ({})", peer.address)).collect()
 }
 
-/// "node 1 (…) is down", "2 nodes are down: …".
+/// Formats a list of nodes in the singular or plural: "node 1 (…) is down", "2 nodes are down: …".
 fn several(nodes: &[String], one: &str, many: &str) -> Option<String> {
     match nodes {
         [] => None,
@@ -143,7 +142,7 @@ fn several(nodes: &[String], one: &str, many: &str) -> Option<String> {
     }
 }
 
-/// The answer, and a sentence that says what is so and what would make it better.
+/// Returns the safety level, and a message that describes the situation and how to improve it.
 pub fn assess(view: &View) -> (Safety, String) {
     let copies = copies(view);
     let wanted = usize::from(view.replication_factor);
@@ -252,7 +251,7 @@ mod tests {
     use crate::placement::{Change, Domain, Node, Placement, Policy, compute};
     use std::num::{NonZeroU8, NonZeroU32};
 
-    /// A cluster of `nodes` nodes with 8 shards, of which `holders` hold them and `down` do not answer.
+    /// Returns a view of `nodes` nodes and 8 shards, which the first `holders` nodes hold. Nodes in `down` are down.
     fn view(nodes: u128, holders: u128, factor: u8, down: &[u128]) -> View {
         let member = |id| Node {
             id: NodeId(id),
@@ -300,7 +299,7 @@ mod tests {
             "degraded: 8 of 8 shards have 2 of 3 copies: no single loss loses data. Reads and writes work; \
              node 2 (10.0.0.2:7421) is down; when it is back, it gets what it missed"
         );
-        // Two have joined and are about to get their shares.
+        // Two nodes have joined but have no replicas yet.
         assert!(verdict_text(view(3, 1, 3, &[])).ends_with("copies are to be made"));
         let mut growing = view(3, 1, 3, &[]);
         let begin = [0, 1].map(|n| Change::Begin { shard: Shard(n), from: None, to: Some(NodeId(2)) });
@@ -310,7 +309,7 @@ mod tests {
             "degraded: 8 of 8 shards have 1 of 3 copies: losing one disk can lose data. Reads and writes work; \
              copies are being made, of 2 shards now"
         );
-        // Writes of a shard that gets its second copy need both.
+        // While a shard gets its second replica, writes need both replicas.
         growing.nodes.get_mut(&NodeId(2)).unwrap().health = Health::Down;
         assert!(verdict_text(growing).starts_with("unavailable: 2 of 8 shards"));
         let dark = verdict_text(view(3, 3, 3, &[2, 3]));
@@ -344,7 +343,7 @@ mod tests {
             titled(&view(2, 2, 2, &[]))
                 .starts_with("AS CONFIGURED: everything has its 2 copies: losing one disk")
         );
-        // Programs go on reading the words that they know.
+        // The machine-readable level remains one of the three known words.
         assert_eq!([1, 3].map(|factor| assess(&view(1, 1, factor, &[])).0.word()), ["safe", "degraded"]);
     }
 

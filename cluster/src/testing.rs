@@ -1,6 +1,7 @@
-//! A replica in memory, for tests: the contract of [`model::Replica`] in its simplest form.
+//! An in-memory replica for tests: a minimal implementation of [`model::Replica`].
 //!
-//! It holds everything twice: as reads see it, and as it would be after a crash. [`Memory::commit`] makes the one the other.
+//! It keeps two copies of its content: the live content that reads see, and the durable content that survives a crash.
+//! [`Memory::commit`] copies the live content to the durable content.
 
 mod sealed;
 
@@ -20,10 +21,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// The key of ids in tests.
+/// The hash key for series ids in tests.
 pub const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 
-/// What a series has: by timestamp the value and its start timestamp.
+/// The rows of a series: value and start timestamp, by timestamp.
 type Rows = BTreeMap<i64, (Value, i64)>;
 
 #[derive(Clone, Default)]
@@ -37,10 +38,10 @@ struct Content {
 struct State {
     live: Content,
     durable: Content,
-    /// How many appends there were, and how many of them are durable.
+    /// Number of appends so far. The first `committed` of them are durable.
     appended: u64,
     committed: u64,
-    /// Appends up to here were lost in a crash.
+    /// Value of `appended` at the last crash. Uncommitted appends up to this number were lost.
     lost: u64,
     wakers: Vec<Waker>,
     failure: Option<Error>,
@@ -48,13 +49,13 @@ struct State {
     series_max: Option<usize>,
     damage: Vec<Damage>,
     silent: ShardSet,
-    /// Rows that were appended and changed nothing.
+    /// Number of appended rows that changed nothing.
     idle: u64,
     files: sealed::Files,
     deleted: i64,
 }
 
-/// A replica in memory; clones share it.
+/// An in-memory replica. Clones share the same state.
 #[derive(Clone)]
 pub struct Memory {
     shards: u32,
@@ -63,32 +64,32 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Empty, with [`KEY`].
+    /// Creates an empty replica that uses [`KEY`].
     pub fn new(shards: u32) -> Memory {
         Memory::with_key(shards, KEY)
     }
 
-    /// Empty, with a key of its own.
+    /// Creates an empty replica that uses `key`.
     pub fn with_key(shards: u32, key: SeriesKey) -> Memory {
         Memory { shards, key, state: Arc::default() }
     }
 
-    /// From now on, whatever is asked for fails with this; `None`: all is well.
+    /// Makes all later operations fail with `failure`. `None` restores normal operation.
     pub fn fail(&self, failure: Option<Error>) {
         self.state.lock().failure = failure;
     }
 
-    /// While it lags, [`Memory::commit`] makes nothing durable.
+    /// While `lagging` is set, [`Memory::commit`] makes nothing durable.
     pub fn lag(&self, lagging: bool) {
         self.state.lock().lagging = lagging;
     }
 
-    /// More series than this are refused.
+    /// Sets the number of series beyond which new series are rejected.
     pub fn limit_series(&self, series_max: Option<usize>) {
         self.state.lock().series_max = series_max;
     }
 
-    /// Knows no digest of these shards without a look.
+    /// Makes the replica report no cached digests for `shards`.
     pub fn forget_digests(&self, shards: ShardSet) {
         self.state.lock().silent = shards;
     }
@@ -97,17 +98,16 @@ impl Memory {
         self.state.lock().silent.contains(shard)
     }
 
-    /// Reports a damaged place.
     pub fn damage_at(&self, damage: Damage) {
         self.state.lock().damage.push(damage);
     }
 
-    /// Rows that were appended so far although they, or others that win, were here.
+    /// Returns the number of appended rows that were duplicates or lost a conflict.
     pub fn idle_rows(&self) -> u64 {
         self.state.lock().idle
     }
 
-    /// Loses what is not durable. A caller that waits for it gets an error.
+    /// Discards everything that is not durable. Callers that wait for durability get an error.
     pub fn crash(&self) {
         let mut state = self.state.lock();
         state.live = state.durable.clone();
@@ -115,7 +115,7 @@ impl Memory {
         std::mem::take(&mut state.wakers).into_iter().for_each(Waker::wake);
     }
 
-    /// Whether a crash now would leave this float.
+    /// Whether this float sample would survive a crash.
     pub fn has_durably(&self, id: SeriesId, timestamp: i64, value: f64) -> bool {
         let state = self.state.lock();
         let series = state.durable.shards.get(&id.shard(self.shards)).and_then(|shard| shard.get(&id));
@@ -123,14 +123,14 @@ impl Memory {
         matches!(found, Some((Value::Float(v), _)) if v.to_bits() == value.to_bits())
     }
 
-    /// Puts floats in, durably.
+    /// Appends and commits float samples.
     pub fn put(&self, labels: &Labels, samples: &[(i64, f64)]) {
         let batch = batch(&[(labels.clone(), samples.to_vec())]);
         self.append_replicated(&batch, None, i64::MAX).unwrap_or_else(|error| panic!("{error}"));
         self.commit().unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Everything that reads see, for comparison.
+    /// Returns all live rows in a comparable form.
     pub fn content(&self) -> Vec<(SeriesId, i64, String)> {
         let state = self.state.lock();
         let series = state.live.shards.values().flatten();
@@ -144,7 +144,7 @@ impl Memory {
         state.failure.clone().map_or(Ok(state), Err)
     }
 
-    /// The series that a reader asks for.
+    /// Returns the series in `shards` that match any selector and have rows in `range`.
     fn matching(
         &self,
         selectors: &[Vec<Matcher>],
@@ -166,12 +166,12 @@ impl Memory {
     }
 }
 
-/// A batch of floats whose labels are checked.
+/// Builds a batch of float samples with validated labels, using [`KEY`].
 pub fn batch(series: &[(Labels, Vec<(i64, f64)>)]) -> Arc<Batch> {
     batch_with_key(KEY, series)
 }
 
-/// The same with another key.
+/// Like [`batch`], but uses `key` for the series ids.
 pub fn batch_with_key(key: SeriesKey, series: &[(Labels, Vec<(i64, f64)>)]) -> Arc<Batch> {
     let mut batch = Batch::default();
     for (labels, samples) in series {
@@ -185,7 +185,7 @@ pub fn batch_with_key(key: SeriesKey, series: &[(Labels, Vec<(i64, f64)>)]) -> A
     Arc::new(batch)
 }
 
-/// The view that node `me` has of nodes 1, 2, … `nodes`, each in a zone of its own, with everything available.
+/// Returns node `me`'s view of a cluster of nodes 1 to `nodes`, each in its own zone, with all replicas available.
 pub fn view(me: u128, nodes: u128, replication_factor: u8, shards: u32) -> View {
     use crate::placement::{Node, NodeState, Placement, Policy, compute};
     use std::num::{NonZeroU8, NonZeroU32};
@@ -222,13 +222,13 @@ fn push_series(batch: &mut Batch, id: SeriesId, labels: &[u8], rows: impl FnOnce
     });
 }
 
-/// Labels in tests: `name{a="b"}` from `("name", &[("a", "b")])`.
+/// Builds labels for tests: `("name", &[("a", "b")])` gives `name{a="b"}`.
 pub fn labels(name: &str, pairs: &[(&str, &str)]) -> Labels {
     let all = pairs.iter().copied().chain([(model::labels::METRIC_NAME, name)]);
     Labels::from_pairs(all).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Whether it changed anything.
+/// Inserts a row according to the conflict rule, and returns whether that changed anything.
 fn put(rows: &mut Rows, timestamp: i64, value: Value, start: i64) -> bool {
     let wins = |(known, known_start): &(Value, i64)| {
         value.cmp_conflict(known).then_with(|| start.cmp(known_start)) == Ordering::Greater
@@ -259,7 +259,7 @@ fn samples(rows: &Rows, range: TimeRange) -> Samples {
     samples
 }
 
-/// Resolves when the append `number` is durable.
+/// A future that completes when append `number` is durable or lost.
 struct Committed {
     state: Arc<Mutex<State>>,
     number: u64,
@@ -486,7 +486,7 @@ impl Replica for Memory {
         Ok(self.series_digests(shard, range)?.into_iter().map(|(_, digest)| digest).sum())
     }
 
-    /// Pieces of ten milliseconds, and all of time before and after.
+    /// Returns digests of 10 ms ranges from 10 to 99 ms, and of all time before and after.
     fn summary(&self, shard: Shard, range: TimeRange) -> Vec<(TimeRange, Digest)> {
         if self.is_silent_about(shard) {
             return Vec::new();

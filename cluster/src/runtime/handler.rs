@@ -1,4 +1,4 @@
-//! Passes the calls of peers from the transport to the node, and gives threads to those that block.
+//! Passes peer requests from the transport to the node, and runs blocking requests on worker threads.
 
 use super::places::{Place, Places};
 use crate::node::{Declined, Port, Respond};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// Calls that are worked on at a time, for each CPU.
+/// Maximum number of concurrent requests of each kind, per CPU.
 const PLACES: [(Kind, usize); 3] = [(Kind::Read, 4), (Kind::Repair, 2), (Kind::Bootstrap, 2)];
 
 pub(super) struct Calls {
@@ -46,7 +46,7 @@ impl Handler for Calls {
         let Some(places) = self.places.get(&kind).cloned() else { return emitter.busy() };
         let port = self.port.clone();
         tokio::spawn(async move {
-            // The caller waits no longer than this.
+            // Wait for a slot only as long as the caller waits for the response.
             match timeout(within, places.take(from)).await {
                 Ok(place) => drop(spawn_blocking(move || emit(&port, from, kind, &body, emitter, place))),
                 Err(_) => emitter.busy(),
@@ -63,7 +63,7 @@ fn respond(reply: Reply) -> Respond {
     })
 }
 
-/// Sends the node's answer chunk by chunk. Other calls have the place while the network has no room.
+/// Streams the node's response. The slot is released to other requests while the send queue is full.
 fn emit(port: &Port, from: NodeId, kind: Kind, body: &[u8], emitter: Emitter, mut place: Place) {
     let Some(serving) = port.serve().filter(|_| !emitter.is_stopped()) else { return emitter.busy() };
     let mut send = |chunk: Vec<u8>| {

@@ -1,4 +1,4 @@
-//! The performer that ships: tokio, threads and the [`Transport`]. It decides nothing.
+//! The production [`Performer`], built on tokio, threads and the [`Transport`]. It makes no decisions.
 
 mod handler;
 mod places;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 /// Starts a node on the current tokio runtime. See [`node::start`].
 ///
 /// # Errors
-/// As there, and when the address cannot be listened on.
+/// Fails like [`node::start`], and also if the listen address cannot be bound.
 pub async fn start(
     options: Options,
     vfs: Arc<dyn disk::Vfs>,
@@ -46,7 +46,7 @@ pub async fn start(
     node::start(options, vfs, existing, Arc::new(runtime)).await
 }
 
-/// A thread that works in order, and ends with its sender.
+/// Spawns a thread that executes work in order. It exits when the returned sender is dropped.
 fn start_thread(name: &str) -> Result<mpsc::Sender<Work>, Stop> {
     let (sender, queue) = mpsc::channel::<Work>();
     let started =
@@ -63,7 +63,7 @@ struct Runtime {
     hints: mpsc::Sender<Work>,
     bounds: Bounds,
     address: String,
-    /// Until the transport takes it.
+    /// `None` once the transport has taken it.
     listener: Mutex<Option<Listener>>,
     waiting: Mutex<Option<Waiting>>,
     transport: OnceLock<Arc<Transport>>,
@@ -96,7 +96,7 @@ impl Performer for Runtime {
     }
 
     fn work(&self, thread: Thread, work: Work) {
-        // A thread ends early only by a panic, which stops the node.
+        // A send fails only if the thread has panicked, which stops the node.
         match thread {
             Thread::Any => drop(self.tokio.spawn_blocking(work)),
             Thread::RaftLog => drop(self.raft_log.send(work)),

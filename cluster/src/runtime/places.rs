@@ -1,10 +1,11 @@
-//! Room for what other nodes ask of this one.
+//! Concurrency limits for requests from peers.
 //!
-//! Each kind of work has places of its own, so that queries do not wait behind repair, nor repair behind queries. A request needs a place while
-//! it works, and one of its peer's share from its beginning to its end; while its answer waits for the network, others have the place. So a peer
-//! that asks for too much, or does not take what it has asked for, holds up itself.
+//! Each kind of request has its own pool of slots, so queries and repair do not delay each other. A request holds a
+//! slot while it works, and releases it while its response waits for the network. It also holds one permit of its
+//! peer's quota from start to finish. A peer that sends too many requests, or does not read the responses, therefore
+//! delays only itself.
 //!
-//! The lock is held for a moment, alone.
+//! Locking: the mutex is held briefly and never together with another lock.
 
 use crate::placement::NodeId;
 use parking_lot::Mutex;
@@ -13,14 +14,14 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The places of one kind of work.
+/// The pool of slots for one kind of request.
 pub(super) struct Places {
     all: Arc<Semaphore>,
     share: usize,
     shares: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
-/// A request that may work. Its place is free again when this is dropped.
+/// The slot and quota permit of one request. Both are released on drop.
 pub(super) struct Place {
     all: Arc<Semaphore>,
     working: Option<OwnedSemaphorePermit>,
@@ -28,7 +29,7 @@ pub(super) struct Place {
 }
 
 impl Places {
-    /// So many, of which one peer may have half.
+    /// Creates a pool of `count` slots, of which each peer may use half.
     pub fn new(count: usize) -> Places {
         let count = count.max(1);
         Places { all: Arc::new(Semaphore::new(count)), share: count.div_ceil(2), shares: Mutex::default() }
@@ -36,14 +37,14 @@ impl Places {
 
     fn share(&self, peer: NodeId) -> Arc<Semaphore> {
         let mut shares = self.shares.lock();
-        // Of peers that ask for nothing nothing is kept.
+        // Remove the entries of peers without active requests.
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         shares.entry(peer).or_insert_with(|| Arc::new(Semaphore::new(self.share))).clone()
     }
 
-    /// Resolves when the peer may begin; in the order of asking.
+    /// Waits for a permit of the peer's quota and then for a slot. Waiters are served in FIFO order.
     pub async fn take(&self, peer: NodeId) -> Place {
-        // They are never closed.
+        // The semaphores are never closed.
         const OPEN: &str = "BUG: places are closed";
         let share = self.share(peer).acquire_owned().await.expect(OPEN);
         let working = self.all.clone().acquire_owned().await.expect(OPEN);
@@ -52,7 +53,7 @@ impl Places {
 }
 
 impl Place {
-    /// Others may work while this one waits. Blocks; not for threads of the runtime.
+    /// Releases the slot while `wait` runs, and then reacquires it. Blocks, so it must not run on a runtime thread.
     pub fn aside<T>(&mut self, wait: impl FnOnce() -> T) -> T {
         self.working = None;
         let waited = wait();
@@ -72,7 +73,7 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
 
-    /// The place, if it can be had at once.
+    /// Returns a slot if one is available without waiting.
     async fn at_once(places: &Places, peer: NodeId) -> Option<Place> {
         let mut taking = std::pin::pin!(places.take(peer));
         poll_fn(|context| match taking.as_mut().poll(context) {

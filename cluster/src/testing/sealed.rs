@@ -1,6 +1,6 @@
-//! Files of a replica in memory: the contract of [`model::SealedBlocks`] in its simplest form.
+//! Block files for the in-memory replica: a minimal implementation of [`model::SealedBlocks`].
 //!
-//! A file is rows, then junk up to a length, then a tail with the checksum of each page. What is imported is durable at once.
+//! A file consists of rows, random padding, and a tail with the checksum of each page. Imports are durable immediately.
 
 use super::{Memory, State, put};
 use model::value::Value;
@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What it is, and its bytes.
+/// A block's description and its bytes.
 type File = (SealedBlock, Arc<Vec<u8>>);
 
-/// Files, and those that are not complete.
+/// The complete files and partial imports of a replica.
 #[derive(Default)]
 pub(super) struct Files {
     whole: BTreeMap<(Shard, u128), File>,
     parts: BTreeMap<(Shard, u128), (SealedBlock, Vec<u8>)>,
-    /// Bytes that were taken.
+    /// Total bytes imported.
     imported: u64,
 }
 
 impl Files {
-    /// Those of a shard go; how many these were.
+    /// Removes a shard's complete files and returns their number.
     pub(super) fn forget(&mut self, shard: Shard) -> u64 {
         let before = self.whole.len();
         self.whole.retain(|key, _| key.0 != shard);
@@ -55,7 +55,7 @@ fn missing(body: &[u8], tail: &[u8]) -> Vec<Range<u64>> {
 }
 
 impl Memory {
-    /// Makes a file in each shard of what is there in `range`, of at least so many bytes. Ids follow `seed`.
+    /// Seals each shard's float samples in `range` into a file of at least `bytes_min`. Block ids derive from `seed`.
     pub fn seal(&self, range: TimeRange, bytes_min: usize, seed: u128) {
         for shard in (0..self.shards).map(|shard| Shard(shard as u16)) {
             let digest = self.digest(shard, range).unwrap_or_else(|error| panic!("{error}"));
@@ -93,18 +93,18 @@ impl Memory {
         }
     }
 
-    /// Another replica has the same files.
+    /// Replaces this replica's files with those of `other`.
     pub fn copy_files(&self, other: &Memory) {
         let whole = other.state.lock().files.whole.clone();
         self.state.lock().files.whole = whole;
     }
 
-    /// Retention has removed a file.
+    /// Removes a file, as retention would.
     pub fn remove_file(&self, shard: Shard, id: u128) {
         self.state.lock().files.whole.remove(&(shard, id));
     }
 
-    /// A bit of a file flips.
+    /// Flips one bit of the byte at offset `at` in a file.
     pub fn rot_file(&self, shard: Shard, id: u128, at: usize) {
         let mut state = self.state.lock();
         if let Some((_, bytes)) = state.files.whole.get_mut(&(shard, id)) {
@@ -112,7 +112,7 @@ impl Memory {
         }
     }
 
-    /// Files that are not complete, and bytes that were ever taken.
+    /// Returns the number of partial imports and the total bytes imported.
     pub fn imports(&self) -> (usize, u64) {
         let state = self.state.lock();
         (state.files.parts.len(), state.files.imported)
