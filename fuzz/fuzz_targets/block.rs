@@ -1,7 +1,7 @@
-//! A block with changed bytes.
+//! Fuzzes the block reader by mutating a valid block.
 //!
-//! Without new checksums, whatever is returned must be what was written. With new checksums, so that the changes get
-//! past them to the decoders behind, anything may be returned, but nothing may panic or take memory without bound.
+//! With the original checksums, any data returned must equal the data written. With recomputed checksums the mutations
+//! reach the decoders; any result is then allowed, but not a panic or unbounded allocation.
 #![no_main]
 
 use model::histogram::{Counts, ResetHint, Span};
@@ -14,7 +14,8 @@ const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 const ID: u128 = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
 const PAGE: usize = 32 << 10;
 const HEAD: usize = 16;
-/// Checksum of the checksums, checksum of the footer, magic.
+/// Size of the footer. Its last `FOOTER_TAIL` bytes are the checksum of the page checksums, its own checksum and the
+/// magic number.
 const FOOTER: usize = 216;
 const FOOTER_TAIL: usize = 16;
 const WINDOW_MS: i64 = 1_000_000;
@@ -34,7 +35,8 @@ fn histogram() -> Arc<Histogram> {
     })
 }
 
-/// Some of everything: kinds of values, shared and own times, start timestamps, histograms, many labels and one.
+/// Returns a valid block and its series, with varied values, shared and distinct timestamps, start timestamps,
+/// histograms, and labels with one or many values.
 fn written() -> &'static (Vec<u8>, Vec<(Labels, Samples)>) {
     static WRITTEN: OnceLock<(Vec<u8>, Vec<(Labels, Samples)>)> = OnceLock::new();
     WRITTEN.get_or_init(|| {
@@ -73,7 +75,7 @@ fn written() -> &'static (Vec<u8>, Vec<(Labels, Samples)>) {
     })
 }
 
-/// New checksums for everything, as `docs/format/block.md` describes them.
+/// Recomputes all checksums as described in `docs/format/block.md`.
 fn seal(file: &mut [u8], body: usize) {
     let footer = file.len() - FOOTER;
     let crc = |parts: &[&[u8]]| {
@@ -114,7 +116,7 @@ libfuzzer_sys::fuzz_target!(|input: (bool, Vec<(u16, u8)>)| {
     let sections = open(&file).expect("what the builder writes can be read").stats().sections;
     let body = HEAD + sections.iter().map(|section| section.1 as usize).sum::<usize>();
     if sealed && edits.is_empty() {
-        // New checksums of what was not changed are those that it has.
+        // Recomputing the checksums of an unmodified file must not change it.
         seal(&mut file, body);
         assert!(file == *original);
     }

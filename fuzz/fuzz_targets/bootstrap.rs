@@ -1,10 +1,10 @@
-//! Questions for blocks and answers with them, from a peer that may say anything.
+//! Fuzzes the decoders of bootstrap requests and responses.
 #![no_main]
 
 use cluster::bootstrap::{Reply, Request};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    // What is taken has one form, so it is written as it was read.
+    // The encoding is canonical, so accepted input must re-encode to the same bytes.
     if let Ok(request) = Request::decode(bytes) {
         assert_eq!(request.encode(), bytes);
     }

@@ -1,4 +1,4 @@
-//! Chunks of floats: arbitrary bytes do not harm the decoder, arbitrary values survive, bit by bit.
+//! Fuzzes the float codec: decoding arbitrary bytes must not panic, and arbitrary values must round-trip bit for bit.
 #![no_main]
 
 use storage::codec::{CHUNK_MAX, floats};

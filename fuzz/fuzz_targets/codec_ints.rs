@@ -1,4 +1,4 @@
-//! Chunks of integers.
+//! Fuzzes the integer codec: decoding arbitrary bytes must not panic, and arbitrary values must round-trip.
 #![no_main]
 
 use storage::codec::{CHUNK_MAX, ints};

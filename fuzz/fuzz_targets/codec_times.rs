@@ -1,4 +1,4 @@
-//! Chunks of timestamps.
+//! Fuzzes the timestamp codec: decoding arbitrary bytes must not panic, and arbitrary timestamps must round-trip.
 #![no_main]
 
 use storage::codec::{CHUNK_MAX, times};

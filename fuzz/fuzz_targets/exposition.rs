@@ -1,4 +1,4 @@
-//! Prometheus text, OpenMetrics and protobuf, and JSON lines.
+//! Fuzzes the import parsers: Prometheus text, OpenMetrics, protobuf and JSON lines.
 #![no_main]
 
 use ingest::Limits;

@@ -1,4 +1,4 @@
-//! Histograms as the log and blocks keep them.
+//! Fuzzes the histogram encoding used in the log and in blocks.
 #![no_main]
 
 use model::Histogram;

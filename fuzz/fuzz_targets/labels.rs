@@ -1,4 +1,4 @@
-//! Canonical label bytes: what passes the check can be walked, and there is no other spelling of it.
+//! Fuzzes canonical label bytes: input that passes validation must be iterable and must re-encode to the same bytes.
 #![no_main]
 
 use model::Labels;

@@ -1,4 +1,4 @@
-//! A segment of the log as it may lie on a damaged disk.
+//! Fuzzes the decoder of log segments, which may be arbitrarily damaged on disk.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! The PromQL parser: what parses, prints as text that parses to the same text again.
+//! Fuzzes the PromQL parser: a printed expression must parse again and print identically.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|text: &str| {

@@ -1,4 +1,4 @@
-//! The decoder of `prometheus.ReadRequest`.
+//! Fuzzes the decoder of `prometheus.ReadRequest`.
 #![no_main]
 
 use ingest::remote_read::Request;

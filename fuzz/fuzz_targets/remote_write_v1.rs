@@ -1,4 +1,4 @@
-//! The decoder of `prometheus.WriteRequest`, and the way of its series into a sink.
+//! Fuzzes the decoder of `prometheus.WriteRequest` and the path from there into a sink.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|message: &[u8]| {

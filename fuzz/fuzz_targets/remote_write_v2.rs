@@ -1,4 +1,4 @@
-//! The decoder of `io.prometheus.write.v2.Request`, and the way of its series into a sink.
+//! Fuzzes the decoder of `io.prometheus.write.v2.Request` and the path from there into a sink.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|message: &[u8]| {

@@ -1,4 +1,4 @@
-//! The guard around snappy: no body takes more memory than the limits allow.
+//! Fuzzes Snappy decompression: no body may allocate more memory than the limits allow.
 #![no_main]
 
 use ingest::Limits;

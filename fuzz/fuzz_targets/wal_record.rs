@@ -1,4 +1,4 @@
-//! Records of the write-ahead log, well framed and with any content: recovery reports, and does not fail.
+//! Fuzzes recovery with correctly framed write-ahead log records of arbitrary content. The engine must still open.
 #![no_main]
 
 use disk::CrashVfs;
@@ -23,7 +23,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let (log, _) =
         Log::recover(Arc::new(vfs.clone()), Path::new("/data/wal"), options.wal.clone(), &mut |_| {})
             .unwrap();
-    // One byte of length before each record.
+    // Each record is prefixed with a one-byte length.
     let mut rest = bytes;
     while let [len, tail @ ..] = rest {
         let (record, behind) = tail.split_at(tail.len().min(usize::from(*len)));
@@ -33,6 +33,6 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     log.commit(log.appended()).unwrap();
     drop(log);
     let stats = open(&vfs).stats();
-    // Twice the same, or recovery would lose or gain something each time.
+    // Recovery must be idempotent.
     assert_eq!(stats.series, open(&vfs).stats().series);
 });

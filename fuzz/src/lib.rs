@@ -1,4 +1,4 @@
-//! What several fuzz targets need.
+//! Helpers shared by the fuzz targets.
 
 use ingest::{Limits, remote_write};
 use model::{Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
@@ -9,7 +9,7 @@ use std::sync::Mutex;
 
 pub mod decoders;
 
-/// Puts real encodings into a target's corpus, where libFuzzer looks for them when it begins.
+/// Writes seed inputs to a target's corpus directory, which libFuzzer reads at startup.
 pub fn plant(target: &str, seeds: Vec<Vec<u8>>) {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target);
     let written = std::fs::create_dir_all(&corpus).and_then(|()| {
@@ -19,7 +19,7 @@ pub fn plant(target: &str, seeds: Vec<Vec<u8>>) {
     written.unwrap_or_else(|e| panic!("writing seeds to {}: {e}", corpus.display()));
 }
 
-/// A sink that checks what it is given and keeps the ids.
+/// A sink that asserts the invariants of each batch and remembers only the series ids.
 #[derive(Default)]
 pub struct Checked {
     known: Mutex<HashSet<u128>>,
@@ -63,7 +63,7 @@ impl Sink for Checked {
     }
 }
 
-/// Decodes a message and stores it twice: a request sent again is one that changes nothing.
+/// Decodes and stores a message twice, and asserts that the retry gives the same result.
 pub fn remote_write(protocol: remote_write::Protocol, message: &[u8]) {
     let (sink, limits) = (Checked::default(), Limits { batch_bytes_max: 1 << 20, ..Limits::default() });
     let (mut batch, seen) = (Arc::new(Batch::default()), remote_write::Seen::default());

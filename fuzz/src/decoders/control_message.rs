@@ -1,4 +1,4 @@
-//! Calls between controllers, and their answers: refused, or the only form of what they say.
+//! Control plane requests and responses. Accepted input must re-encode to the same bytes.
 
 use cluster::bootstrap::CopyProgress;
 use cluster::control::{Answer, Beat, Call, Copies, Heard, NodeReport, Sighting, Tidings};

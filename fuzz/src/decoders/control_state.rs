@@ -1,5 +1,5 @@
-//! What the nodes agree on, and the commands that change it: refused, or the only form of what they say; and a command that is
-//! taken leaves a state that can be written down.
+//! The replicated state and its commands. Accepted input must re-encode to the same bytes, and applying a decoded
+//! command must leave a state that round-trips.
 
 use cluster::jobs::{Kind, Step};
 use cluster::placement::{NodeId, NodeState};
@@ -72,7 +72,7 @@ fn commands() -> Vec<Command> {
 
 fn apply(state: &mut State, commands: &[Command]) {
     for (command, token) in commands.iter().zip(1..) {
-        // A refusal is remembered as well.
+        // Rejected commands are recorded in the state too.
         let _ = state.apply(state.applied() + 1, &Request { token, command: command.clone() });
     }
 }

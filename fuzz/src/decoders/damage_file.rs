@@ -1,4 +1,5 @@
-//! The file `damage`: whatever it says, the engine opens, says the same after the next start, and all of it can be mended.
+//! The `damage` file. With any content, the engine must open, report the same damage after a restart, and allow all of
+//! it to be marked as repaired.
 
 use disk::log::Options as LogOptions;
 use disk::{CrashVfs, OpenMode, Vfs};
@@ -36,11 +37,11 @@ pub fn check(bytes: &[u8]) -> bool {
     assert_eq!(Replica::damage(&*engine), []);
     drop(engine);
     assert_eq!(Replica::damage(&*open(&vfs)), []);
-    // A file that makes no sense is one damage of everything.
+    // An invalid file is reported as damage to all data.
     !damages.iter().any(|damage| damage.what.contains("is damaged itself"))
 }
 
-/// That of the page, which a test holds against the code; and others like it.
+/// Returns the example from the format page, which a test checks against the code, and two variations.
 pub fn seeds() -> Vec<Vec<u8>> {
     let page = include_str!("../../../docs/format/damage.md");
     let shown = page.split(TITLE).nth(1).and_then(|rest| rest.split("crc32").next()).unwrap_or_default();

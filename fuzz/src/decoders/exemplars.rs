@@ -1,4 +1,4 @@
-//! Exemplars on the disk and between nodes: what is taken is encoded again as the same.
+//! The exemplar encoding used on disk and between nodes. Decoded exemplars must round-trip.
 
 use model::{Exemplar, Labels, exemplar};
 

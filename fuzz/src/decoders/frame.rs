@@ -1,4 +1,4 @@
-//! Frames between nodes: refused, or the only form of what they say.
+//! Transport frames. Accepted input must re-encode to the same bytes.
 
 use cluster::transport::Kind;
 use cluster::transport::frame::{Answer, Frame, Request, Status};

@@ -1,11 +1,11 @@
-//! The headers with which a call begins. An admitted caller must have sent all required ones.
+//! Handshake headers. An admitted caller must have sent a valid value for every required header.
 
 use cluster::placement::NodeId;
 use cluster::transport::handshake::admit;
 use cluster::transport::{Identity, Run, Token};
 
 const TOKEN: &str = "secret";
-/// The run of the caller that is known.
+/// The caller's latest known run.
 const RUN: Run = Run { starts: 3, boot: 0xb007 };
 
 fn header(line: &[u8]) -> Option<(&str, &[u8])> {
@@ -13,7 +13,7 @@ fn header(line: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(&line[..at]).ok()?, &line[at + 2..]))
 }
 
-/// A header a line.
+/// The input has one header per line.
 pub fn check(bytes: &[u8]) -> bool {
     let headers: Vec<(&str, &[u8])> = bytes.split(|byte| *byte == b'\n').filter_map(header).collect();
     let own = Identity {

@@ -1,4 +1,4 @@
-//! The hints on a disk that says anything: those that are well and not too old come back, in order, and nothing else.
+//! The hint store with arbitrary records. It must return exactly the valid, unexpired hints, in order.
 
 use cluster::hints::{Options, Store};
 use cluster::placement::NodeId;
@@ -14,7 +14,7 @@ const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 pub fn check(bytes: &[u8]) -> bool {
     let vfs = Arc::new(CrashVfs::new());
-    // Small, so that there are several segments.
+    // Small segments, so that an input can span several.
     let log = LogOptions { segment_bytes: 4 << 10, preallocate: false, ..LogOptions::default() };
     let folder = Path::new(DIR).join(format!("{:032x}", NODE.0));
     let (log, _) = Log::recover(vfs.clone(), &folder, log, &mut |_| {}).expect("an empty folder");

@@ -1,4 +1,4 @@
-//! The identity file of a data directory: taken or refused, and it never makes room for a new identity.
+//! The identity file of a data directory. It must be accepted or rejected, and never replaced by a new identity.
 
 use disk::{CrashVfs, File, OpenMode, Vfs};
 use std::path::Path;

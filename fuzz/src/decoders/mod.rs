@@ -1,8 +1,8 @@
-//! Decoders of bytes that come from other nodes, or from a disk that may have changed them.
+//! Checks for the decoders of untrusted bytes, from other nodes or from a possibly corrupt disk.
 //!
-//! A module each: `check` says what must be so whatever the bytes are, and whether they were taken; `seeds` gives real encodings to begin
-//! with. `fuzz_targets/` runs them for as long as one likes, the tests of the whole system for a moment with every build
-//! (`tests/tests/it/decoders.rs`), without a nightly compiler.
+//! Each module has two functions. `check` asserts the invariants that hold for any input, and returns whether the input
+//! was accepted. `seeds` returns valid encodings for the initial corpus. The targets in `fuzz_targets/` run the checks
+//! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without a nightly compiler.
 
 pub mod control_message;
 pub mod control_state;
@@ -21,19 +21,18 @@ pub mod repair;
 pub mod rows;
 pub mod write_frame;
 
-/// A decoder.
+/// The check and seeds for one decoder.
 pub struct Decoder {
-    /// That of its module and of its fuzz target.
+    /// Name of the module and of its fuzz target.
     pub name: &'static str,
-    /// Panics if something is not as it must be; whether the bytes were taken.
+    /// Returns whether the input was accepted, and panics if an invariant is violated.
     pub check: fn(&[u8]) -> bool,
-    /// Bytes that are taken.
+    /// Returns inputs that `check` accepts.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
 macro_rules! all {
     ($($name:ident)*) => {
-        /// All of them.
         pub const ALL: &[Decoder] =
             &[$(Decoder { name: stringify!($name), check: $name::check, seeds: $name::seeds }),*];
     };
@@ -44,7 +43,7 @@ all! {
     read repair rows write_frame
 }
 
-/// What a list of byte strings is in one input: a length of two bytes before each.
+/// Encodes a list of byte strings as one input, each prefixed with a two-byte length.
 fn join(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
     let mut all = Vec::new();
     for part in parts {
@@ -55,7 +54,7 @@ fn join(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
     all
 }
 
-/// The list again. What is announced and not there is what is left.
+/// Splits an input written by [`join`]. A length that exceeds the input takes the remaining bytes.
 fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (len, rest) = bytes.split_first_chunk()?;
@@ -65,20 +64,20 @@ fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A text with the checksum line that ends every small file of the data directory, so that changes get to what is behind it.
+/// Appends the checksum line that ends each small file in the data directory, so that mutations reach the parser.
 fn sealed(body: &[u8]) -> Vec<u8> {
     let mut text = body.to_vec();
     text.extend_from_slice(format!("crc32 = {:08x}\n", crc32fast::hash(body)).as_bytes());
     text
 }
 
-/// The same without that line.
+/// Removes the checksum line.
 fn unsealed(text: &[u8]) -> Vec<u8> {
     let end = text.len() - "crc32 = 00000000\n".len();
     text[..end].to_vec()
 }
 
-/// Two nodes that have two shards each at two copies, as the node `me` sees them.
+/// Returns node `me`'s view of a cluster with two nodes, two shards and a replication factor of two.
 fn view(me: u128) -> cluster::view::View {
     use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
     use cluster::view::View;
@@ -97,5 +96,5 @@ fn view(me: u128) -> cluster::view::View {
     View { leader: Some(NodeId(1)), ..View::at_rest(CLUSTER, NodeId(me), &nodes, 2, placement) }
 }
 
-/// The cluster of [`view`].
+/// The cluster id used by [`view`].
 const CLUSTER: u128 = 7;

@@ -1,10 +1,10 @@
-//! The file `cluster/node`: refused, or the only form of what it says.
+//! The `cluster/node` file. Accepted input must render to the same text.
 
 use cluster::control::{NodeFile, Phase};
 use cluster::placement::NodeId;
 
 pub fn check(body: &[u8]) -> bool {
-    // As it is, its checksum refuses it.
+    // Also parse the raw input, which normally fails the checksum.
     let _ = NodeFile::parse(&String::from_utf8_lossy(body));
     let text = super::sealed(body);
     let Ok(text) = std::str::from_utf8(&text) else { return false };

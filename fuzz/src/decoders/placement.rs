@@ -1,4 +1,4 @@
-//! A placement: refused, or the only form of what it says.
+//! The placement encoding. Accepted input must re-encode to the same bytes.
 
 use cluster::placement::Placement;
 

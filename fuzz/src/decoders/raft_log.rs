@@ -1,4 +1,4 @@
-//! The records of a member's log: refused, or a member that can begin with them; and the same each time.
+//! Raft log records. An accepted log must reopen with the same result, and a member started from it must not panic.
 
 use cluster::raft::{Member, Options, Store};
 use disk::CrashVfs;

@@ -1,22 +1,23 @@
-//! Messages between members of the control plane. Whatever one of them is told, it goes on.
+//! Raft messages between control plane members. No message may make a member panic.
 
 use cluster::raft::{Change, Effect, Identity, Member, Options};
 use std::collections::VecDeque;
 
-/// What stands before the library's bytes: version, cluster, and number and incarnation of sender and addressee.
+/// Size of the header before the Raft library's bytes: version, cluster id, and the member number and incarnation of
+/// both sender and receiver.
 const ENVELOPE: usize = 1 + 16 + 4 * 8;
 
 fn identity(member: u64) -> Identity {
     Identity { cluster: super::CLUSTER, member, incarnation: member + 1000 }
 }
 
-/// A leader and a follower, both voters, with a disk that is never behind.
+/// A leader and a follower, both voters, whose writes are durable immediately.
 pub struct Pair {
     members: [Member; 2],
-    /// By member.
+    /// The log records of each member.
     pub records: [Vec<Vec<u8>>; 2],
     queue: VecDeque<(usize, usize, Vec<u8>)>,
-    /// Everything that was sent: the receiver, and the library's bytes.
+    /// Every message sent: the receiver's index, and the bytes without the header.
     sent: Vec<(usize, Vec<u8>)>,
 }
 
@@ -98,7 +99,7 @@ impl Pair {
     }
 }
 
-/// Each part is a byte that names the receiver, and the library's bytes of a message from the other one.
+/// Each part of the input is one byte that selects the receiver, followed by a message without its header.
 pub fn check(bytes: &[u8]) -> bool {
     let mut pair = Pair::new();
     let mut taken = false;
@@ -118,7 +119,7 @@ pub fn check(bytes: &[u8]) -> bool {
         }
         let effects = pair.members[to].tick();
         pair.perform(to, effects);
-        // Its replies are dropped.
+        // Drop the replies.
         pair.queue.clear();
     }
     taken
@@ -130,6 +131,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
         pair.sent.iter().map(|(to, message)| [&[*to as u8][..], message].concat()).collect();
     let last = super::join(&all[all.len().saturating_sub(10)..]);
     let each = all.iter().map(|message| super::join([message]));
-    // What came before it was taken in is refused now.
+    // Skip the messages from before the follower joined, which are now rejected.
     each.filter(|message| check(message)).chain([last.clone()]).collect()
 }

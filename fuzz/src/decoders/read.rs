@@ -1,4 +1,4 @@
-//! What nodes ask and answer of reads: any request is answered or refused, any answer is taken or refused.
+//! Read requests and responses between nodes. Any input must be accepted or rejected without a panic.
 
 use cluster::placement::NodeId;
 use cluster::quorum::Consistency;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use storage::{Engine, Identity, Options};
 
 const RANGE: TimeRange = TimeRange { min: Timestamp(0), max: Timestamp(1_000_000) };
-/// Of no node that holds anything, so that everything is asked for.
+/// Id of the reading node. It holds no replicas, so it must request everything from peers.
 const READER: u128 = 9;
 
 enum Machine {
@@ -23,7 +23,7 @@ enum Machine {
 
 struct Run {
     machine: Machine,
-    /// Number, addressee and bytes of every request so far.
+    /// Number, receiver and bytes of every request so far.
     asked: Vec<(u32, NodeId, Vec<u8>)>,
 }
 
@@ -70,11 +70,11 @@ impl Run {
         }
     }
 
-    /// No replica sends anything more. How much was found.
+    /// Lets the outstanding requests time out, and returns the number of series found.
     fn finish(mut self) -> usize {
         [500, 1000, 2000].into_iter().for_each(|now_ms| self.step(now_ms, Event::Tick));
         match self.machine {
-            // Over a limit is an answer, too.
+            // An error, such as an exceeded limit, is a valid outcome.
             Machine::Select(select) => select.finish().map_or(0, |set| {
                 let mut samples = Samples::default();
                 for index in 0..set.len() {
@@ -92,7 +92,8 @@ impl Run {
     }
 }
 
-/// A request; or parts of answers, each with a byte in front that says to which request.
+/// Treats the input both as a request and as a list of response chunks, each prefixed with a byte that selects the
+/// request.
 pub fn check(bytes: &[u8]) -> bool {
     let request = Question::decode(bytes);
     if let Ok(request) = &request {
@@ -111,7 +112,7 @@ pub fn check(bytes: &[u8]) -> bool {
     request.is_ok() || found.iter().any(|found| *found > 0)
 }
 
-/// A replica with some series that match; of the other one's, it lacks a row.
+/// Creates a replica with matching series. Each series omits the row `lacks`, so that replicas differ.
 fn replica(lacks: i64) -> Arc<Engine> {
     let mut options = Options::new("/data", || 7);
     options.identity = Some(Identity { cluster: super::CLUSTER, node: 1, disk: 1, shards: 2 });

@@ -1,9 +1,9 @@
-//! Questions and answers of repair, from a peer that may say anything.
+//! Repair requests and responses.
 
 use cluster::repair::{Reply, Request};
 
 pub fn check(bytes: &[u8]) -> bool {
-    // What is taken has one form, so it is written as it was read.
+    // The encoding is canonical, so accepted input must re-encode to the same bytes.
     let request = Request::decode(bytes);
     if let Ok(request) = &request {
         assert_eq!(&request.encode(), bytes);
@@ -17,7 +17,7 @@ pub fn check(bytes: &[u8]) -> bool {
     request.is_ok() || reply.is_ok()
 }
 
-/// Those of the page: a test holds them against the code.
+/// Returns the examples from the format page, which a test checks against the code.
 pub fn seeds() -> Vec<Vec<u8>> {
     let page = include_str!("../../../docs/format/repair.md");
     let hex = |line: &str| -> Option<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! Rows from another node: whatever the bytes are, decoding is bounded, and what it gives encodes to the same rows.
+//! The encoding of rows between nodes. Decoding must respect the limits, and decoded rows must round-trip.
 
 use cluster::rows::{Decoder, Dictionary, Encoder, Limits, Name, NoNumbers, Rows, Values, sections};
 use model::histogram::{Counts, ResetHint, Span};
@@ -19,10 +19,10 @@ impl Dictionary for Numbers {
     }
 }
 
-/// Floats with their start timestamps, and histograms.
+/// The floats and the histograms of one series, with their start timestamps.
 type Columns = (Vec<(i64, u64, i64)>, Vec<(i64, i64, Vec<u8>)>);
 
-/// All rows, by position of the series.
+/// Returns the rows of each series, in batch order.
 fn rows(batch: &Batch) -> Vec<Columns> {
     let one = |series: &model::BatchSeries| {
         let floats =
@@ -40,7 +40,7 @@ fn rows(batch: &Batch) -> Vec<Columns> {
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 
 pub fn check(bytes: &[u8]) -> bool {
-    // One shard, so that any id belongs to it.
+    // With a single shard, every series id belongs to it.
     let limits = Limits { series_max: 10_000, rows_max: 100_000 };
     let decoder = Decoder { key: KEY, shards: 1, limits };
     let (mut numbers, mut batch, mut unresolved) = (Numbers::default(), Batch::default(), Vec::new());

@@ -1,4 +1,4 @@
-//! What a node says about writes: frames, replies, metadata. A reply that is read is written as it was understood.
+//! Write frame headers, write responses and metadata. Decoded values must round-trip.
 
 use cluster::write::{Header, Refused, Reply, Session, decode_metadata, encode_metadata};
 use model::{Metadata, MetricType, RejectReason, Shard};
