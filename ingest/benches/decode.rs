@@ -1,7 +1,7 @@
-//! What one series costs on its way in: `cargo bench -p ingest`.
+//! Measures the ingestion cost per series. Run with `cargo bench -p ingest`.
 //!
-//! A fleet of 2,000 series with 10 to 12 labels and one sample each, about 230 label bytes a series. The best of many
-//! rounds is reported, since anything slower is due to other work on the machine.
+//! The input is 2,000 series, each with one sample and 10 to 12 labels (about 230 bytes). The fastest of many rounds
+//! is reported, since slower rounds only reflect other load on the machine.
 
 use ingest::exposition::{self, Format, Options};
 use ingest::remote_write::encode::{self, Series};
@@ -61,7 +61,7 @@ fn text(series: &[Series]) -> String {
     out
 }
 
-/// Takes everything: what is left is the cost of storing's own work.
+/// A sink that treats every series as known and does no work, so only the overhead of `store` is measured.
 struct Known;
 
 impl Sink for Known {
@@ -80,7 +80,7 @@ impl Sink for Known {
     }
 }
 
-/// Says that it knows nothing, once.
+/// A sink that reports every series as unknown on the first append of a batch.
 struct Unknown;
 
 impl Sink for Unknown {
@@ -99,7 +99,7 @@ impl Sink for Unknown {
     }
 }
 
-/// Nanoseconds per series of the best round.
+/// Runs `work` repeatedly and prints the time per series and the throughput of the fastest round.
 fn measure(what: &str, bytes: usize, mut prepare: impl FnMut(), mut work: impl FnMut()) {
     let mut best = f64::INFINITY;
     let begin = Instant::now();

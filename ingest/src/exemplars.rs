@@ -1,27 +1,27 @@
-//! Exemplars as they are kept: never a reason to refuse a sample.
+//! Exemplar validation. An invalid exemplar is dropped and never causes its sample to be rejected.
 
 use crate::{Limits, series};
 use model::{Exemplar, Labels};
 
-/// Characters of all names and values of one exemplar. OpenMetrics allows no more, and Prometheus keeps none that has more.
+/// Maximum total number of characters in an exemplar's label names and values, as in OpenMetrics and Prometheus.
 pub(crate) const CHARACTERS_MAX: usize = 128;
 
-/// The labels of an exemplar, from pairs in any order. `None` if it cannot be kept.
+/// Builds an exemplar's labels from pairs in any order. Returns `None` if they are invalid or too long.
 pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Option<Labels> {
     let (mut left, mut found) = (CHARACTERS_MAX, Vec::new());
     for (name, value) in pairs {
-        // A character has four bytes at most. Many exemplars may name one giant symbol, which is not to be read for each of them.
+        // Check the byte length first (at most 4 per character): many exemplars may refer to one huge symbol.
         (name.len().max(value.len()) <= 4 * CHARACTERS_MAX).then_some(())?;
         let (name, value) = (std::str::from_utf8(name).ok()?, std::str::from_utf8(value).ok()?);
         left = left.checked_sub(name.chars().count() + value.chars().count())?;
-        // The name is not empty, so this ends.
+        // Rejecting empty names also bounds the loop, because every pair then reduces `left`.
         (!name.is_empty()).then_some(())?;
         found.push((name, value));
     }
     Labels::from_pairs(found).ok()
 }
 
-/// Gives the exemplars from `first` on to the series with these label bytes. If those are invalid there is no such series, and the exemplars go.
+/// Sets the series of `exemplars[first..]` to the label bytes `raw`. Drops those exemplars if `raw` is invalid.
 #[cold]
 pub(crate) fn give(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8], limits: &Limits) {
     let mut canonical = Vec::new();

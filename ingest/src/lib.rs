@@ -1,17 +1,18 @@
-//! Wire formats to batches: remote write 1 and 2, Prometheus text and OpenMetrics, JSON lines. And remote read, which goes the other way.
+//! Decodes wire formats into batches: remote write 1 and 2, Prometheus text, OpenMetrics and JSON lines. Also encodes
+//! remote read responses.
 //!
 //! ```text
 //! body --negotiate--> protocol --decompress--> Batch::bytes --decode--> columns --store--> Sink --> Reply
 //!                                                                         |
-//!                                  only what the sink has no series for: labels checked, made canonical, sent once more
+//!                                  series unknown to the sink: validate labels, canonicalize, append again
 //! ```
 //!
-//! A known series costs one walk over its label bytes and one hash of them as they lie. Whether they are UTF-8, sorted
-//! and within the limits is looked at only when the sink does not know the hash: bytes that are not canonical cannot
-//! have the id of a series that exists.
+//! A known series costs one pass over its label bytes and one hash of them in place. Labels are checked for UTF-8,
+//! order and limits only if the sink does not know the hash. This is safe because non-canonical bytes cannot have the
+//! id of an existing series.
 //!
-//! Everything here is pure: no sockets, no clock, no threads. Every function that takes bytes from outside returns an
-//! error for what it cannot read, never panics, and allocates no more than [`Limits::batch_bytes_max`] allows.
+//! This crate does no I/O and starts no threads. Every function that takes untrusted bytes returns an error for invalid
+//! input, never panics, and allocates no more than [`Limits::batch_bytes_max`] allows.
 
 mod exemplars;
 pub mod exposition;

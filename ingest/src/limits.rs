@@ -1,27 +1,27 @@
-//! What one request may cost, and the configuration key behind each number.
+//! Per-request limits and their configuration keys.
 
 use crate::Refusal;
 
 /// Limits of one write request. The server fills them from its configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a body as received. Key [`BODY_BYTES_MAX`].
+    /// Maximum size of a body as received. Key [`BODY_BYTES_MAX`].
     pub body_bytes_max: usize,
-    /// Bytes of a body after decompression. Key [`DECODED_BYTES_MAX`].
+    /// Maximum size of a body after decompression. Key [`DECODED_BYTES_MAX`].
     pub decoded_bytes_max: usize,
-    /// Decoded bytes for each byte received. Key [`DECODED_RATIO_MAX`].
+    /// Maximum ratio of decompressed size to received size. Key [`DECODED_RATIO_MAX`].
     pub decoded_ratio_max: usize,
-    /// Memory for the decoded columns and for labels that had to be assembled. Key [`BATCH_BYTES_MAX`].
+    /// Maximum memory for the decoded columns and assembled labels. Key [`BATCH_BYTES_MAX`].
     pub batch_bytes_max: usize,
-    /// Labels of one series, the metric's name included. Key [`LABELS_MAX`].
+    /// Maximum number of labels per series, including the metric name. Key [`LABELS_MAX`].
     pub labels_max: usize,
-    /// Bytes of a label's name. Key [`LABEL_NAME_BYTES_MAX`].
+    /// Maximum length of a label name. Key [`LABEL_NAME_BYTES_MAX`].
     pub label_name_bytes_max: usize,
-    /// Bytes of a label's value. Key [`LABEL_VALUE_BYTES_MAX`].
+    /// Maximum length of a label value. Key [`LABEL_VALUE_BYTES_MAX`].
     pub label_value_bytes_max: usize,
-    /// Bytes of a metric family's name, help or unit; longer help is cut. Key [`METADATA_BYTES_MAX`].
+    /// Maximum length of a metric family's name, help or unit. Longer help is truncated. Key [`METADATA_BYTES_MAX`].
     pub metadata_bytes_max: usize,
-    /// Bytes of one line of text. Key [`LINE_BYTES_MAX`].
+    /// Maximum length of a line of imported text. Key [`LINE_BYTES_MAX`].
     pub line_bytes_max: usize,
 }
 
@@ -44,8 +44,8 @@ pub const METADATA_BYTES_MAX: &str = "limits.metadata_bytes_max";
 /// Key of [`Limits::line_bytes_max`].
 pub const LINE_BYTES_MAX: &str = "limits.import_line_bytes_max";
 
-/// Offsets into a batch are 32 bits, and so are sums of two lengths in it, so no limit may allow more than this, whatever
-/// the configuration says.
+/// Hard cap on the decoded and batch sizes in bytes, regardless of configuration. Offsets into a batch, and sums of two
+/// lengths, must fit in 32 bits.
 const ADDRESSABLE: usize = 1 << 30;
 
 impl Default for Limits {
@@ -65,7 +65,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Refuses (413) a body that is too long as received.
+    /// Rejects a body with status 413 if its received size exceeds the limit.
     pub fn check_body(&self, bytes: usize) -> Result<(), Refusal> {
         let max = self.body_bytes_max;
         if bytes > max {
@@ -74,7 +74,7 @@ impl Limits {
         Ok(())
     }
 
-    /// Refuses a body that is, or says that it will be, too long when decoded.
+    /// Rejects a body with `status` if its actual or declared decoded size exceeds the limit.
     pub(crate) fn check_decoded(&self, bytes: usize, status: u16) -> Result<(), Refusal> {
         let max = self.decoded_bytes_max.min(ADDRESSABLE);
         if bytes > max {
@@ -89,9 +89,9 @@ impl Limits {
     }
 }
 
-/// The memory that decoding one request may still take.
+/// The remaining memory budget for decoding one request.
 ///
-/// A byte on the wire can ask for a hundred bytes of columns, so counting the body alone bounds nothing.
+/// One byte on the wire can expand to a hundred bytes of columns, so limiting the body size is not enough.
 #[derive(Debug)]
 pub(crate) struct Budget {
     left: usize,

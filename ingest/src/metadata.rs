@@ -1,9 +1,10 @@
-//! Metadata as it is kept: never a reason to refuse a request.
+//! Metric metadata. Invalid metadata is dropped or truncated and never causes a request to be rejected.
 
 use crate::Limits;
 use model::{Metadata, MetricType};
 
-/// What is worth keeping of one entry. Nothing if it has no usable name or says nothing; help that is too long is cut.
+/// Builds a metadata entry, truncating long help. Returns `None` if the name is invalid, the name or unit is too long,
+/// or the entry has no content.
 pub(crate) fn entry(
     family: &[u8],
     metric_type: MetricType,
@@ -17,8 +18,7 @@ pub(crate) fn entry(
         return None;
     }
     let help = &help[..help.len().min(max)];
-    // Cutting may have split a character; a replacement character stands for what is left of it, and for anything else
-    // that is not UTF-8: the text is for people.
+    // Truncation may split a character. Help and unit are only for display, so lossy conversion is acceptable.
     Some(Metadata {
         family: std::str::from_utf8(family).ok()?.to_string(),
         metric_type,
@@ -27,10 +27,10 @@ pub(crate) fn entry(
     })
 }
 
-/// The family that a series belongs to, by its type: remote write 2 sends metadata with each series and without the
-/// family's name.
+/// Derives the family name from a series' metric name and type. Remote write 2 sends metadata with each series, but
+/// without the family name.
 ///
-/// A counter keeps its `_total`: that is what the text format calls the family, and what metadata is looked up by.
+/// A counter keeps its `_total` suffix, because the text format and metadata lookups use that as the family name.
 pub(crate) fn family(name: &[u8], metric_type: MetricType) -> &[u8] {
     let suffixes: &[&[u8]] = match metric_type {
         MetricType::Histogram => &[b"_bucket", b"_sum", b"_count"],

@@ -1,38 +1,38 @@
-//! What is wrong with parts of a request, kept within bounds however much is wrong.
+//! Collects the errors that affect only parts of a request, in bounded memory.
 
 use model::RejectReason;
 
-/// Problems spelled out in one answer; the rest is counted.
+/// Maximum number of problem messages kept per reason, and shown per response. Further problems are only counted.
 const SPELLED_OUT_MAX: usize = 100;
 
-/// Bytes of one problem's text; a label set can be megabytes.
+/// Maximum length of a problem message. A label set can be megabytes long.
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// Why a part of a request was not stored.
+/// The reason why part of a request was not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// No metric name, an empty label name, or not UTF-8.
+    /// A missing metric name, an empty label name, or invalid UTF-8.
     InvalidLabels,
-    /// The same label name twice.
+    /// A repeated label name.
     DuplicateLabel,
-    /// A label set that is not decodable, or symbol references that lead nowhere.
+    /// An undecodable label set, or invalid symbol references.
     Malformed,
-    /// A remote write 2 series without a sample and without a histogram.
+    /// A remote write 2 series with neither samples nor histograms.
     NoSamples,
-    /// Over one of the limits on labels.
+    /// A label limit was exceeded.
     Limit,
-    /// A histogram that contradicts itself.
+    /// An internally inconsistent histogram.
     InvalidHistogram,
-    /// An exemplar that cannot be taken.
+    /// An invalid or out-of-order exemplar.
     Exemplar,
-    /// A line of text that is not in the format.
+    /// A malformed line of text.
     Line,
-    /// Refused by the sink.
+    /// The sink rejected the samples.
     Rejected(RejectReason),
 }
 
 impl Reason {
-    /// Every reason, for metrics that want all of them from the start.
+    /// All reasons, so that metrics can be initialized for each.
     pub const ALL: [Reason; 12] = [
         Reason::InvalidLabels,
         Reason::DuplicateLabel,
@@ -48,7 +48,7 @@ impl Reason {
         Reason::Rejected(RejectReason::IdCollision),
     ];
 
-    /// For the `reason` label of a metric.
+    /// Returns the value for a metric's `reason` label.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::InvalidLabels => "invalid_labels",
@@ -71,25 +71,24 @@ impl Reason {
     }
 }
 
-/// One thing that is wrong.
+/// An error that affects part of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Its kind.
     pub reason: Reason,
-    /// For the sender.
+    /// The message for the sender.
     pub message: String,
 }
 
-/// How often something went wrong.
+/// The counts for one [`Reason`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Series, lines or histograms concerned.
+    /// Number of affected series, lines or histograms.
     pub problems: u64,
-    /// Samples and histograms that were not stored for it.
+    /// Number of samples and histograms that were not stored as a result.
     pub rows: u64,
 }
 
-/// All that is wrong with one request: the first ones in words, all of them counted.
+/// The problems of one request. All are counted, but only the first of each reason keep their messages.
 #[derive(Clone, Debug, Default)]
 pub struct Problems {
     spelled_out: Vec<Problem>,
@@ -97,12 +96,12 @@ pub struct Problems {
 }
 
 impl Problems {
-    /// Adds one that cost `rows` samples. The text is made only when there is room for it.
+    /// Records a problem that lost `rows` samples. `message` is called only if the message will be kept.
     pub fn add(&mut self, reason: Reason, rows: u64, message: impl FnOnce() -> String) {
         let tally = &mut self.tallies[reason.index()];
         tally.problems += 1;
         tally.rows += rows;
-        // Room is kept per kind: a thousand of one must not hide the only one of another.
+        // The limit is per reason, so that a frequent problem cannot hide a rare problem.
         if tally.problems <= SPELLED_OUT_MAX as u64 {
             let mut message = message();
             if message.len() > TEXT_BYTES_MAX {
@@ -113,7 +112,7 @@ impl Problems {
         }
     }
 
-    /// Adds those of another part of the request.
+    /// Merges in the problems from another part of the same request.
     pub fn extend(&mut self, more: Problems) {
         for problem in more.spelled_out {
             let shown = self.spelled_out.iter().filter(|other| other.reason == problem.reason).count();
@@ -127,27 +126,27 @@ impl Problems {
         }
     }
 
-    /// The first ones of each kind, in the order they were found.
+    /// Returns the problems whose messages were kept, in the order they were found.
     pub fn spelled_out(&self) -> &[Problem] {
         &self.spelled_out
     }
 
-    /// How many of one kind.
+    /// Returns the counts for one reason.
     pub fn tally(&self, reason: Reason) -> Tally {
         self.tallies[reason.index()]
     }
 
-    /// Every kind that occurred.
+    /// Returns the counts of every reason that occurred.
     pub fn tallies(&self) -> impl Iterator<Item = (Reason, Tally)> + '_ {
         Reason::ALL.into_iter().zip(self.tallies).filter(|(_, t)| t.problems > 0)
     }
 
-    /// Whether nothing is wrong.
     pub fn is_empty(&self) -> bool {
         self.spelled_out.is_empty()
     }
 
-    /// One problem a line, as many of each kind, at the end how many more there are. Empty when there is none.
+    /// Formats one problem per line, with an equal share of lines per reason, then the number of problems omitted.
+    /// Returns an empty string if there are no problems.
     pub fn text(&self) -> String {
         let share = SPELLED_OUT_MAX / self.tallies().count().max(1);
         let mut shown = [0; Reason::ALL.len()];

@@ -1,23 +1,23 @@
-//! What the sender is told.
+//! HTTP responses to write requests.
 
 use crate::remote_write::Protocol;
 use crate::store::{Counted, Stored};
 use model::Error;
 
-/// A request that is refused as a whole; nothing of it is stored.
+/// An error that rejects a whole request, so that none of it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
     /// HTTP status.
     pub status: u16,
-    /// What is wrong and what fixes it.
+    /// A description of the problem and how to fix it.
     pub message: String,
-    /// The key of the limit that the request is over, if that is what is wrong.
+    /// The configuration key of the exceeded limit, if any.
     pub limit: Option<&'static str>,
 }
 
 impl Refusal {
-    /// A refusal that no limit is behind.
+    /// Creates a refusal that is not caused by a limit.
     pub fn new(status: u16, message: impl Into<String>) -> Refusal {
         Refusal { status, message: message.into(), limit: None }
     }
@@ -27,26 +27,25 @@ impl Refusal {
     }
 }
 
-/// An HTTP answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// HTTP status.
     pub status: u16,
-    /// Headers of this protocol; content type and length are the server's.
+    /// Protocol-specific headers. The server adds the content type and length.
     pub headers: Vec<(&'static str, String)>,
     /// Plain text, empty for success.
     pub body: String,
 }
 
-/// Seconds after which a sender should try again when the error itself does not say.
+/// Default `Retry-After` delay in seconds, for errors that do not specify a delay.
 const RETRY_AFTER_S: u32 = 5;
 
 impl Reply {
-    /// The request was stored, wholly or except for its problems, and what was stored is durable.
+    /// Returns the response for a request whose accepted samples are durable. `protocol` is `None` for imported text.
     ///
-    /// A sender drops what is answered with 4xx and sends again what is answered with 5xx, so a problem that will not
-    /// go away is 400 and never 5xx. 204 means that nothing is missing: where Prometheus passes over invalid label sets
-    /// of remote write 1 without a word, they are named here. `protocol` is `None` for imported text.
+    /// Senders drop a request after 4xx and retry it after 5xx, so a permanent problem is always 400. Status 204 means
+    /// that everything was stored: unlike Prometheus, Sarsen also reports invalid label sets in remote write 1.
     pub fn stored(protocol: impl Into<Option<Protocol>>, stored: &Stored) -> Reply {
         let protocol = protocol.into();
         let body = stored.problems.text();
@@ -57,7 +56,7 @@ impl Reply {
         }
     }
 
-    /// The request was refused before anything was stored. `protocol` is `None` while it is not known, and for text.
+    /// Returns the response for a request rejected as a whole. `protocol` is `None` if unknown or for imported text.
     pub fn refused(protocol: impl Into<Option<Protocol>>, refusal: &Refusal) -> Reply {
         Reply {
             status: refusal.status,
@@ -66,7 +65,8 @@ impl Reply {
         }
     }
 
-    /// The sink failed. A failure that passes, or that an administrator can fix, is 503: the sender keeps the samples and tries again.
+    /// Returns the response for a sink error. An error that is transient, or that an administrator can fix, is 503 so
+    /// that the sender keeps the samples and retries.
     pub fn failed(protocol: impl Into<Option<Protocol>>, error: &Error) -> Reply {
         let (status, retry_after_s) = match error {
             Error::Busy { retry_after_s, .. } => (503, Some(*retry_after_s)),
@@ -82,7 +82,7 @@ impl Reply {
     }
 }
 
-/// Remote write 2 senders take a success without these counts, or with zeros only, for a failure.
+/// Returns the remote write 2 count headers. Senders treat a success with missing or all-zero counts as a failure.
 fn written(protocol: Option<Protocol>, counted: Counted) -> Vec<(&'static str, String)> {
     if protocol != Some(Protocol::V2) {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Series from formats that spell their labels out: canonical and checked when they enter a batch, so that the sink creates them at once.
+//! Builds a batch from the import formats. Labels are validated and canonicalized as they are added, so the sink can
+//! create series on the first append.
 
 use crate::limits::{self, Budget};
 use crate::{Limits, Refusal, exemplars, metadata};
@@ -6,10 +7,10 @@ use model::labels::{self, METRIC_NAME};
 use model::{Batch, BatchSeries, Exemplar, Labels, Metadata, MetricType, SeriesKey};
 use std::borrow::Cow;
 
-/// A label: name and value, copied only if they had to be unescaped.
+/// A label name and value, borrowed from the body where possible.
 pub(crate) type Pair<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
-/// Why a series is not taken.
+/// The reason why a series is rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("invalid UTF-8 in {0}: {NOT_UTF8_HINT}")]
@@ -26,17 +27,17 @@ const NOT_UTF8_HINT: &str =
     "save the file as UTF-8, or name its code page, as in `Content-Type: text/plain; charset=windows-1252`";
 
 impl Fault {
-    /// Refuses what is over a limit.
+    /// Fails if `got` exceeds the limit `max`.
     pub fn check(what: &'static str, got: usize, max: usize, key: &'static str) -> Result<(), Fault> {
         if got > max { Err(Fault::Limit { what, got, max, key }) } else { Ok(()) }
     }
 }
 
-/// The series of one request on their way into its batch.
+/// A builder that adds the series of one request to its batch.
 pub(crate) struct Rows<'a> {
-    /// The labels of the series at hand, in any order.
+    /// The labels of the current series, in any order.
     pub pairs: Vec<Pair<'a>>,
-    /// Whether all that comes is known to be UTF-8. One pass over a body is many times faster than one for each name and value.
+    /// Whether the input is known to be valid UTF-8. Checking the body once is much faster than checking each label.
     pub utf8: bool,
     batch: &'a mut Batch,
     key: SeriesKey,
@@ -46,7 +47,7 @@ pub(crate) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// `extra_labels` are set on every series, in place of labels that have the same name.
+    /// Creates a builder. `extra_labels` are set on every series, replacing labels of the same name.
     pub fn new(
         batch: &'a mut Batch,
         key: SeriesKey,
@@ -57,7 +58,7 @@ impl<'a> Rows<'a> {
         Rows { pairs: Vec::new(), utf8, batch, key, limits, extra_labels, budget: limits.budget() }
     }
 
-    /// Enters what is known of a metric family, if that is worth keeping.
+    /// Adds the metadata of a metric family, unless it is empty or invalid.
     pub fn describe(
         &mut self,
         family: &[u8],
@@ -73,7 +74,8 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
-    /// Enters samples, timestamps in milliseconds, under the labels in `pairs`. The inner error concerns this series only.
+    /// Adds a series with the labels in `pairs` and `(milliseconds, value)` samples. The inner error affects only this
+    /// series.
     pub fn enter(
         &mut self,
         samples: impl ExactSizeIterator<Item = (i64, f64)>,
@@ -105,7 +107,7 @@ impl<'a> Rows<'a> {
         Ok(Ok(()))
     }
 
-    /// Enters an exemplar of the series that was entered last, if it can be kept.
+    /// Adds an exemplar to the most recently added series. An invalid exemplar is dropped.
     pub fn exemplify(&mut self, pairs: &[Pair], timestamp: i64, value: f64) -> Result<(), Refusal> {
         let pairs = pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref()));
         let (Some(series), Some(labels)) = (self.batch.series.last(), exemplars::labels(pairs)) else {
@@ -117,7 +119,7 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
-    /// Brings `pairs` into the form in which labels are stored, or says why that cannot be.
+    /// Applies the extra labels to `pairs`, sorts them, drops empty values and validates the result.
     fn canonicalise(&mut self) -> Result<(), Fault> {
         let pairs = &mut self.pairs;
         for (name, value) in self.extra_labels {

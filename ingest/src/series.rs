@@ -1,4 +1,4 @@
-//! The labels of one series, looked at closely. Only series that the sink does not know come here.
+//! Validation and canonicalization of label bytes. Series that the sink already knows skip this step.
 
 use crate::Limits;
 use crate::limits::{LABEL_NAME_BYTES_MAX, LABEL_VALUE_BYTES_MAX, LABELS_MAX};
@@ -7,21 +7,21 @@ use crate::remote_write::wire::{Cursor, Malformed, len};
 use model::labels::{self, METRIC_NAME};
 use std::fmt;
 
-/// Field `labels` of a series in remote write 1, and so of the canonical form.
+/// Key of the `labels` field in remote write 1, whose encoding is also the canonical form.
 const LABEL: u32 = len(1);
 const NAME: u32 = len(1);
 const VALUE: u32 = len(2);
 
-/// How label bytes that passed were found.
+/// The outcome for label bytes that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// Canonical as they lie.
+    /// The bytes are already canonical.
     Canonical,
-    /// Good once rewritten.
+    /// The bytes are valid but had to be rewritten in canonical form.
     Rewritten,
 }
 
-/// What is wrong with a label set.
+/// The reason why a label set is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Malformed(Malformed),
@@ -41,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// For the sender; the first texts are those of Prometheus.
+    /// Returns the message for the sender. Invalid and duplicate labels are worded as in Prometheus.
     pub fn message(&self, raw: &[u8]) -> String {
         let text = Text(raw);
         match self {
@@ -62,7 +62,7 @@ impl Fault {
     }
 }
 
-/// The labels in wire form, one by one, in whatever order and spelling they came.
+/// Iterates over wire-encoded labels in input order, accepting any valid protobuf encoding.
 fn pairs(raw: &[u8]) -> impl Iterator<Item = Result<(&[u8], &[u8]), Malformed>> {
     let mut cursor = Cursor::new(raw);
     std::iter::from_fn(move || {
@@ -94,7 +94,7 @@ fn label<'a>(cursor: &mut Cursor<'a>) -> Result<(&'a [u8], &'a [u8]), Malformed>
     Ok((name, value))
 }
 
-/// Whether the labels can be stored as they are. Nearly all can, and one pass tells.
+/// Returns whether the labels can be stored unchanged. This single pass is the fast path for almost all series.
 fn is_fit(raw: &[u8], limits: &Limits) -> bool {
     let (mut count, mut is_named) = (0, false);
     let is_within = |name: &[u8], value: &[u8]| {
@@ -105,14 +105,14 @@ fn is_fit(raw: &[u8], limits: &Limits) -> bool {
     labels::is_canonical_and(raw, is_within) && is_named && count <= limits.labels_max
 }
 
-/// Checks the labels of a series that is about to be created. `canonical` receives the bytes to use instead of `raw`
-/// when the answer is [`Form::Rewritten`]: sorted, without empty values.
+/// Validates the labels of a series before it is created. For [`Form::Rewritten`], `canonical` receives the bytes to
+/// use instead of `raw`: sorted and without empty values.
 pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Result<Form, Fault> {
     if is_fit(raw, limits) {
         return Ok(Form::Canonical);
     }
     let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(16);
-    // A bomb of a label set is told by its count; its labels need not be collected for that.
+    // Labels beyond the limit are only counted, not collected, to save memory on a huge label set.
     let mut count = 0usize;
     for pair in pairs(raw) {
         let (name, value) = pair.map_err(Fault::Malformed)?;
@@ -149,15 +149,15 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
     for (name, value) in &found {
         labels::push(canonical, name, value);
     }
-    // Comparing bytes catches every other deviation too: overlong lengths, unknown fields, value before name.
+    // Comparing bytes also catches other non-canonical encodings: overlong lengths, unknown fields, value before name.
     Ok(if canonical == raw { Form::Canonical } else { Form::Rewritten })
 }
 
-/// Labels in wire form as Prometheus prints them in these errors: `{__name__="up", job="x"}`, sorted.
-/// Cut when long; bytes that are not UTF-8 are escaped.
+/// Displays wire-encoded labels, sorted, as in Prometheus's errors: `{__name__="up", job="x"}`. Long label sets are
+/// truncated, and invalid UTF-8 is escaped.
 pub(crate) struct Text<'a>(pub &'a [u8]);
 
-/// Labels shown of a set that is far over every limit.
+/// Maximum number of labels shown in a message.
 const SHOWN_MAX: usize = 100;
 
 impl fmt::Display for Text<'_> {
@@ -181,10 +181,10 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// Bytes of a name or value shown.
+/// Maximum number of bytes shown of a label name or value.
 const SHOWN_BYTES_MAX: usize = 512;
 
-/// Bytes in double quotes, escaped and cut for a message.
+/// Displays bytes in double quotes, escaped and truncated for use in a message.
 pub(crate) struct Quoted<'a>(pub &'a [u8]);
 
 impl fmt::Display for Quoted<'_> {

@@ -1,4 +1,4 @@
-//! From a decoded batch to a sink: known series at once, new ones after their labels were checked.
+//! Appends a decoded batch to a sink: known series immediately, new series after validating their labels.
 
 use crate::Limits;
 use crate::problems::{Problems, Reason};
@@ -6,42 +6,40 @@ use crate::series::{self, Fault};
 use model::{Appended, Batch, Durable, Error, Sink, Written};
 use std::sync::Arc;
 
-/// What decoding found besides the rows.
+/// The outcome of decoding a request, apart from the batch itself.
 #[derive(Debug, Default)]
 pub struct Decoded {
-    /// What could not be taken.
+    /// The parts of the request that were rejected.
     pub problems: Problems,
-    /// Exemplars in the request, with those that cannot be kept.
+    /// Number of exemplars in the request, including dropped exemplars.
     pub exemplars: u64,
 }
 
-/// What was stored.
+/// The number of items stored, by type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
     /// Float samples.
     pub samples: u64,
     /// Native histograms.
     pub histograms: u64,
-    /// Exemplars.
     pub exemplars: u64,
 }
 
-/// What became of one request.
+/// The outcome of storing one request.
 pub struct Stored {
-    /// Must resolve before the request is answered.
+    /// Resolves when the stored samples are durable. Must be awaited before responding.
     pub durable: Durable,
-    /// What was taken.
     pub written: Counted,
-    /// What was not, and why.
+    /// The parts of the request that were rejected.
     pub problems: Problems,
-    /// Exemplars that were sent.
+    /// Number of exemplars in the request, including dropped exemplars.
     pub exemplars_received: u64,
-    /// Series whose labels had to be checked: new ones, and known ones in another spelling.
+    /// Number of series whose labels had to be validated: new series, and known series sent in non-canonical form.
     pub series_checked: u64,
 }
 
 impl Stored {
-    /// Of a request without any rows.
+    /// Returns the outcome of an empty request.
     pub fn nothing() -> Stored {
         Stored {
             durable: Box::pin(std::future::ready(Ok(()))),
@@ -52,7 +50,7 @@ impl Stored {
         }
     }
 
-    /// Adds another part of the same request, which is durable.
+    /// Merges in another part of the same request. That part must already be durable, since its future is dropped.
     pub fn add(&mut self, more: Stored) {
         self.written.samples += more.written.samples;
         self.written.histograms += more.written.histograms;
@@ -74,11 +72,11 @@ impl std::fmt::Debug for Stored {
 
 /// Sends the rows of `batch` to `sink`.
 ///
-/// Everything goes in one append first. Series that come back as unknown have their labels checked and, if they are not
-/// canonical, rewritten behind [`Batch::bytes`] under the id that they really have; then these go once more. A series is
-/// never stored under the hash of bytes that are not canonical, because no sink creates an unchecked series.
+/// The whole batch is appended first. Series that the sink reports as unknown are validated and appended again.
+/// Non-canonical labels are rewritten at the end of [`Batch::bytes`] and get the id of their canonical form. A series
+/// is never stored under the hash of non-canonical bytes, because sinks create only validated series.
 ///
-/// An error means that an unknown part of the batch was taken. Sending again is safe.
+/// After an error, any part of the batch may have been stored. Retrying is safe.
 pub fn store(
     sink: &dyn Sink,
     batch: &mut Arc<Batch>,
@@ -94,12 +92,12 @@ pub fn store(
     let series_checked = checked.len() as u64;
     if !checked.is_empty() {
         if checked.len() == batch.series.len() {
-            // Nothing was stored. A write that is still waited for holds the batch, which would then be copied.
+            // Nothing was stored, so drop the future. It may hold the batch and force `make_mut` to copy it.
             durable = Stored::nothing().durable;
         }
         let key = sink.key();
         let mut canonical = Vec::new();
-        // A sink may hold on to the batch as it was.
+        // This copies the batch if the sink still holds a reference to it.
         let batch = Arc::make_mut(batch);
         checked.retain(|&index| check_one(batch, index as usize, key, &mut canonical, limits, &mut problems));
     }
@@ -130,7 +128,7 @@ pub fn store(
     })
 }
 
-/// Makes series `index` fit for creation, or adds to `problems` and returns false.
+/// Validates and canonicalizes the labels of series `index`. On failure, adds to `problems` and returns false.
 fn check_one(
     batch: &mut Batch,
     index: usize,

@@ -1,9 +1,9 @@
-//! Bounds of buckets and quantiles, `le` and `quantile`: spelled as Prometheus 3 stores them, so that `1` and `1.0` are one series.
+//! Normalizes `le` and `quantile` label values as Prometheus 3 does, so that `1` and `1.0` are the same series.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
-/// The spelling to use instead of `text`; `None` if it is right or no number.
+/// Returns the normalized form of `text`, or `None` if it is already normalized or is not a number.
 pub(super) fn respell(text: &[u8]) -> Option<String> {
-    // Nearly all are right, and finding that out is several times cheaper than printing a float.
+    // Almost all values are already normalized, and checking that is several times cheaper than formatting a float.
     if text == b"+Inf" || is_plain(text) {
         return None;
     }
@@ -11,7 +11,7 @@ pub(super) fn respell(text: &[u8]) -> Option<String> {
     Some(spell(bound)).filter(|spelled| spelled.as_bytes() != text)
 }
 
-/// Whether this is a decimal that [`spell`] gives back as it is: no digit too many, and neither large nor tiny.
+/// Returns true if `text` is a decimal of moderate size without redundant digits, which [`spell`] leaves unchanged.
 fn is_plain(text: &[u8]) -> bool {
     let Some(dot) = text.iter().position(|b| *b == b'.') else { return false };
     let (whole, part) = (text.get(..dot).unwrap_or_default(), text.get(dot + 1..).unwrap_or_default());
@@ -20,12 +20,12 @@ fn is_plain(text: &[u8]) -> bool {
         [b'1'..=b'9', ..] => whole.len() <= 6,
         _ => false,
     };
-    // Up to 15 digits a float gives back what it was read from.
+    // A decimal with at most 15 digits round-trips through a float.
     let is_part = part == b"0" || (part.len() <= 9 && part.last().is_some_and(|b| *b != b'0'));
     is_whole && is_part && whole.iter().chain(part).all(u8::is_ascii_digit)
 }
 
-/// A float as Prometheus prints it in OpenMetrics: Go's shortest `%g`, with `.0` where that looks like an integer.
+/// Formats a float as Prometheus does in OpenMetrics: Go's shortest `%g`, plus `.0` if it would look like an integer.
 pub(super) fn spell(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();
@@ -37,7 +37,7 @@ pub(super) fn spell(value: f64) -> String {
         return "0.0".into();
     }
     if (1e-4..1e6).contains(&value.abs()) {
-        // Debug is the shortest, too, and has the `.0`.
+        // `Debug` also uses the shortest form, and includes the `.0`.
         return format!("{value:?}");
     }
     let text = format!("{value:e}");

@@ -1,14 +1,15 @@
-//! Files as people save them, brought to UTF-8.
+//! Converts imported text to UTF-8.
 //!
-//! UTF-16 is told by its byte order mark or by the zero byte of its first letter. A code page cannot be told from the bytes: a wrong guess would
-//! store wrong label values for ever. So one is decoded only if the request names it; otherwise lines with such bytes are refused.
+//! UTF-16 is detected by its byte order mark or by the zero byte in its first character. A code page cannot be detected
+//! reliably, and a wrong guess would store wrong label values permanently. A code page is therefore decoded only if
+//! the request names it. Otherwise, lines with invalid UTF-8 are rejected.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use crate::Refusal;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 
-/// The body in UTF-8, or as it is where nothing says what else it is. `charset` is what the request's `Content-Type` names.
+/// Converts the body to UTF-8, or returns it as is if no other encoding applies. `charset` is from `Content-Type`.
 pub(super) fn to_utf8<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, [u8]>, Refusal> {
     let Some(encoding) = utf16(body)? else { return named(body, charset) };
     let text = body.strip_prefix(b"\xff\xfe").or(body.strip_prefix(b"\xfe\xff")).unwrap_or(body);
@@ -20,7 +21,7 @@ pub(super) fn to_utf8<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'
     encoding.decode_without_bom_handling_and_without_replacement(text).map(into_bytes).ok_or_else(not_utf16)
 }
 
-/// Which UTF-16 a text is in that begins like this, if it is in any.
+/// Detects UTF-16 and its byte order from the first bytes of `text`. Fails for UTF-32.
 pub(crate) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
     match text {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
@@ -40,11 +41,12 @@ pub(crate) fn not_utf16() -> Refusal {
     )
 }
 
-/// What is UTF-8 stays so whatever the request names, since many clients name a code page without looking.
+/// Decodes the body as `charset`. Valid UTF-8 is left unchanged, since many clients declare a code page regardless of
+/// the content.
 fn named<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, [u8]>, Refusal> {
     let Some(charset) = charset else { return Ok(body.into()) };
     let encoding = Encoding::for_label(charset.as_bytes());
-    // UTF-16 would have been told by its bytes.
+    // Real UTF-16 would already have been detected from the first bytes.
     if encoding.is_some_and(|e| [UTF_8, UTF_16LE, UTF_16BE].contains(&e)) {
         return Ok(body.into());
     }

@@ -1,10 +1,10 @@
-//! The tokens of a line. Nothing here looks past the line's end, unless to find out whether it is one.
+//! The lexer for the text formats. It reads past the end of a line only to decide whether a line ends there.
 //!
 //! ```text
 //! line end := LF | CR LF
-//!           | CR CR LF         a file converted twice
-//!           | CR               old Macs: in a body without LF, or where a line follows
-//!           | byte order mark  where a line follows: files were joined, and the first had no line end
+//!           | CR CR LF         a file converted to CR LF twice
+//!           | CR               classic Mac OS: if the body has no LF, or a valid line follows
+//!           | byte order mark  if a valid line follows: concatenated files, the first without a final line end
 //! ```
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
@@ -14,36 +14,36 @@ use crate::rows::Pair;
 use model::labels::METRIC_NAME;
 use std::borrow::Cow;
 
-/// The NaN that Prometheus stores for `NaN`; the stale marker is another one and cannot be written as text.
+/// The bit pattern that Prometheus stores for `NaN`. The stale marker is a different NaN that text cannot express.
 pub(crate) const NORMAL_NAN: f64 = f64::from_bits(0x7ff8_0000_0000_0001);
 
-/// U+FEFF in UTF-8. Windows writes it in front of a file, and joining files leaves it in the middle.
+/// U+FEFF in UTF-8. Windows tools write it at the start of a file, so concatenated files also have it in the middle.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// U+00A0 in UTF-8.
 const NO_BREAK_SPACE: &[u8] = b"\xc2\xa0";
 
-/// A position in the body.
+/// A cursor over the request body.
 pub(super) struct Lexer<'a> {
     body: &'a [u8],
     at: usize,
-    /// Whether CR alone ends lines, because nothing else does.
+    /// Whether the body contains no LF, in which case every CR ends a line.
     is_cr_only: bool,
 }
 
-/// An exemplar as it is written.
+/// A parsed exemplar whose labels are not yet validated.
 pub(super) struct Exemplar<'a> {
     pub labels: Vec<Pair<'a>>,
     pub value: f64,
-    /// Milliseconds.
+    /// Timestamp in milliseconds, if given.
     pub timestamp: Option<i64>,
 }
 
-/// Character classes.
+/// Character class of letters and `_`. The classes are bit flags in [`CLASSES`].
 const NAME: u8 = 1;
 const DIGIT: u8 = 2;
 const COLON: u8 = 4;
-/// What may follow inside of a number or a word.
+/// Character class of the bytes allowed in a number, including words such as `NaN`.
 const NUMBER: u8 = 8;
 
 #[expect(clippy::indexing_slicing, reason = "evaluated at compile time, where a panic is a compile error")]
@@ -76,7 +76,7 @@ fn is(byte: u8, class: u8) -> bool {
 
 impl<'a> Lexer<'a> {
     pub fn new(body: &'a [u8]) -> Lexer<'a> {
-        // The first line decides.
+        // The search stops at the first LF, so it normally reads only one line.
         Lexer { body, at: 0, is_cr_only: !body.contains(&b'\n') }
     }
 
@@ -98,7 +98,7 @@ impl<'a> Lexer<'a> {
         self.body.get(self.at).copied()
     }
 
-    /// Passes over `byte` if it is next.
+    /// Consumes `byte` if it is next, and returns whether it was.
     #[inline(always)]
     pub fn take(&mut self, byte: u8) -> bool {
         let there = self.peek() == Some(byte);
@@ -106,20 +106,21 @@ impl<'a> Lexer<'a> {
         there
     }
 
-    /// Passes over one space or tab.
+    /// Consumes one space or tab.
     #[inline(always)]
     pub fn blank(&mut self) -> bool {
         self.take(b' ') || self.take(b'\t')
     }
 
-    /// Passes over one blank of a comment. Text from web pages has no-break spaces: of a sample they are a fault, but a comment would silently be a remark.
+    /// Consumes one space, tab or no-break space in a comment. Text copied from web pages has no-break spaces. In a
+    /// sample they cause an error, but they would silently turn a metadata line into a plain comment.
     pub fn blank_of_comment(&mut self) -> bool {
         let len = if self.rest().starts_with(NO_BREAK_SPACE) { NO_BREAK_SPACE.len() } else { 0 };
         self.at += len;
         len > 0 || self.blank()
     }
 
-    /// Passes over byte order marks.
+    /// Skips byte order marks.
     #[inline]
     pub fn byte_order_marks(&mut self) {
         while self.rest().starts_with(BYTE_ORDER_MARK) {
@@ -127,7 +128,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Passes over spaces and tabs.
+    /// Skips spaces and tabs.
     #[inline(always)]
     pub fn blanks(&mut self) {
         while self.blank() {}
@@ -141,10 +142,10 @@ impl<'a> Lexer<'a> {
         rest.get(..len).unwrap_or_default()
     }
 
-    /// The error for what is next.
+    /// Returns an error that shows the upcoming input and says what was `expected` instead.
     #[cold]
     pub fn unexpected(&self, expected: &'static str) -> Fault {
-        /// Characters shown, of up to four bytes each.
+        /// Maximum number of characters shown. Each takes up to four bytes.
         const SHOWN_MAX: usize = 20;
         let rest = self.rest();
         let shown = rest.get(..4 * SHOWN_MAX).unwrap_or(rest);
@@ -161,7 +162,7 @@ impl<'a> Lexer<'a> {
         Fault::Unexpected { expected, got }
     }
 
-    /// Passes over the end of the line, or says what is in its way.
+    /// Consumes trailing blanks and the line terminator. Fails if anything else remains on the line.
     #[inline]
     pub fn end_of_line(&mut self) -> Result<(), Fault> {
         self.blanks();
@@ -173,7 +174,7 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// How long the line end is that begins here, if one does.
+    /// Returns the length of the line terminator at the current position, if any. Handles the unusual forms too.
     fn rare_end(&self) -> Option<usize> {
         match self.rest() {
             [] => Some(0),
@@ -188,13 +189,13 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Passes over the rest of the line and its end.
+    /// Skips the rest of the line, including its terminator.
     pub fn skip_line(&mut self) {
         self.rest_of_line();
         self.at += self.rare_end().unwrap_or(0);
     }
 
-    /// The rest of the line, without its end.
+    /// Consumes and returns the rest of the line, excluding its terminator.
     pub fn rest_of_line(&mut self) -> &'a [u8] {
         let line = self.rest();
         let start = self.at;
@@ -209,13 +210,13 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Whether the line that starts at `start` is meant to be a sample.
+    /// Returns whether the line at offset `start` is neither blank nor a comment.
     pub fn is_sample(&self, start: usize) -> bool {
         let line = self.body.get(start..).unwrap_or_default();
         !matches!(line.iter().find(|b| !matches!(b, b' ' | b'\t')), None | Some(b'#' | b'\n' | b'\r'))
     }
 
-    /// Whether a number, name or word may end here.
+    /// Returns whether a number, name or word may end at the current position.
     #[inline(always)]
     fn is_token_end(&self) -> bool {
         matches!(self.peek(), None | Some(b' ' | b'\t' | b'\n' | b'\r'))
@@ -223,7 +224,7 @@ impl<'a> Lexer<'a> {
             || self.rest().starts_with(NO_BREAK_SPACE)
     }
 
-    /// A word up to a blank or the end of the line.
+    /// Reads a word, up to the next blank or the end of the line.
     pub fn word(&mut self) -> &'a [u8] {
         let (rest, start) = (self.rest(), self.at);
         while !self.is_token_end() {
@@ -232,13 +233,13 @@ impl<'a> Lexer<'a> {
         rest.get(..self.at - start).unwrap_or_default()
     }
 
-    /// A metric name that needs no quotes.
+    /// Reads an unquoted metric name.
     #[inline]
     pub fn metric_name(&mut self) -> Option<&'a [u8]> {
         is(self.peek()?, NAME | COLON).then(|| self.while_class(NAME | DIGIT | COLON))
     }
 
-    /// A metric name, in quotes if need be.
+    /// Reads the optionally quoted metric name of a metadata line.
     pub fn family_name(&mut self) -> Result<Cow<'a, [u8]>, Fault> {
         let name = if self.peek() == Some(b'"') {
             self.quoted()?
@@ -251,7 +252,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Text in double quotes.
+    /// Reads and unescapes a double-quoted string.
     #[inline]
     fn quoted(&mut self) -> Result<Cow<'a, [u8]>, Fault> {
         if !self.take(b'"') {
@@ -285,7 +286,7 @@ impl<'a> Lexer<'a> {
                     match self.peek() {
                         Some(b'n') => b'\n',
                         Some(byte @ (b'\\' | b'"')) => byte,
-                        // Prometheus leaves what it does not know as it is: `C:\DIR`.
+                        // Like Prometheus, keep an unknown escape sequence literally, as in `C:\DIR`.
                         _ => {
                             text.push(b'\\');
                             continue;
@@ -299,7 +300,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// What stands in braces, after the opening one. A quoted text without a value is the metric's name, if `into` has none yet.
+    /// Reads the labels after the opening brace. A quoted string without a value is the metric name, unless `into`
+    /// already has a metric name.
     #[inline]
     pub fn labels(&mut self, into: &mut Vec<Pair<'a>>) -> Result<(), Fault> {
         loop {
@@ -334,7 +336,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Whether a number comes next.
+    /// Returns whether the next byte can start a number.
     #[inline]
     pub fn has_number(&self) -> bool {
         self.peek().is_some_and(|b| is(b, NUMBER))
@@ -352,7 +354,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A sample's value.
+    /// Reads a sample value.
     #[inline]
     pub fn value(&mut self) -> Result<f64, Fault> {
         let before = self.at;
@@ -367,7 +369,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A timestamp, in milliseconds.
+    /// Reads a timestamp and converts it to milliseconds.
     #[inline]
     pub fn timestamp(&mut self, format: Format, unit: Unit) -> Result<i64, Fault> {
         let before = self.at;
@@ -379,13 +381,13 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// An exemplar, after its `#`.
+    /// Reads an exemplar after its `#`.
     pub fn exemplar(&mut self) -> Result<Exemplar<'a>, Fault> {
         self.blanks();
         if !self.take(b'{') {
             return Err(self.unexpected("the exemplar's labels"));
         }
-        // An exemplar has no metric name: a quoted text without a value is a fault.
+        // An exemplar has no metric name. This placeholder makes `labels` reject a quoted string without a value.
         let mut labels = vec![(METRIC_NAME.as_bytes().into(), b"".into())];
         self.labels(&mut labels)?;
         labels.remove(0);
@@ -399,13 +401,13 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// Whether these bytes are the beginning of a line: a sample, a comment, nothing.
+/// Returns whether `body` starts with a sample, a comment or an empty line.
 ///
-/// It may read up to the end of the body for each CR and mark that it is asked about, and yet takes linear time in all: these may stand in quotes only,
-/// and of two readings that begin at different ones, only one has the third in quotes.
+/// One call may scan to the end of the body, but all calls together take linear time. A scan passes a CR or byte order
+/// mark only inside quotes, and of two scans with different starts, only one can see a later CR or mark as quoted.
 #[cold]
 fn begins_line(body: &[u8]) -> bool {
-    // Not all marks that follow, or many in a row would take quadratic time.
+    // Skip only one mark. Skipping all would take quadratic time on a long run of marks.
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
     let mut lexer = Lexer { body, at: 0, is_cr_only: false };
     lexer.blanks();
@@ -422,11 +424,11 @@ fn begins_line(body: &[u8]) -> bool {
     (named || labelled) && lexer.value().is_ok()
 }
 
-/// How many bytes come before the first quote, backslash or end of line; eight are looked at together.
+/// Returns the number of bytes before the first quote, backslash or LF. Scans eight bytes at a time.
 #[inline(always)]
 fn plain_len(bytes: &[u8]) -> usize {
     const LOW: u64 = u64::MAX / 0xff;
-    // The high bit of each byte that is zero; bytes above the first such one may be marked falsely.
+    // Sets the high bit of each zero byte. Bytes above the lowest zero byte may be false positives.
     let zero = |word: u64| word.wrapping_sub(LOW) & !word & (LOW << 7);
     let (words, rest) = bytes.as_chunks::<8>();
     for (i, word) in words.iter().enumerate() {
@@ -441,8 +443,7 @@ fn plain_len(bytes: &[u8]) -> usize {
     8 * words.len() + tail
 }
 
-/// Help text: `\\` and `\n` are escapes, with `quotes` (OpenMetrics) `\"` too; a backslash before anything else stands
-/// for itself.
+/// Unescapes `\\` and `\n` in help text, and also `\"` if `quotes` is set (OpenMetrics). Other backslashes are kept.
 pub(super) fn unescape_help(text: &[u8], quotes: bool) -> Cow<'_, [u8]> {
     if !text.contains(&b'\\') {
         return Cow::Borrowed(text);

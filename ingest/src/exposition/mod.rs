@@ -1,4 +1,4 @@
-//! Prometheus text 0.0.4 and OpenMetrics 1.0, read line by line into a batch, and the same in protobuf.
+//! Decodes the exposition formats into a batch: Prometheus text 0.0.4, OpenMetrics 1.0 and protobuf.
 //!
 //! ```text
 //! # HELP name text           # TYPE name type           # UNIT name unit (OpenMetrics)           # EOF (OpenMetrics)
@@ -6,15 +6,16 @@
 //! {"any name","any label"="value",..} value ..
 //! ```
 //!
-//! A line that is not in the format is reported with its number and the others are stored. Timestamps are integers in
-//! milliseconds in text, decimals in seconds in OpenMetrics, unless the number or the request says otherwise ([`Unit`]).
-//! An exemplar without a timestamp has that of its sample. What a scraper would check between lines (order of families, suffixes that
-//! fit the type) is not checked: a line stands for itself, but for the bounds of buckets and quantiles, which are
-//! spelled as Prometheus spells them after a `# TYPE`.
+//! A malformed line is reported with its line number, and the other lines are stored. Timestamps are integer
+//! milliseconds in Prometheus text and decimal seconds in OpenMetrics, unless their magnitude or the request indicates
+//! otherwise ([`Unit`]). An exemplar without a timestamp gets the timestamp of its sample.
 //!
-//! [`import`] takes files as people save them, [`parse`] a text that is UTF-8.
+//! Unlike a scraper, the parser does not check rules that span lines, such as the order of families or the suffixes
+//! allowed for a type. The only such effect is that `le` and `quantile` values are normalized after a `# TYPE` line.
 //!
-//! Labels leave here canonical and checked, so the sink creates series from them at once.
+//! [`import`] detects the encoding and format of a body. [`parse`] expects UTF-8 text in a known format.
+//!
+//! The decoded labels are already canonical and validated, so the sink can create series on the first append.
 
 mod bound;
 pub(crate) mod encoding;
@@ -33,7 +34,7 @@ use lexer::{Exemplar, Lexer};
 use model::labels::METRIC_NAME;
 use model::{Batch, Metadata, MetricType, SeriesKey};
 
-/// How a body is written.
+/// The text format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
     /// Prometheus text, 0.0.4 and 1.0.0.
@@ -42,19 +43,19 @@ pub enum Format {
     OpenMetrics,
 }
 
-/// What the request says besides its body.
+/// Import options taken from the request's parameters.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// For lines without a timestamp: the time of the request, or what its parameter `timestamp` says. Milliseconds.
+    /// Timestamp for lines that have none, in milliseconds: the `timestamp` parameter or the time of the request.
     pub default_timestamp: i64,
-    /// Set on every series, in place of a label that has the same name.
+    /// Labels added to every series, replacing any label of the same name.
     pub extra_labels: Vec<(String, String)>,
-    /// Of the timestamps in the body.
+    /// The unit of the timestamps in the body.
     pub unit: Unit,
 }
 
 impl Options {
-    /// Takes what the parameters `timestamp` and `timestamp_unit` say.
+    /// Applies the `timestamp` and `timestamp_unit` parameters.
     pub fn timestamp(&mut self, timestamp: Option<&str>, unit: Option<&str>) -> Result<(), Refusal> {
         self.unit = match unit {
             None => Unit::Likely,
@@ -73,11 +74,11 @@ impl Options {
         Ok(())
     }
 
-    /// Adds what a parameter `extra_label` says: `name=value`.
+    /// Applies an `extra_label` parameter of the form `name=value`.
     pub fn extra_label(&mut self, parameter: &str) -> Result<(), Refusal> {
         match parameter.split_once('=') {
             Some((name, value)) if !name.is_empty() => {
-                // The last one of a name wins.
+                // If a name is repeated, the last value wins.
                 self.extra_labels.retain(|(n, _)| n != name);
                 self.extra_labels.push((name.to_string(), value.to_string()));
                 Ok(())
@@ -87,7 +88,7 @@ impl Options {
     }
 }
 
-/// Tells the format from the request's `Content-Type` or, when that names neither, from the closing `# EOF`.
+/// Detects the format from the `Content-Type` or, if that specifies neither format, from a final `# EOF`.
 pub fn detect(content_type: Option<&str>, body: &[u8]) -> Format {
     let media = media(content_type);
     let closed = body.trim_ascii_end().ends_with(b"# EOF");
@@ -99,12 +100,12 @@ pub fn detect(content_type: Option<&str>, body: &[u8]) -> Format {
     }
 }
 
-/// What a `Content-Type` names, without its parameters.
+/// Returns the media type of a `Content-Type`, without its parameters.
 fn media(content_type: Option<&str>) -> &str {
     content_type.unwrap_or_default().split(';').next().unwrap_or_default().trim()
 }
 
-/// A parameter of a `Content-Type`.
+/// Returns the value of a `Content-Type` parameter.
 fn parameter<'a>(content_type: Option<&'a str>, name: &str) -> Option<&'a str> {
     let mut parameters = content_type?.split(';').skip(1).filter_map(|part| part.split_once('='));
     parameters
@@ -112,9 +113,10 @@ fn parameter<'a>(content_type: Option<&'a str>, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value.trim().trim_matches('"'))
 }
 
-/// Fills the columns of `batch` from a body in whatever encoding and with whatever line ends it was saved. `content_type` is that of the request.
+/// Decodes a body in any supported format, encoding and line ending style into `batch`.
 ///
-/// A body without a sample is a problem: it is what `curl -d` makes of a file that begins with a comment.
+/// A text body without samples is reported as a problem, because `curl -d` strips newlines and thereby turns a file
+/// that begins with a comment into one long comment.
 pub fn import(
     body: &[u8],
     content_type: Option<&str>,
@@ -128,7 +130,7 @@ pub fn import(
         return protobuf::decode(body, options, batch, key, limits);
     }
     let text = encoding::to_utf8(body, parameter(content_type, "charset"))?;
-    // What DOS ends a file with; `copy a+b` still does.
+    // Strip the DOS end-of-file byte, which `copy a+b` still appends.
     let text = text.strip_suffix(b"\x1a").unwrap_or(&text);
     let mut decoded = parse(text, detect(content_type, text), options, batch, key, limits)?;
     let is_one_line = !text.iter().any(|b| matches!(b, b'\n' | b'\r'));
@@ -138,14 +140,14 @@ pub fn import(
             format!("no samples in {bytes} bytes; send files with `curl --data-binary`, since `-d` takes the line ends away")
         });
         if is_one_line {
-            // Its help would be all that followed in the file.
+            // The help text would contain the whole rest of the file.
             batch.metadata.clear();
         }
     }
     Ok(decoded)
 }
 
-/// Why a line is not taken.
+/// The reason why a line is rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("expected {expected}, got {got}")]
@@ -156,8 +158,8 @@ pub(crate) enum Fault {
     Series(#[from] rows::Fault),
 }
 
-/// Fills the columns of `batch` from `body`; its `bytes` receive the label sets only. An error leaves them half filled:
-/// clear them.
+/// Parses `body` into `batch`, whose `bytes` receive only the label sets. After an error, the batch is partly filled
+/// and must be cleared.
 pub fn parse(
     body: &[u8],
     format: Format,
@@ -182,14 +184,14 @@ pub fn parse(
     Ok(Decoded { problems: parser.problems, exemplars: parser.exemplars })
 }
 
-/// What a line turned out to be.
+/// A parsed line.
 enum Line {
     Nothing,
     Sample {
         timestamp: i64,
         value: f64,
     },
-    /// What is known of a family by now.
+    /// The metadata collected for a family so far, including this line.
     Metadata(Metadata),
     Eof,
 }
@@ -199,14 +201,14 @@ struct Parser<'a> {
     options: &'a Options,
     limits: &'a Limits,
     rows: Rows<'a>,
-    /// The family that the last metadata lines were about.
+    /// The pending metadata of the family named by the most recent metadata lines.
     described: Metadata,
-    /// The label whose value is a number, by the last `# TYPE`: `le` or `quantile`. Empty if there is none.
+    /// The label to normalize according to the last `# TYPE`: `le`, `quantile`, or empty for none.
     bound_label: &'static [u8],
     problems: Problems,
-    /// Of the line at hand.
+    /// The exemplar of the current line.
     exemplar: Option<Exemplar<'a>>,
-    /// How many there were.
+    /// Number of exemplars parsed.
     exemplars: u64,
 }
 
@@ -227,7 +229,7 @@ impl<'a> Parser<'a> {
                 rows::Fault::check("bytes of one line", got, max, limits::LINE_BYTES_MAX)?;
                 Ok(line)
             });
-            // Joined files go on behind it.
+            // Concatenated files continue after `# EOF`, so only the last non-blank line counts.
             closed = matches!(line, Ok(Line::Eof)) || (closed && matches!(line, Ok(Line::Nothing)));
             let taken = match line {
                 Ok(Line::Nothing | Line::Eof) => Ok(()),
@@ -310,7 +312,7 @@ impl<'a> Parser<'a> {
     fn comment(&mut self, lexer: &mut Lexer<'a>) -> Result<Line, Fault> {
         lexer.take(b'#');
         let strict = self.format == Format::OpenMetrics;
-        // `#HELP` is a remark.
+        // `#HELP` without a space is a plain comment.
         let keyword = if lexer.blank_of_comment() {
             while lexer.blank_of_comment() {}
             lexer.word()
@@ -333,7 +335,7 @@ impl<'a> Parser<'a> {
         let family = lexer.family_name()?;
         let family =
             std::str::from_utf8(&family).map_err(|_| rows::Fault::NotUtf8("a metric name"))?.to_string();
-        // One blank ends the name; whatever follows belongs to the text.
+        // Skip only one blank after the name. Further blanks are part of the text.
         lexer.blank_of_comment();
         let text = lexer.rest_of_line();
         if !self.rows.utf8 && std::str::from_utf8(text).is_err() {

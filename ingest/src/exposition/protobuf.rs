@@ -1,4 +1,4 @@
-//! Metric families in protobuf, each behind its length: what Go's client library pushes.
+//! Decodes length-delimited protobuf metric families, as pushed by the Go client library.
 //!
 //! ```text
 //! MetricFamily { name = 1, help = 2, type = 3, metric = 4, unit = 5 }
@@ -9,7 +9,8 @@
 //! Exemplar     { label = 1 { name = 1, value = 2 }, value = 2, timestamp = 3 { seconds = 1, nanos = 2 } }
 //! ```
 //!
-//! The series are those that the text format has: of a native histogram its count, its sum and the bucket of all. Its exemplars are left out.
+//! The resulting series are the same as in the text format. A native histogram yields only its count, its sum and the
+//! `+Inf` bucket, and its exemplars are ignored.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use super::lexer::Exemplar;
@@ -25,7 +26,7 @@ use model::{Batch, MetricType, SeriesKey};
 /// The `Content-Type` of this format, without its parameters.
 pub(super) const MEDIA: &str = "application/vnd.google.protobuf";
 
-/// Fills the columns of `batch`, as [`super::parse`] does.
+/// Decodes `body` into `batch`, like [`super::parse`].
 pub(super) fn decode(
     body: &[u8],
     options: &Options,
@@ -55,7 +56,7 @@ struct Decoder<'a> {
     exemplars: u64,
 }
 
-/// What the series of one metric have in common.
+/// The fields shared by all series of one `Metric` message.
 struct Metric<'a> {
     family: &'a [u8],
     labels: Vec<Pair<'a>>,
@@ -84,7 +85,7 @@ impl<'a> Decoder<'a> {
             _ => MetricType::Unknown,
         };
         self.rows.describe(name, kind, help, unit)?;
-        // The name may come behind the metrics.
+        // Read the metrics in a second pass, because the name may come after them.
         let mut fields = family;
         while !fields.is_done() {
             match fields.key()? {
@@ -102,7 +103,7 @@ impl<'a> Decoder<'a> {
             match fields.key()? {
                 key if key == len(1) => {
                     let label = label(fields.message()?)?;
-                    // One more is enough to be refused.
+                    // Bound memory use: one label over the limit is enough to reject the series.
                     if common.labels.len() <= self.labels_max {
                         common.labels.push(label);
                     }
@@ -171,7 +172,7 @@ impl<'a> Decoder<'a> {
         self.sample(common, "_count", None, count).map(drop)
     }
 
-    /// Whether it was entered.
+    /// Adds a sample to the batch. Returns false if its labels were rejected.
     fn sample(
         &mut self,
         common: &Metric<'a>,
@@ -198,7 +199,7 @@ impl<'a> Decoder<'a> {
         Ok(true)
     }
 
-    /// Enters the exemplar that a message has in the field `key`, for the sample that came from it.
+    /// Reads the exemplar in field `key` of a message, and adds it if the message's sample was added (`is_entered`).
     fn exemplar(
         &mut self,
         is_entered: bool,
@@ -229,7 +230,7 @@ fn exemplar(mut fields: Cursor<'_>) -> Result<Exemplar<'_>, Malformed> {
         match fields.key()? {
             key if key == len(1) => {
                 let label = label(fields.message()?)?;
-                // One more is enough to be refused.
+                // Bound memory use: one label over the limit is enough to drop the exemplar.
                 if exemplar.labels.len() <= exemplars::CHARACTERS_MAX {
                     exemplar.labels.push(label);
                 }
@@ -266,7 +267,7 @@ fn label<'a>(mut fields: Cursor<'a>) -> Result<Pair<'a>, Malformed> {
     Ok((name.into(), value.into()))
 }
 
-/// The first two fields of a message whose fields are doubles; 0 for what is not there.
+/// Reads fields 1 and 2 of a message as doubles. A missing field is 0.
 fn doubles(mut fields: Cursor<'_>) -> Result<[f64; 2], Malformed> {
     let mut doubles = [0.0; 2];
     while !fields.is_done() {
@@ -279,7 +280,7 @@ fn doubles(mut fields: Cursor<'_>) -> Result<[f64; 2], Malformed> {
     Ok(doubles)
 }
 
-/// The upper bound of a bucket, and how many observations are up to it.
+/// Reads a bucket's upper bound and cumulative count.
 fn bucket(mut fields: Cursor<'_>) -> Result<(f64, f64), Malformed> {
     let (mut bound, mut observed) = (0.0, 0.0);
     while !fields.is_done() {

@@ -1,29 +1,31 @@
-//! Timestamps, whose unit people mix up: text has milliseconds, OpenMetrics seconds, and `date +%s` prints seconds.
+//! Timestamp parsing. Users often confuse the units: Prometheus text uses milliseconds, while OpenMetrics and
+//! `date +%s` use seconds.
 
 use super::Format;
 
 /// The unit of the timestamps of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unit {
-    /// The one of the format. A number that would then lie before March 1973 or after the year 5138, and with the other unit in our time, has the other unit.
+    /// The format's own unit, unless that puts the time before March 1973 or after the year 5138 and the other unit
+    /// gives a plausible time.
     #[default]
     Likely,
     /// Seconds, with or without decimals.
     Seconds,
-    /// Milliseconds.
     Milliseconds,
 }
 
-/// Seconds from 1973 to 2286, and as far before 1970: nine or ten digits. As milliseconds they would lie around the beginning of 1970.
+/// Magnitudes that are taken as seconds: nine or ten digits, the years 1973 to 2286. As milliseconds they would be
+/// within months of the Unix epoch.
 const SECONDS: std::ops::Range<u64> = 100_000_000..10_000_000_000;
 
-/// As seconds these lie beyond the year 5138, as milliseconds after March 1973.
+/// Minimum magnitude that is taken as milliseconds (March 1973). As seconds it would be in the year 5138.
 const MILLISECONDS_MIN: f64 = 1e11;
 
-/// Milliseconds that a float still holds exactly.
+/// Limit up to which a float represents every whole millisecond exactly.
 const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
-/// A timestamp in milliseconds.
+/// Parses a timestamp and converts it to milliseconds.
 #[inline]
 pub(super) fn milliseconds(text: &str, format: Format, unit: Unit) -> Option<i64> {
     match (unit, format) {
@@ -40,7 +42,7 @@ pub(super) fn milliseconds(text: &str, format: Format, unit: Unit) -> Option<i64
     }
 }
 
-/// Where milliseconds are expected.
+/// Returns a timestamp that should be in milliseconds, converting it if it is evidently in seconds.
 pub(crate) fn likely(time: i64) -> i64 {
     if SECONDS.contains(&time.unsigned_abs()) { time * 1000 } else { time }
 }
@@ -50,7 +52,7 @@ fn seconds(text: &str) -> Option<i64> {
     (milliseconds.abs() <= EXACT_MAX).then(|| milliseconds.round() as i64)
 }
 
-/// What a timestamp was expected to be, for messages.
+/// Describes the expected timestamp for error messages.
 pub(super) fn expected(format: Format, unit: Unit) -> &'static str {
     match (unit, format) {
         (Unit::Milliseconds, _) | (Unit::Likely, Format::Text) => "a timestamp in milliseconds",

@@ -1,11 +1,12 @@
-//! Series as VictoriaMetrics exports and imports them: one JSON object a line.
+//! Decodes the JSON lines format that VictoriaMetrics exports and imports: one series per line.
 //!
 //! ```text
 //! {"metric":{"__name__":"up","job":"node"},"values":[1,0.5,null,"Infinity"],"timestamps":[1797797594000,…]}
 //! ```
 //!
-//! Timestamps are milliseconds. `null` is a stale marker: VictoriaMetrics keeps no other NaN. Sarsen writes the others as `"NaN"`.
-//! Releases before 1.80 wrote bare `NaN` and `+Inf`, which is not JSON and is read all the same.
+//! Timestamps are in milliseconds. `null` is a stale marker, the only NaN that VictoriaMetrics stores. Sarsen writes
+//! other NaNs as `"NaN"`. VictoriaMetrics before 1.80 wrote bare `NaN` and `+Inf`, which are accepted although they
+//! are not valid JSON.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod number;
@@ -24,7 +25,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use std::borrow::Cow;
 use std::fmt;
 
-/// One line.
+/// The contents of one line.
 #[derive(Deserialize)]
 struct Series<'a> {
     #[serde(borrow)]
@@ -33,7 +34,7 @@ struct Series<'a> {
     timestamps: Vec<Millis>,
 }
 
-/// Labels in the order of the line, so that one that comes twice is seen.
+/// Labels in input order. A list rather than a map, so that duplicates can be detected.
 struct Metric<'a>(Vec<(Text<'a>, Text<'a>)>);
 
 #[derive(Deserialize)]
@@ -59,7 +60,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Metric<'a> {
     }
 }
 
-/// Why a line is not taken.
+/// The reason why a line is rejected.
 #[derive(Debug, thiserror::Error)]
 enum Fault {
     #[error("invalid UTF-8; save the file as UTF-8")]
@@ -74,7 +75,7 @@ enum Fault {
 
 const EXAMPLE: &str = r#"{"metric":{"__name__":"up"},"values":[1],"timestamps":[1797797594000]}"#;
 
-/// Fills the columns of `batch`. `extra_labels` are set on every series.
+/// Decodes `lines` into `batch`, setting `extra_labels` on every series.
 pub fn decode(
     lines: &Lines,
     extra_labels: &[(String, String)],
@@ -85,7 +86,7 @@ pub fn decode(
     let mut problems = Problems::default();
     let mut rows = Rows::new(batch, key, limits, extra_labels, true);
     for (number, line) in (lines.first..).zip(lines.text.split(|&byte| byte == b'\n')) {
-        // Old Macintosh files have nothing else between their lines.
+        // Classic Mac OS files separate lines with CR alone.
         for line in line.split(|&byte| byte == b'\r') {
             let line = pieces::without_marks(line);
             if line.is_empty() {
@@ -99,7 +100,7 @@ pub fn decode(
     Ok(Decoded { problems, exemplars: 0 })
 }
 
-/// Enters the series of a line. The inner error concerns this line only, and says how many samples it had.
+/// Adds the series of one line. The inner error affects only this line, and includes the number of samples lost.
 fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Refusal> {
     let Ok(text) = std::str::from_utf8(line) else { return Ok(Err((Fault::NotUtf8, 1))) };
     let spelled;
@@ -109,7 +110,7 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
             spelled = number::in_json(text);
             match serde_json::from_str(&spelled) {
                 Ok(series) => series,
-                // The first error speaks of the line as it came.
+                // Report the first error, which refers to the original line.
                 Err(_) => return Ok(Err((Fault::Json(error), 1))),
             }
         }

@@ -1,4 +1,4 @@
-//! Numbers as exports have them: some of them are words.
+//! Deserializes sample values and timestamps, including special values such as NaN and infinity.
 
 use crate::exposition::{NORMAL_NAN, time};
 use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
@@ -7,7 +7,7 @@ use std::fmt;
 /// A sample's value.
 pub(super) struct Number(pub f64);
 
-/// A timestamp in milliseconds, or in seconds where that is likely, as in text. Some tools add `.0` to whole numbers.
+/// A timestamp in milliseconds. Seconds are detected as in the text format, and whole floats such as `5.0` are allowed.
 pub(super) struct Millis(pub i64);
 
 impl<'de> Deserialize<'de> for Number {
@@ -31,7 +31,7 @@ impl<'de> Deserialize<'de> for Number {
                 Ok(Number(model::value::stale()))
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Number, E> {
-                // Rust reads all the spellings of infinity, whatever their case.
+                // Rust's float parser accepts `inf`, `infinity` and `nan` in any letter case.
                 let value: f64 = text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))?;
                 Ok(Number(if value.is_nan() { NORMAL_NAN } else { value }))
             }
@@ -57,7 +57,7 @@ impl<'de> Deserialize<'de> for Millis {
                     .map_err(|_| E::invalid_value(Unexpected::Unsigned(value), &self))
             }
             fn visit_f64<E: Error>(self, value: f64) -> Result<Millis, E> {
-                // Beyond 2^53 a float no longer names one millisecond.
+                // Above 2^53, a float cannot represent every millisecond.
                 match value.fract() == 0.0 && value.abs() < 9e15 {
                     true => Ok(Millis(time::likely(value as i64))),
                     false => Err(E::invalid_value(Unexpected::Float(value), &self)),
@@ -68,10 +68,10 @@ impl<'de> Deserialize<'de> for Millis {
     }
 }
 
-/// The line with bare `NaN`, `+Inf`, and `Infinity` as Python writes it, as JSON has them.
+/// Rewrites bare `NaN`, `+Inf`, `-Inf` and Python's `Infinity` and `-Infinity` in a line as valid JSON.
 pub(super) fn in_json(line: &str) -> String {
     let mut out = String::with_capacity(line.len() + 64);
-    // Quotes within strings are escaped, so that every other part is a string, if a backslash takes the next letter with it.
+    // Track unescaped quotes so that the contents of strings are left unchanged.
     let (mut is_text, mut is_escaped) = (false, false);
     let mut rest = line;
     while let Some(letter) = rest.chars().next() {
@@ -81,7 +81,7 @@ pub(super) fn in_json(line: &str) -> String {
         let taken = match word {
             Some(word) => {
                 out.push_str(match word {
-                    // These releases kept no NaN but stale markers.
+                    // In the VictoriaMetrics releases that wrote a bare NaN, it was always a stale marker.
                     "NaN" => "null",
                     "-Inf" | "-Infinity" => "\"-inf\"",
                     _ => "\"inf\"",

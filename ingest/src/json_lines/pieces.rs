@@ -1,52 +1,51 @@
-//! A stream of any length, cut into pieces of whole lines in UTF-8.
+//! Splits a byte stream of any length into runs of complete UTF-8 lines.
 
 use crate::exposition::encoding;
 use crate::{Refusal, limits};
 use encoding_rs::{Decoder, DecoderResult};
 
-/// Some lines, in UTF-8.
+/// A run of complete lines in UTF-8.
 #[derive(Debug)]
 pub struct Lines {
     pub(super) text: Vec<u8>,
-    /// The number of the first.
+    /// The 1-based line number of the first line.
     pub(super) first: u64,
 }
 
-/// The lines that have come, and the beginning of the next one.
+/// A buffer of received text: complete lines followed by at most one partial line.
 #[derive(Default)]
 pub struct Pieces {
     text: Vec<u8>,
-    /// How many lines were taken.
+    /// Number of lines already returned by [`Pieces::take`].
     taken: u64,
     source: Source,
-    /// Bytes of a line; longer ones are refused.
+    /// Maximum length of the buffered partial line.
     line_bytes_max: usize,
 }
 
 #[derive(Default)]
 enum Source {
-    /// Too little has come.
+    /// Too few bytes have arrived to detect the encoding.
     #[default]
     Unknown,
     Utf8,
     Utf16(Box<Decoder>),
 }
 
-/// As many bytes as it takes to tell UTF-16 from UTF-8.
+/// Number of bytes needed to detect the encoding.
 const HEAD: usize = 4;
 
 impl Pieces {
-    /// Without any lines. None may be longer than `line_bytes_max`.
     pub fn new(line_bytes_max: usize) -> Pieces {
         Pieces { line_bytes_max, ..Pieces::default() }
     }
 
-    /// How many bytes of text wait.
+    /// Returns the number of buffered bytes.
     pub fn waiting(&self) -> usize {
         self.text.len()
     }
 
-    /// Takes the next bytes of the stream; none at all are its end.
+    /// Appends the next bytes of the stream. An empty slice marks the end of the stream.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         match &mut self.source {
             Source::Utf8 => self.text.extend_from_slice(bytes),
@@ -68,7 +67,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// The lines that are whole, with the end of the last. At the end of the stream that is everything.
+    /// Removes and returns all complete lines, or everything if `is_end`. Fails if the partial line is too long.
     pub fn take(&mut self, is_end: bool) -> Result<Lines, Refusal> {
         let end = self.text.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
         let end = if is_end { self.text.len() } else { end };
@@ -103,7 +102,7 @@ fn decode(decoder: &mut Decoder, mut bytes: &[u8], into: &mut Vec<u8>) -> Result
     }
 }
 
-/// A line without blanks, byte order marks (which joined files have in the middle) and the byte that ends files of DOS.
+/// Trims whitespace, leading byte order marks (left by concatenating files) and a trailing DOS end-of-file byte.
 pub(super) fn without_marks(mut line: &[u8]) -> &[u8] {
     while let Some(rest) = line.trim_ascii_start().strip_prefix("\u{feff}".as_bytes()) {
         line = rest;

@@ -1,17 +1,17 @@
-//! Bits in a row, and the two codes that all of Prometheus's chunks are made of.
+//! A bit writer and the two encodings used in Prometheus chunks: variable-width integers and XOR floats.
 
 use model::varint;
 
-/// Bits under construction, the highest of each byte first.
+/// A bit stream writer. Each byte is filled from its most significant bit.
 #[derive(Debug, Default)]
 pub struct Bits {
     bytes: Vec<u8>,
-    /// Bits of the last byte that nothing stands in yet.
+    /// Number of unused bits in the last byte.
     free: u32,
 }
 
 impl Bits {
-    /// What was written, the last byte filled up with zeros.
+    /// Returns the written bytes, with the last byte padded with zeros.
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
@@ -33,22 +33,22 @@ impl Bits {
         }
     }
 
-    /// Appends all bits of a float.
+    /// Appends the 64 raw bits of a float.
     pub fn put_float(&mut self, value: f64) {
         self.put(value.to_bits(), 64);
     }
 
-    /// Appends a number in seven bits a byte, as protobuf has it.
+    /// Appends a protobuf-style varint.
     pub fn put_varint(&mut self, value: u64) {
         let mut bytes = Vec::with_capacity(10);
         varint::put(&mut bytes, value);
         bytes.iter().for_each(|&byte| self.put(byte.into(), 8));
     }
 
-    /// Appends a signed number in the first of `sizes` that holds it: as many ones as sizes are passed over, a zero unless it is
-    /// the last, and the bits. Zero is a single bit.
+    /// Appends a signed integer in the first bit width of `sizes` that fits. The n-th width is prefixed by n one bits
+    /// and, except for the last width, a zero bit. The value 0 is a single zero bit.
     pub fn put_sized(&mut self, value: i64, sizes: &[u32]) {
-        // Of all values of so many bits, the positive side has the one more.
+        // Unlike two's complement, the range has one more positive value than negative values.
         let fits = |&bits: &u32| bits == 64 || (1 - (1 << (bits - 1))..=1 << (bits - 1)).contains(&value);
         self.put_in(value as u64, sizes, fits);
     }
@@ -66,30 +66,30 @@ impl Bits {
         self.put(value, sizes[index]);
     }
 
-    /// Appends a signed number of a histogram.
+    /// Appends a signed integer in the encoding of histogram chunks.
     pub fn put_int(&mut self, value: i64) {
         self.put_sized(value, &INTEGERS);
     }
 
-    /// Appends an unsigned number of a histogram.
+    /// Appends an unsigned integer in the encoding of histogram chunks.
     pub fn put_uint(&mut self, value: u64) {
         self.put_in(value, &INTEGERS, |&bits| bits == 64 || value < 1 << bits);
     }
 }
 
-/// Bits for numbers of histograms.
+/// The bit widths of integers in histogram chunks.
 const INTEGERS: [u32; 8] = [3, 6, 9, 12, 18, 25, 56, 64];
 
-/// A row of floats, each written as what differs from the one before.
+/// An XOR encoder for a sequence of floats: each value is stored as its XOR with the previous value.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     before: u64,
-    /// Zero bits in front of and behind the last difference that was written with its place.
+    /// Leading and trailing zero counts of the last XOR that was written with an explicit window.
     place: Option<(u32, u32)>,
 }
 
 impl Row {
-    /// A row whose first value is already written, as it is.
+    /// Creates an encoder for the values after `first`, which the caller writes uncompressed.
     pub fn after(first: f64) -> Row {
         Row { before: first.to_bits(), place: None }
     }
@@ -101,7 +101,7 @@ impl Row {
         if difference == 0 {
             return out.put(0, 1);
         }
-        // Five bits hold no more.
+        // The leading zero count is stored in five bits.
         let (leading, trailing) = (difference.leading_zeros().min(31), difference.trailing_zeros());
         match self.place {
             Some((front, behind)) if leading >= front && trailing >= behind => {
@@ -113,7 +113,7 @@ impl Row {
                 let count = 64 - leading - trailing;
                 out.put(0b11, 2);
                 out.put(leading.into(), 5);
-                // 64 is written as 0: there is always a bit.
+                // A length of 64 is written as 0, which is unambiguous because the length is never 0.
                 out.put(count.into(), 6);
                 out.put(difference >> trailing, count);
             }

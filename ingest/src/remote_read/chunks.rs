@@ -1,13 +1,13 @@
-//! The samples of a series as chunks, in the order of time.
+//! Splits the samples of a series into chunks, in time order.
 
 use super::{floats, histograms};
 use model::Samples;
 use model::histogram::Counts;
 
-/// Samples of a chunk, as in Prometheus's blocks.
+/// Maximum number of samples per chunk, as in Prometheus's blocks.
 const SAMPLES_MAX: usize = 120;
 
-/// Types of chunks, as on the wire.
+/// Chunk encodings, with their wire values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Floats = 1,
@@ -15,7 +15,7 @@ pub enum Kind {
     FloatHistograms = 3,
 }
 
-/// A chunk, and the times of its first and last sample.
+/// An encoded chunk and the timestamps of its first and last sample.
 pub struct Chunk {
     pub min: i64,
     pub max: i64,
@@ -23,12 +23,12 @@ pub struct Chunk {
     pub data: Vec<u8>,
 }
 
-/// Gives all samples, chunk by chunk.
+/// Encodes all samples and calls `give` with each chunk.
 pub fn each(samples: &Samples, mut give: impl FnMut(Chunk)) {
     let Samples { timestamps, values, histograms, .. } = samples;
     let (mut float, mut histogram) = (0, 0);
     loop {
-        // A chunk ends where the other kind goes on.
+        // A chunk ends when the next sample in time order is of the other type.
         let next_float = timestamps.get(float).copied();
         let next_histogram = histograms.get(histogram).map(|(time, ..)| *time);
         match (next_float, next_histogram) {

@@ -1,18 +1,18 @@
-//! Prometheus's chunks of floats (type XOR).
+//! Encodes Prometheus's float chunks (type XOR).
 //!
 //! ```text
 //! chunk := count: u16 BE, first, second, later*
 //! first := time: zigzag varint, value: 64 bits
-//! then times as the change of the distance, values as what differs
+//! then timestamps as a varint delta (second) or a delta of deltas (later), values as the XOR with the previous value
 //! ```
 
 use super::bits::{Bits, Row};
 use model::varint::zigzag;
 
-/// Bits for changes of the distance between timestamps.
+/// The bit widths for the delta of deltas of timestamps.
 const DISTANCES: [u32; 4] = [14, 17, 20, 64];
 
-/// A chunk of samples, of which there are some, and at most 65,535.
+/// Encodes a chunk of 1 to 65,535 samples.
 pub fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     let mut out = Bits::default();
     out.put(timestamps.len() as u64, 16);

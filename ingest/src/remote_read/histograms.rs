@@ -1,4 +1,4 @@
-//! Prometheus's chunks of native histograms (types HISTOGRAM and FLOAT_HISTOGRAM).
+//! Encodes Prometheus's native histogram chunks (types HISTOGRAM and FLOAT_HISTOGRAM).
 //!
 //! ```text
 //! chunk  := count: u16 BE, hint: 2 bits, 6 zero bits, layout, first, later*
@@ -6,18 +6,19 @@
 //! first  := time, count, zero count, sum, positive buckets, negative buckets
 //! ```
 //!
-//! What follows the first is written as changes: of integers the change of the change, of floats the bits that differ. Integer buckets are deltas to
-//! the bucket before, as on the wire. All histograms of a chunk have one layout, and no counter was reset among them: readers rely on it.
+//! Later samples use delta-of-delta encoding for integers and XOR encoding for floats. Integer buckets are deltas from
+//! the previous bucket, as in remote write. Readers rely on all histograms in a chunk having the same layout, with no
+//! counter reset between them.
 
 use super::bits::{Bits, Row};
 use model::Histogram;
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 use std::sync::Arc;
 
-/// A native histogram as a source gives it: timestamp, start timestamp, histogram.
+/// A native histogram sample: timestamp, start timestamp and histogram.
 pub type Sample = (i64, i64, Arc<Histogram>);
 
-/// Whether `next` may stand behind `before` in one chunk.
+/// Returns whether `next` can follow `before` in the same chunk.
 pub fn fits(before: &Histogram, next: &Histogram) -> bool {
     let is_gauge = |histogram: &Histogram| histogram.reset_hint == ResetHint::Gauge;
     // A stale marker has no layout.
@@ -38,7 +39,7 @@ pub fn fits(before: &Histogram, next: &Histogram) -> bool {
         }
 }
 
-/// Whether a count of the same layout is lower than before.
+/// Returns whether any count decreased between two histograms with the same layout.
 fn has_fallen(before: &Counts, next: &Counts) -> bool {
     fn any<T: PartialOrd>(before: &[T], next: &[T]) -> bool {
         before.iter().zip(next).any(|(before, next)| next < before)
@@ -56,7 +57,7 @@ fn has_fallen(before: &Counts, next: &Counts) -> bool {
     }
 }
 
-/// A chunk of histograms that [fit](fits) one after the other. There are some, and at most 65,535.
+/// Encodes a chunk of 1 to 65,535 histograms. Each adjacent pair must satisfy [`fits`].
 pub fn encode(samples: &[Sample]) -> Vec<u8> {
     let first = &samples[0].2;
     let mut out = Bits::default();
@@ -82,7 +83,7 @@ pub fn encode(samples: &[Sample]) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// A stale marker as readers expect it: nothing but its sum.
+/// Returns a stale marker in the form that readers expect: empty except for the sum.
 fn marker(sum: f64, like: &Counts) -> Histogram {
     let counts = match like {
         Counts::Integer { .. } => Counts::Integer { count: 0, zero: 0, positive: vec![], negative: vec![] },
@@ -108,14 +109,14 @@ fn put_layout(out: &mut Bits, histogram: &Histogram) {
     if histogram.schema == CUSTOM_BUCKETS_SCHEMA {
         out.put_uint(histogram.custom_values.len() as u64);
         for &bound in &histogram.custom_values {
-            // Round ones have a shorter form, too. This one does for all.
+            // The format has a shorter encoding for round bounds, but the full encoding is valid for all.
             out.put(0, 1);
             out.put_float(bound);
         }
     }
 }
 
-/// Zero and most powers of two take a byte, everything else nine.
+/// Writes the zero threshold: one byte for zero and most powers of two, otherwise nine bytes.
 fn put_threshold(out: &mut Bits, threshold: f64) {
     let (exponent, fraction) = (threshold.to_bits() >> 52, threshold.to_bits() << 12);
     match exponent {
@@ -137,14 +138,14 @@ fn put_spans(out: &mut Bits, spans: &[Span]) {
     }
 }
 
-/// A number that is written as the change of its change.
+/// A delta-of-delta encoder for a sequence of integers.
 struct Change {
     before: i64,
     change: i64,
 }
 
 impl Change {
-    /// Behind the first value, which is written as it is.
+    /// Creates an encoder for the values after `first`, which the caller writes.
     fn after(first: i64) -> Change {
         Change { before: first, change: 0 }
     }
@@ -193,7 +194,7 @@ fn put_samples(out: &mut Bits, samples: &[Sample]) {
     }
 }
 
-/// Count and zero count, and the buckets as deltas.
+/// Returns the count and zero count of an integer histogram, and its buckets as deltas.
 fn integers(histogram: &Histogram) -> ([i64; 2], Vec<i64>) {
     let Counts::Integer { count, zero, positive, negative } = &histogram.counts else {
         unreachable!("BUG: a chunk of integers with floats in it")
@@ -209,7 +210,7 @@ fn integers(histogram: &Histogram) -> ([i64; 2], Vec<i64>) {
     ([*count as i64, *zero as i64], buckets)
 }
 
-/// Count and zero count, and the buckets.
+/// Returns the count and zero count of a float histogram, and its buckets.
 fn floats(histogram: &Histogram) -> ([f64; 2], Vec<f64>) {
     let Counts::Float { count, zero, positive, negative } = &histogram.counts else {
         unreachable!("BUG: a chunk of floats with integers in it")

@@ -1,13 +1,13 @@
-//! Prometheus remote read: what a reader asks for, and the two forms of the answer.
+//! Prometheus remote read: decodes requests and encodes both response types.
 //!
 //! ```text
 //! request  := snappy(ReadRequest)
 //! samples  := snappy(ReadResponse)                       everything at once
-//! streamed := frame*                                     one series a frame, sorted by labels
+//! streamed := frame*                                     one series per frame, sorted by labels
 //! frame    := len: varint, crc32c: u32 BE, ChunkedReadResponse
 //! ```
 //!
-//! The chunks of a frame are those of Prometheus's own blocks ([`chunks`](self::chunks)), which readers decode as they need them.
+//! Frames contain chunks in Prometheus's block format ([`chunks`](self::chunks)), which clients decode on demand.
 
 mod bits;
 mod chunks;

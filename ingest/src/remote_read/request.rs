@@ -1,4 +1,4 @@
-//! What a reader asks for.
+//! Remote read requests.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use crate::Refusal;
@@ -10,37 +10,35 @@ use model::{MatchOp, Matcher, TimeRange};
 /// A `prometheus.ReadRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// Each is answered on its own, in this order.
+    /// The queries, which are answered independently and in order.
     pub queries: Vec<Query>,
-    /// Numbers of the forms that the reader takes, the best first.
+    /// Wire values of the response types that the client accepts, in order of preference.
     accepted: Vec<u64>,
 }
 
-/// The series of one selector over some time.
+/// A selector and a time range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// The samples that are wanted.
     pub range: TimeRange,
-    /// All must hold. None at all means every series.
+    /// A series must satisfy all matchers. An empty list selects every series.
     pub matchers: Vec<Matcher>,
-    /// Whether the reader wants to know the series and not their samples.
+    /// Whether the client wants only the labels of the series, without samples.
     pub labels_only: bool,
 }
 
-/// The form of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseType {
     /// One message with all samples, compressed.
     Samples = 0,
-    /// Frames with chunks of samples, as they are read.
+    /// A stream of frames with encoded chunks.
     StreamedXorChunks = 1,
 }
 
-/// Queries and matchers of a request. A reader sends one query with a few.
+/// Maximum total number of queries and matchers per request. A typical request has one query with a few matchers.
 const PARTS_MAX: usize = 10_000;
 
 impl Request {
-    /// Reads a body. Decompressed it has `bytes_max` bytes at most, which `key` sets.
+    /// Decodes a body of at most `bytes_max` bytes after decompression. `key` is that limit's configuration key.
     pub fn decode(body: &[u8], bytes_max: usize, key: &'static str) -> Result<Request, Refusal> {
         let corrupt = |error: snap::Error| Refusal::bad(format!("snappy: corrupt input ({error})"));
         let bytes = snap::raw::decompress_len(body).map_err(corrupt)?;
@@ -51,7 +49,7 @@ impl Request {
         Request::read(Cursor::new(&message))
     }
 
-    /// The reader's side, for tests: a body that asks for these queries, and takes these forms of an answer.
+    /// Encodes a request body, for tests.
     pub fn encode(queries: &[Query], accepted: &[ResponseType]) -> Vec<u8> {
         let mut out = Vec::new();
         for query in queries {
@@ -98,7 +96,7 @@ impl Request {
         Ok(Request { queries, accepted })
     }
 
-    /// The first form that the reader takes and that there is. Readers that name none are older than the stream.
+    /// Returns the first accepted response type that is supported. A client that lists none predates streaming.
     pub fn response_type(&self) -> Result<ResponseType, Refusal> {
         if self.accepted.is_empty() {
             return Ok(ResponseType::Samples);
@@ -144,7 +142,7 @@ fn query(mut message: Cursor, parts: &mut usize) -> Result<Query, Refusal> {
         }
     }
     let mut range = TimeRange::new(start, end);
-    // The range is that of everything that the reader evaluates, the hints are about this selector. Readers that leave them empty mean nothing by it.
+    // The range covers the client's whole evaluation, and the hints narrow it to this selector. Zero hints mean unset.
     if (hints.start, hints.end) != (0, 0) {
         range = range.intersection(TimeRange::new(hints.start, hints.end));
     }
@@ -178,7 +176,7 @@ fn matcher(mut message: Cursor) -> Result<Matcher, Refusal> {
     Matcher::new(name, op, value).map_err(|error| Refusal::bad(format!("matcher of {name:?}: {error}")))
 }
 
-/// What the reader says that it needs the series for.
+/// The fields of `ReadHints` that Sarsen uses.
 #[derive(Default)]
 struct Hints {
     start: i64,

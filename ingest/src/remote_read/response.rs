@@ -1,19 +1,19 @@
-//! The answers, as bytes.
+//! Encodes remote read responses.
 
 use super::chunks;
 use crate::remote_write::encode::{bytes_always, histogram, key, message, number};
 use model::{Labels, Samples, varint};
 
-/// A `ReadResponse` under construction. Series go to the last query that was begun.
+/// A builder for a `ReadResponse`.
 #[derive(Debug, Default)]
 pub struct Results {
     done: Vec<u8>,
-    /// The `QueryResult` of the query that was begun last.
+    /// The encoded `QueryResult` of the current query.
     open: Option<Vec<u8>>,
 }
 
 impl Results {
-    /// Begins the answer to the next query.
+    /// Starts the result of the next query.
     pub fn begin(&mut self) {
         self.end();
         self.open = Some(Vec::new());
@@ -25,15 +25,15 @@ impl Results {
         }
     }
 
-    /// Appends a series.
+    /// Appends a series to the current query's result.
     pub fn push(&mut self, labels: &Labels, samples: &Samples) {
         let result = self.open.as_mut().expect("BUG: a series without a query");
         message(result, 1, |out| {
-            // Canonical labels are the field `labels`, byte for byte.
+            // Canonical label bytes are exactly the encoding of the `labels` field.
             out.extend_from_slice(labels.as_bytes());
             for (&timestamp, &value) in samples.timestamps.iter().zip(&samples.values) {
                 key(out, 2, 2);
-                // The length, of one byte: the sample takes 20 at most.
+                // Reserve one byte for the length, since a sample takes at most 20 bytes.
                 let start = out.len();
                 out.push(0);
                 key(out, 1, 1);
@@ -47,30 +47,30 @@ impl Results {
         });
     }
 
-    /// How long the answer is before it is compressed.
+    /// Returns the uncompressed size of the response so far.
     pub fn bytes(&self) -> usize {
         self.done.len() + self.open.as_ref().map_or(0, Vec::len)
     }
 
-    /// The whole answer, compressed.
+    /// Returns the compressed response.
     pub fn finish(mut self) -> Vec<u8> {
         self.end();
         snap::raw::Encoder::new().compress_vec(&self.done).expect("BUG: an answer of more than 4 GiB")
     }
 }
 
-/// Chunks of a series that go into one frame.
+/// Maximum size of the chunks in one frame.
 ///
-/// Prometheus's own server ends a frame at 1 MiB. But its client takes each frame for a series of its own, so that a long series would come in several
-/// with the same labels. A frame that it takes has 50 MB at most.
+/// Prometheus's server ends a frame at 1 MiB, but its client treats each frame as a separate series, so a long series
+/// would arrive as duplicates. This limit is therefore higher, but below the 50 MB that the client accepts.
 const CHUNKS_BYTES_MAX: usize = 16 << 20;
 
-/// A stream of `ChunkedReadResponse`s under construction.
+/// A builder for a stream of `ChunkedReadResponse` frames.
 #[derive(Debug, Default)]
 pub struct Frames(pub Vec<u8>);
 
 impl Frames {
-    /// Appends a series of the answer to the query with this index. Without samples, only its labels are sent.
+    /// Appends a series for the query with index `query`. If it has no samples, only its labels are sent.
     pub fn push(&mut self, query: usize, labels: &Labels, samples: &Samples) {
         let mut series = labels.as_bytes().to_vec();
         chunks::each(samples, |chunk| {

@@ -1,12 +1,12 @@
-//! The snappy block around the message.
+//! Snappy decompression of request bodies.
 
 use crate::limits::{DECODED_RATIO_MAX, over};
 use crate::{Limits, Refusal};
 
 /// Replaces the content of `into` with the decompressed `body`.
 ///
-/// The length that the body declares is checked before memory for it is taken. Snappy cannot pack more than some 20
-/// bytes into one, so the ratio refuses only bodies that lie.
+/// The declared length is checked before allocating. Snappy cannot compress by more than about 20:1, so the default
+/// ratio limit rejects only bodies with a false declared length.
 pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<(), Refusal> {
     limits.check_body(body.len())?;
     let corrupt = |why: &dyn std::fmt::Display| Refusal::bad(format!("snappy: corrupt input ({why})"));
@@ -20,7 +20,7 @@ pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<()
         let what = "decoded bytes for each byte received";
         return Err(over(400, what, ratio, limits.decoded_ratio_max, DECODED_RATIO_MAX));
     }
-    // Old bytes are overwritten, so only the growth has to be zeroed.
+    // Do not clear first: existing bytes will be overwritten, so only the added part needs zeroing.
     into.resize(declared, 0);
     match snap::raw::Decoder::new().decompress(body, into) {
         Ok(len) => {

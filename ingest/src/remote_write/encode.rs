@@ -1,48 +1,40 @@
-//! The sender's side of both versions: for tests, benchmarks and the command line.
+//! Encoders for both remote write versions, used by tests, benchmarks and the command line.
 
 use model::histogram::{Counts, Span};
 use model::{Histogram, HistogramRow, Metadata, varint};
 use std::collections::HashMap;
 
-/// One series to send. Nothing is checked or sorted: what a receiver must refuse can be sent, too.
+/// A series to encode. Nothing is validated or sorted, so invalid requests can be built too.
 #[derive(Clone, Debug, Default)]
 pub struct Series {
-    /// Name and value of each label.
     pub labels: Vec<(String, String)>,
-    /// Float samples.
     pub samples: Vec<Sample>,
-    /// Native histograms.
     pub histograms: Vec<HistogramRow>,
-    /// Exemplars.
     pub exemplars: Vec<Exemplar>,
-    /// What version 2 says of the series' family; the family's name is not sent.
+    /// The family's metadata. Only version 2 sends it, without the family name.
     pub metadata: Option<Metadata>,
 }
 
-/// One float sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// Milliseconds.
+    /// Timestamp in milliseconds.
     pub timestamp: i64,
-    /// Raw bits are sent as they are.
+    /// The value, sent bit for bit.
     pub value: f64,
-    /// Milliseconds, 0 for unset; only version 2 sends it.
+    /// Start timestamp in milliseconds, or 0 if unset. Only version 2 sends it.
     pub start: i64,
 }
 
-/// One exemplar.
 #[derive(Clone, Debug, Default)]
 pub struct Exemplar {
-    /// Name and value of each label.
     pub labels: Vec<(String, String)>,
-    /// The exemplary value.
     pub value: f64,
-    /// Milliseconds.
+    /// Timestamp in milliseconds.
     pub timestamp: i64,
 }
 
 impl Series {
-    /// A series with float samples `(timestamp, value)`.
+    /// Creates a series from labels and `(timestamp, value)` samples.
     pub fn new(labels: &[(&str, &str)], samples: &[(i64, f64)]) -> Series {
         Series {
             labels: labels.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect(),
@@ -55,7 +47,7 @@ impl Series {
     }
 }
 
-/// A `prometheus.WriteRequest`, not compressed.
+/// Encodes an uncompressed `prometheus.WriteRequest`.
 pub fn v1(series: &[Series], metadata: &[Metadata]) -> Vec<u8> {
     let mut out = Vec::new();
     for one in series {
@@ -90,7 +82,7 @@ pub fn v1(series: &[Series], metadata: &[Metadata]) -> Vec<u8> {
     out
 }
 
-/// An `io.prometheus.write.v2.Request`, not compressed.
+/// Encodes an uncompressed `io.prometheus.write.v2.Request`.
 pub fn v2(series: &[Series]) -> Vec<u8> {
     let mut symbols = Symbols::default();
     symbols.get("");
@@ -136,7 +128,7 @@ pub fn v2(series: &[Series]) -> Vec<u8> {
     out
 }
 
-/// A message in a snappy block, as it is sent.
+/// Compresses a message into a snappy block.
 pub fn compress(message: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(message).expect("BUG: a message of more than 4 GiB")
 }
@@ -204,7 +196,7 @@ pub(crate) fn histogram(out: &mut Vec<u8>, timestamp: i64, histogram: &Histogram
     let doubles = |out: &mut Vec<u8>, field: u32, values: &[f64]| {
         packed(out, field, values, |out, value| out.extend_from_slice(&value.to_bits().to_le_bytes()));
     };
-    // Members of a oneof are sent even when zero: which one it is tells integers from floats.
+    // Write oneof members even when zero, because the field number distinguishes integer from float histograms.
     match counts {
         Counts::Integer { count, zero, positive, negative } => {
             key(out, 1, 0);

@@ -1,4 +1,4 @@
-//! Native histograms, the same message in both versions.
+//! Decodes the native histogram message, which both remote write versions share.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use super::wire::{Cursor, Malformed, fixed64, len, varint};
@@ -33,7 +33,7 @@ const START_TIMESTAMP: u32 = varint(17);
 const KNOWN_V1: u32 = (1 << 17) - 2;
 const KNOWN_V2: u32 = (1 << 18) - 2;
 
-/// One side's buckets as they come: deltas of integers or floats.
+/// The positive or negative buckets while they are decoded. Integer deltas are summed to absolute counts.
 #[derive(Default)]
 struct Buckets {
     spans: Vec<Span>,
@@ -58,7 +58,7 @@ impl Buckets {
         let mut span = Span::default();
         while !message.is_done() {
             match message.key()? {
-                // varint(1) and varint(2)
+                // The keys are `varint(1)` and `varint(2)`.
                 0x08 => span.offset = message.sint32()?,
                 0x10 => span.length = message.varint()? as u32,
                 key => message.unknown(key, 1 << 1 | 1 << 2)?,
@@ -69,13 +69,13 @@ impl Buckets {
     }
 }
 
-/// Reads one histogram. Whether it makes sense is [`accept`]'s to say.
+/// Decodes one histogram without validating it. See [`accept`].
 pub(super) fn decode(
     message: Cursor,
     budget: &mut Budget,
     start_timestamps: bool,
 ) -> Result<HistogramRow, Refusal> {
-    // No field of a histogram takes more than eight bytes of memory for a byte on the wire.
+    // Each byte on the wire decodes to at most eight bytes in memory.
     budget.take(size_of::<HistogramRow>() + 8 * message.left())?;
     Ok(read(message, start_timestamps)?)
 }
@@ -84,7 +84,7 @@ fn read(mut message: Cursor, start_timestamps: bool) -> Result<HistogramRow, Mal
     let known = if start_timestamps { KNOWN_V2 } else { KNOWN_V1 };
     let (mut timestamp, mut start, mut reset_hint, mut schema) = (0i64, 0i64, 0u64, 0i32);
     let (mut zero_threshold, mut sum) = (0f64, 0f64);
-    // Each of the two oneofs: the last one wins, and the count's decides for the whole histogram.
+    // In each oneof, the last field wins. The type of the count determines the type of the whole histogram.
     let (mut count_int, mut count_float) = (0u64, None);
     let (mut zero_int, mut zero_float) = (0u64, 0f64);
     let (mut positive, mut negative) = (Buckets::default(), Buckets::default());
@@ -128,7 +128,7 @@ fn read(mut message: Cursor, start_timestamps: bool) -> Result<HistogramRow, Mal
         },
     };
     let histogram = Histogram {
-        // An enum is 32 bits on the wire; what is above is dropped.
+        // Protobuf enums have 32 bits, so higher bits are dropped.
         reset_hint: ResetHint::from_wire(reset_hint & u64::from(u32::MAX)),
         schema,
         zero_threshold,
@@ -141,7 +141,7 @@ fn read(mut message: Cursor, start_timestamps: bool) -> Result<HistogramRow, Mal
     Ok(HistogramRow { timestamp, start, histogram })
 }
 
-/// Checks a histogram and brings it down to the finest resolution that is stored.
+/// Validates a histogram and reduces its resolution if its schema is above the highest supported schema.
 pub(super) fn accept(row: &mut HistogramRow) -> Result<(), Invalid> {
     row.histogram.validate()?;
     if row.histogram.schema > *EXPONENTIAL_SCHEMAS.end() {
@@ -154,7 +154,7 @@ pub(super) fn accept(row: &mut HistogramRow) -> Result<(), Invalid> {
 mod tests {
     use super::*;
 
-    /// The counts of a histogram whose fields come in this order.
+    /// Decodes the concatenated `fields` as a histogram and returns its counts.
     fn counts(fields: &[&[u8]]) -> Counts {
         let bytes = fields.concat();
         read(Cursor::new(&bytes), false).map(|row| row.histogram.counts).unwrap_or_else(|e| panic!("{e}"))

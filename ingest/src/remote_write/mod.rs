@@ -17,7 +17,7 @@ use crate::store::Decoded;
 use crate::{Limits, Refusal};
 use model::{Batch, SeriesKey};
 
-/// Which message a request carries.
+/// The remote write version, which determines the message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Protocol {
     /// `prometheus.WriteRequest`
@@ -29,10 +29,10 @@ pub enum Protocol {
 const V1_MESSAGE: &str = "prometheus.WriteRequest";
 const V2_MESSAGE: &str = "io.prometheus.write.v2.Request";
 
-/// Tells the protocol from the request's `Content-Type` and `Content-Encoding`.
+/// Determines the protocol from the request's `Content-Type` and `Content-Encoding`.
 ///
-/// Nothing at all means version 1 in snappy, as the first senders did. Spaces around parameters and quotes around their
-/// values are no obstacle: taking `; proto=…` for version 1 would acknowledge a version 2 body as an empty message.
+/// Missing headers mean version 1 with snappy, for early senders. Whitespace around parameters and quoted values are
+/// accepted: missing a `; proto=…` parameter would cause a version 2 body to be decoded as version 1.
 pub fn negotiate(content_type: Option<&str>, content_encoding: Option<&str>) -> Result<Protocol, Refusal> {
     let refuse = |message: String| Err(Refusal::new(415, message));
     let encoding = content_encoding.map(str::trim).filter(|e| !e.is_empty());
@@ -67,7 +67,7 @@ pub fn negotiate(content_type: Option<&str>, content_encoding: Option<&str>) -> 
     Ok(Protocol::V1)
 }
 
-/// The body holds another message than its `Content-Type` says.
+/// Returns the error for a body whose version, `found`, differs from its `Content-Type`.
 #[cold]
 fn other_message(found: Protocol) -> Refusal {
     let (found, expected) = match found {
@@ -79,7 +79,7 @@ fn other_message(found: Protocol) -> Refusal {
     ))
 }
 
-/// Fills the columns of `batch` from the message in its `bytes`.
+/// Decodes the message in `batch.bytes` into the columns of `batch`.
 pub fn decode(
     protocol: Protocol,
     batch: &mut Batch,

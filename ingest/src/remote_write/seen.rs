@@ -1,7 +1,8 @@
-//! Series that senders repeat, by their label bytes.
+//! A cache from label bytes to series ids for remote write 1.
 //!
-//! A sender writes the same series in the same order with every scrape. Walking over the labels of a series and hashing them for its id costs more
-//! than all else that is done with its sample. So the ids are remembered in the order in which they came, and the next one is compared first.
+//! Parsing a series' labels and hashing them into its id costs more than all other work on its sample. Senders write
+//! the same series in the same order on every scrape, so entries are kept in arrival order, and a lookup first tries
+//! the entry after the previous hit.
 
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
@@ -10,15 +11,16 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
-/// More series than this are not remembered; the others take the long way.
+/// Maximum number of cached series. Further series take the slow path.
 const SERIES_MAX: usize = 1 << 21;
 
-/// After this time, all is learned anew, so that series that have ended take no memory.
+/// Age at which the cache is cleared, to free the entries of series that have ended.
 const KEPT: Duration = Duration::from_secs(3600);
 
-/// The ids of series that were decoded before. What a request says is the same with it and without it.
+/// A cache of series ids, keyed by a 64-bit hash of the label bytes. Barring hash collisions, it does not affect the
+/// result of decoding.
 pub struct Seen {
-    /// Seeded anew by each process, so that no sender can prepare labels whose hashes are equal.
+    /// Randomly seeded per process, so that a sender cannot precompute colliding labels.
     hasher: RandomState,
     memory: RwLock<Memory>,
 }
@@ -26,10 +28,10 @@ pub struct Seen {
 struct Memory {
     key: SeriesKey,
     since: Instant,
-    /// Hashes of label bytes, in the order in which they came.
+    /// Hashes of the label bytes, in arrival order.
     hashes: Vec<u64>,
     ids: Vec<SeriesId>,
-    /// Indices into both.
+    /// A hash table of indexes into `hashes` and `ids`.
     places: HashTable<u32>,
 }
 
@@ -52,17 +54,17 @@ impl Default for Seen {
 }
 
 impl Seen {
-    /// For one request.
+    /// Takes the read lock for the lookups of one request. Entries cached under a different `key` are not used.
     pub(super) fn read(&self, key: SeriesKey) -> Known<'_> {
         let memory = Some(self.memory.read()).filter(|memory| memory.key == key);
         Known { hasher: &self.hasher, memory, next: 0 }
     }
 
-    /// Remembers these series of a batch, whose label bytes are whole `labels` fields one behind the other.
+    /// Caches the given series of `batch`. Their label bytes must be consecutive, complete `labels` fields.
     pub(super) fn learn(&self, key: SeriesKey, batch: &Batch, series: &[u32]) {
         let is_old = |memory: &Memory| memory.key != key || memory.since.elapsed() > KEPT;
         let is_full = |memory: &Memory| memory.hashes.len() == SERIES_MAX && !is_old(memory);
-        // Then every request has series to learn, and must not keep the others from reading.
+        // With a full cache, every request has uncached series. Avoid the write lock, which would block all readers.
         if is_full(&self.memory.read()) {
             return;
         }
@@ -76,7 +78,7 @@ impl Seen {
             if place == SERIES_MAX {
                 return;
             }
-            // Another connection may have brought it meanwhile.
+            // Another connection may have added the series in the meantime.
             if memory.place(hash).is_none() {
                 memory.hashes.push(hash);
                 memory.ids.push(series.id);
@@ -88,16 +90,16 @@ impl Seen {
     }
 }
 
-/// What is remembered, while one request is decoded.
+/// A read view of the cache, held while one request is decoded.
 pub(super) struct Known<'a> {
     hasher: &'a RandomState,
     memory: Option<RwLockReadGuard<'a, Memory>>,
-    /// Where the series after the last one lies, if the sender repeats itself.
+    /// Index of the entry expected next if the sender repeats its order.
     next: usize,
 }
 
 impl Known<'_> {
-    /// The id of the series with these label bytes.
+    /// Returns the cached id of the series with these label bytes.
     #[inline]
     pub fn id(&mut self, labels: &[u8]) -> Option<SeriesId> {
         let memory = self.memory.as_deref()?;

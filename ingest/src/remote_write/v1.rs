@@ -1,4 +1,4 @@
-//! `prometheus.WriteRequest`.
+//! Decodes remote write 1: `prometheus.WriteRequest`.
 //!
 //! ```text
 //! WriteRequest   { timeseries = 1, metadata = 3 }
@@ -9,11 +9,11 @@
 //! MetricMetadata { type = 1, metric_family_name = 2, help = 4, unit = 5 }
 //! ```
 //!
-//! Labels are passed over, not looked into: the `labels` fields of a series, as they lie one behind the other, are its
-//! label bytes, and their hash is its id. Only if something lies between them are they put together behind the body.
+//! Labels are skipped, not parsed. The consecutive `labels` fields of a series are its label bytes, and their hash is
+//! its id. Only if other fields come between them are they copied together after the end of the body.
 //!
-//! Most series are seen before and have one sample at their end. What precedes that sample is compared with what [`Seen`] remembers: bytes that were
-//! whole labels once are so again.
+//! Most series have been seen before and end in a single sample. For those, the bytes before the sample are looked up
+//! in [`Seen`]. A hit shows that they consist only of `labels` fields, so they need not be scanned again.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use super::histogram;
@@ -29,7 +29,7 @@ use std::ops::Range;
 
 const TIMESERIES: u32 = len(1);
 const METADATA: u32 = len(3);
-/// Version 1 has no such field.
+/// The `timeseries` field of version 2, which version 1 does not use.
 const V2_TIMESERIES: u32 = len(5);
 
 const LABELS: u32 = len(1);
@@ -49,7 +49,8 @@ const METADATA_FAMILY: u32 = len(2);
 const METADATA_HELP: u32 = len(4);
 const METADATA_UNIT: u32 = len(5);
 
-/// Fills the columns of `batch` from the `WriteRequest` in its `bytes`. An error leaves them half filled: clear them.
+/// Decodes the `WriteRequest` in `batch.bytes` into the columns of `batch`. After an error, the batch is partly
+/// filled and must be cleared.
 pub fn decode_v1(
     batch: &mut Batch,
     key: SeriesKey,
@@ -57,7 +58,7 @@ pub fn decode_v1(
     limits: &Limits,
 ) -> Result<Decoded, Refusal> {
     limits.check_decoded(batch.bytes.len(), 400)?;
-    // The body is read while the columns grow; it goes back even when decoding fails, so that its memory is kept.
+    // Move the body out to read it while the columns grow. It is put back even on error, to reuse its allocation.
     let mut body = std::mem::take(&mut batch.bytes);
     let mut visitor = Visitor {
         batch,
@@ -89,11 +90,11 @@ struct Visitor<'a> {
     limits: &'a Limits,
     budget: Budget,
     known: Known<'a>,
-    /// Indices of series that can be known the next time.
+    /// Indexes of the series to add to [`Seen`].
     fresh: Vec<u32>,
-    /// Label bytes that go behind the body.
+    /// Assembled label bytes, which are appended to the body after decoding.
     assembled: Vec<u8>,
-    /// Where the labels of one series lie, when not in one piece.
+    /// The byte ranges of the current series' labels, if they are not contiguous.
     pieces: Vec<Range<usize>>,
     problems: Problems,
     exemplars: u64,
@@ -112,7 +113,7 @@ impl Visitor<'_> {
                     let message = message.message()?;
                     self.metadata(message)?;
                 }
-                // Read as version 1 this is an empty message: its samples would be lost behind a 204.
+                // Skipping this field would acknowledge a version 2 request with 204 and lose its samples.
                 V2_TIMESERIES => {
                     message.skip_len()?;
                     return Err(super::other_message(super::Protocol::V2));
@@ -208,7 +209,7 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// Adds the series that has all rows from these on; labels are where they begin and how long they are.
+    /// Adds a series that owns all floats from `floats_at` and all histograms from `histograms_at` onward.
     #[inline(always)]
     fn end_series(
         &mut self,
@@ -230,8 +231,8 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// A label that does not follow the one before. `labels` goes on from it; what it held becomes a piece, unless this
-    /// is the first label at all.
+    /// Handles a label that is not adjacent to the previous label: saves the range `labels` in `pieces` unless it is
+    /// empty, and restarts it at `label`.
     #[cold]
     fn set_aside(&mut self, labels: &mut Range<usize>, label: Range<usize>) -> Result<(), Refusal> {
         let piece = std::mem::replace(labels, label);
@@ -263,10 +264,11 @@ impl Visitor<'_> {
     }
 }
 
-/// What a series begins with, and the sample at its end, if one lies there in either of the two lengths that samples of this century have.
+/// Splits a series message into its prefix and the timestamp and value bits of its final sample. Returns `None` unless
+/// that sample has the usual encoding, with a six-byte timestamp.
 #[inline]
 fn one_sample_behind(message: Cursor<'_>) -> Option<(&[u8], i64, u64)> {
-    // Key and length; key and 8 bytes of the value, which is left out when it is 0; key and 6 bytes of the timestamp.
+    // Layout: sample key and length, value key and 8 bytes (omitted if the value is 0), timestamp key and 6 bytes.
     let (rest, timestamp) = six_byte_varint_behind(message.rest(), SAMPLE_TIMESTAMP)?;
     let with_value = rest.split_last_chunk().and_then(|(rest, value)| {
         Some((rest.strip_suffix(&[SAMPLES as u8, 16, SAMPLE_VALUE as u8])?, u64::from_le_bytes(*value)))
@@ -288,7 +290,7 @@ fn sample(mut message: Cursor) -> Result<(i64, u64), Malformed> {
     Ok((timestamp, value))
 }
 
-/// An exemplar of a series that is not known yet; `None` if it cannot be kept.
+/// Decodes an exemplar, leaving its series unset. Returns `None` if its labels are invalid or too long.
 fn exemplar(mut message: Cursor) -> Result<Option<Exemplar>, Malformed> {
     let (mut pairs, mut timestamp, mut value) = (Vec::new(), 0, 0);
     while !message.is_done() {
@@ -303,7 +305,7 @@ fn exemplar(mut message: Cursor) -> Result<Option<Exemplar>, Malformed> {
                         key => label.unknown(key, 0b110)?,
                     }
                 }
-                // One more is enough to be refused.
+                // Bound memory use: one label over the limit is enough to drop the exemplar.
                 if pairs.len() <= exemplars::CHARACTERS_MAX {
                     pairs.push((name, text));
                 }

@@ -1,4 +1,4 @@
-//! `io.prometheus.write.v2.Request`.
+//! Decodes remote write 2: `io.prometheus.write.v2.Request`.
 //!
 //! ```text
 //! Request    { string symbols = 4, timeseries = 5 }
@@ -8,8 +8,8 @@
 //! Metadata   { type = 1, uint32 help_ref = 3, uint32 unit_ref = 4 }
 //! ```
 //!
-//! References come in pairs, name and value, into `symbols`, whose first entry is the empty string. The body is walked
-//! twice, since symbols may follow the series that use them. Label bytes are put together behind the body:
+//! Label references are name and value pairs of indexes into `symbols`, whose first entry is the empty string. The body
+//! is scanned twice, since symbols may follow the series that use them. Label bytes are assembled after the body:
 //!
 //! ```text
 //! Batch::bytes := body | labels of series 0 | labels of series 1 | ..
@@ -30,7 +30,7 @@ use std::ops::Range;
 
 const SYMBOLS: u32 = len(4);
 const TIMESERIES: u32 = len(5);
-/// Version 2 leaves this number free, so that the versions can be told apart.
+/// The `timeseries` field of version 1. Version 2 reserves its number so that the versions can be distinguished.
 const V1_TIMESERIES: u32 = len(1);
 
 const LABELS_REFS: u32 = varint(1);
@@ -49,21 +49,22 @@ const METADATA_TYPE: u32 = varint(1);
 const METADATA_HELP: u32 = varint(3);
 const METADATA_UNIT: u32 = varint(4);
 
-/// Where a symbol lies in the body.
+/// The location of a symbol in the body.
 #[derive(Clone, Copy, Debug, Default)]
 struct Symbol {
     at: u32,
     len: u32,
-    /// Bytes of a protobuf field that holds it: tag, length and itself.
+    /// Size of the symbol as a protobuf field, including tag and length.
     field_len: u32,
 }
 
-/// Fills the columns of `batch` from the `Request` in its `bytes`. An error leaves them half filled: clear them.
+/// Decodes the `Request` in `batch.bytes` into the columns of `batch`. After an error, the batch is partly filled
+/// and must be cleared.
 pub fn decode_v2(batch: &mut Batch, key: SeriesKey, limits: &Limits) -> Result<Decoded, Refusal> {
     limits.check_decoded(batch.bytes.len(), 400)?;
     let mut budget = limits.budget();
     let symbols = symbols(&batch.bytes, &mut budget)?;
-    // The body is read while the columns grow; it goes back even when decoding fails, so that its memory is kept.
+    // Move the body out to read it while the columns grow. It is put back even on error, to reuse its allocation.
     let mut bytes = std::mem::take(&mut batch.bytes);
     let body_len = bytes.len();
     let mut visitor = Visitor {
@@ -106,7 +107,7 @@ fn symbols(body: &[u8], budget: &mut Budget) -> Result<Vec<Symbol>, Refusal> {
                 });
             }
             TIMESERIES => message.skip_len()?,
-            // Read as version 2 this is an empty message: its samples would be lost behind a 204.
+            // Skipping this field would acknowledge a version 1 request with 204 and lose its samples.
             V1_TIMESERIES => {
                 message.skip_len()?;
                 return Err(super::other_message(super::Protocol::V1));
@@ -117,19 +118,19 @@ fn symbols(body: &[u8], budget: &mut Budget) -> Result<Vec<Symbol>, Refusal> {
     Ok(symbols)
 }
 
-/// What is known of the series that is being read, besides its rows. Its vectors are reused.
+/// The state of the series being decoded, apart from its samples. The vectors are reused across series.
 #[derive(Default)]
 struct One {
     refs: Vec<u32>,
-    /// Of all its exemplars.
+    /// The label references of all exemplars of the series, concatenated.
     exemplar_refs: Vec<u32>,
     exemplars: Vec<Waiting>,
     state: State,
 }
 
-/// An exemplar whose symbols are still to be looked up.
+/// An exemplar whose label references are not yet resolved.
 struct Waiting {
-    /// In [`One::exemplar_refs`].
+    /// Index range in [`One::exemplar_refs`].
     refs: Range<usize>,
     timestamp: i64,
     value: u64,
@@ -148,7 +149,7 @@ struct State {
     described: Described,
 }
 
-/// A series' metadata on the wire, with the reference of its metric's name.
+/// The unresolved metadata of a series, plus the symbol reference of its metric name.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Described {
     name_ref: u32,
@@ -157,7 +158,7 @@ struct Described {
     unit_ref: u32,
 }
 
-/// Families remembered, so that the metadata that comes with each of their series is taken once.
+/// Number of slots in the cache that deduplicates the metadata sent with each series of a family.
 const DESCRIBED: usize = 256;
 
 struct Visitor<'a> {
@@ -167,10 +168,10 @@ struct Visitor<'a> {
     budget: Budget,
     symbols: Vec<Symbol>,
     body_len: usize,
-    /// How far [`Batch::bytes`] is filled; what lies behind is room.
+    /// End of the used part of [`Batch::bytes`]. The rest is spare space.
     assembled_to: usize,
     one: One,
-    /// Slot by [`Described::name_ref`].
+    /// Direct-mapped cache of recently added metadata, indexed by [`Described::name_ref`].
     described: [Option<Described>; DESCRIBED],
     problems: Problems,
     exemplars: u64,
@@ -180,7 +181,7 @@ impl Visitor<'_> {
     fn request(&mut self, bytes: &mut Vec<u8>) -> Result<(), Refusal> {
         let mut at = 0;
         while at < self.body_len {
-            // Made anew for each series, because label bytes are added to the vector that it reads.
+            // Recreate the cursor for each field, because `finish` appends label bytes to the vector it borrows.
             let mut message = Cursor::resume(bytes.get(..self.body_len).unwrap_or_default(), at);
             match message.key()? {
                 TIMESERIES => {
@@ -189,7 +190,7 @@ impl Visitor<'_> {
                     self.series(series)?;
                     self.finish(bytes)?;
                 }
-                // Everything else was looked at when symbols were collected.
+                // The first pass has already read the symbols and validated all other fields.
                 SYMBOLS => {
                     message.skip_len()?;
                     at = message.at();
@@ -291,8 +292,8 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// Puts the labels together and enters the series that was read, or says what is wrong with it and takes back its
-    /// rows.
+    /// Assembles the labels of the current series and adds it to the batch. If its references are invalid, reports the
+    /// problem and removes its samples.
     #[inline]
     fn finish(&mut self, bytes: &mut Vec<u8>) -> Result<(), Refusal> {
         let State { floats_at, histograms_at, .. } = self.one.state;
@@ -305,7 +306,7 @@ impl Visitor<'_> {
         self.budget.take(len + size_of::<BatchSeries>())?;
         let at = self.assembled_to;
         if bytes.len() < at + len + SLACK {
-            // In large steps, so that zeroing costs little.
+            // Grow in large steps to amortize the cost of resizing.
             bytes.resize(at + len + SLACK + (at - self.body_len).max(64 << 10), 0);
         }
         let (body, tail) = bytes.split_at_mut(self.body_len);
@@ -341,7 +342,7 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// The references lead nowhere, so the series has no labels that its rows could be stored under.
+    /// Reports invalid label references and removes the samples of the current series.
     #[cold]
     fn reject(&mut self) {
         let One { refs, state, .. } = &self.one;
@@ -357,7 +358,7 @@ impl Visitor<'_> {
         self.batch.histograms.truncate(state.histograms_at);
     }
 
-    /// What is wrong with a series whose labels could be read.
+    /// Reports the problems of a series whose label references are valid.
     #[cold]
     fn report(&mut self, labels: &[u8], has_rows: bool) {
         let State {
@@ -369,12 +370,12 @@ impl Visitor<'_> {
             ..
         } = &self.one.state;
         if !has_rows {
-            // It will not reach the sink, so its labels are checked here; what is wrong with them is told first.
+            // This series will not reach the sink, so validate its labels here. A label error takes precedence.
             if let Err(fault) = series::check(labels, &mut Vec::new(), self.limits) {
                 self.problems.add(fault.reason(), *histograms_rejected, || fault.message(labels));
                 return;
             }
-            // Prometheus sends each exemplar as a series of its own.
+            // Prometheus sends each exemplar as a separate series without samples, so that is not an error.
             if *histograms_rejected == 0 && !has_exemplars {
                 self.problems.add(Reason::NoSamples, 0, || {
                     format!(
@@ -396,7 +397,7 @@ impl Visitor<'_> {
         }
     }
 
-    /// Takes the exemplars of the series.
+    /// Resolves the exemplars of the current series and adds them to the batch.
     #[cold]
     fn exemplify(&mut self, body: &[u8], labels: &[u8]) -> Result<(), Refusal> {
         let text = |reference: &u32| {
@@ -417,7 +418,7 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// Takes what the series says about its family, unless a series before has said the same.
+    /// Adds the metadata of the current series to the batch, unless the cache shows it was already added.
     fn describe(&mut self, body: &[u8], labels: &[u8]) -> Result<(), Refusal> {
         let text = |symbol: Symbol| body.get(symbol.at as usize..symbol.end()).unwrap_or_default();
         let name_ref = self.one.refs.as_chunks::<2>().0.iter().find_map(|[name, value]| {
@@ -433,7 +434,7 @@ impl Visitor<'_> {
         }
         let symbol = |reference: u32| self.symbols.get(reference as usize).copied().map(text);
         for (what, reference) in [("help_ref", described.help_ref), ("unit_ref", described.unit_ref)] {
-            // References of zero mean nothing, with or without a table.
+            // Reference 0 means unset, even if the symbol table is empty.
             if reference != 0 && symbol(reference).is_none() {
                 let size = self.symbols.len();
                 self.problems.add(Reason::Malformed, 0, || {
@@ -501,7 +502,7 @@ fn metadata_refs(mut message: Cursor, described: &mut Described) -> Result<(), M
     Ok(())
 }
 
-/// What is wrong with references, in Prometheus's words.
+/// Returns Prometheus's error message for invalid references, or `None` if they are valid.
 #[cold]
 fn refs_fault(refs: &[u32], size: usize) -> Option<String> {
     let (pairs, rest) = refs.as_chunks::<2>();
@@ -513,10 +514,10 @@ fn refs_fault(refs: &[u32], size: usize) -> Option<String> {
     })
 }
 
-/// A list of references as Go prints it: `[1 2 3]`.
+/// Displays a list of references as Go does: `[1 2 3]`.
 struct RefsText<'a>(&'a [u32]);
 
-/// References shown of a list that is far too long.
+/// Maximum number of references shown in a message.
 const SHOWN_MAX: usize = 128;
 
 impl std::fmt::Display for RefsText<'_> {
@@ -526,25 +527,25 @@ impl std::fmt::Display for RefsText<'_> {
     }
 }
 
-/// Bytes that are copied at once.
+/// Size in bytes of the fixed-length copy used for short symbols.
 const WORD: usize = 32;
 
-/// Bytes behind the label bytes that [`assemble`] may write to: a label's head and two words.
+/// Number of bytes that [`assemble`] may write past the labels: a label's tags and lengths, and two words.
 const SLACK: usize = 6 + 2 * WORD;
 
-/// Tag and length of a label, of its name and of its value, where the length takes one byte.
+/// Protobuf tags of a label and, below, of its name and value.
 const LABEL_TAG: u8 = 0x0a;
 const NAME_TAG: u8 = 0x0a;
 const VALUE_TAG: u8 = 0x12;
 
 #[inline(always)]
 fn varint_len(value: u32) -> u32 {
-    // Bits divided by seven, rounded up, for 1 to 32 bits.
+    // Equals `bits.div_ceil(7)` for 1 to 32 bits.
     let bits = 32 - (value | 1).leading_zeros();
     (9 * bits + 64) / 64
 }
 
-/// How many label bytes the references make; `None` if one leads nowhere or a value is missing.
+/// Returns the encoded size of the labels, or `None` if a reference is out of range or their number is odd.
 #[inline]
 fn labels_len(refs: &[u32], symbols: &[Symbol]) -> Option<usize> {
     let (pairs, rest) = refs.as_chunks::<2>();
@@ -552,16 +553,16 @@ fn labels_len(refs: &[u32], symbols: &[Symbol]) -> Option<usize> {
         return None;
     }
     pairs.iter().try_fold(0usize, |len, [name, value]| {
-        // No overflow: a body is at most 1 GiB.
+        // This cannot overflow, because a body is at most 1 GiB.
         let pair = symbols.get(*name as usize)?.field_len + symbols.get(*value as usize)?.field_len;
         Some(len + (1 + varint_len(pair) + pair) as usize)
     })
 }
 
-/// Writes the labels to the front of `room` in the form of [`model::labels`], in the order of the references.
+/// Writes the labels to the start of `room` in the encoding of [`model::labels`], in reference order.
 ///
-/// Symbols are short: copying whole words, and a little too much, is several times faster than copying exactly.
-/// `room` must have [`SLACK`] bytes more than [`labels_len`].
+/// Symbols are short, so copying a fixed [`WORD`] and overshooting is several times faster than an exact copy.
+/// `room` must be at least [`SLACK`] bytes longer than [`labels_len`].
 #[inline]
 fn assemble(refs: &[u32], symbols: &[Symbol], body: &[u8], room: &mut [u8]) {
     let mut out = Out { room, at: 0 };
@@ -604,8 +605,8 @@ impl Out<'_> {
         self.byte(len as u8);
     }
 
-    /// A label whose name and value take no more than a word each, as nearly all do. False if this one does not, or if
-    /// a symbol lies so near to the body's end that a word read there would be cut.
+    /// Fast path for the common label whose name and value each fit in a [`WORD`]. Returns false if they do not, or if
+    /// reading a full word would pass the end of the body.
     #[inline(always)]
     fn short_label(&mut self, body: &[u8], pair: u32, name: Symbol, value: Symbol) -> bool {
         if name.len as usize > WORD || value.len as usize > WORD {
@@ -618,7 +619,7 @@ impl Out<'_> {
         let (head, to) = to.split_at_mut(4);
         head.copy_from_slice(&[LABEL_TAG, pair as u8, NAME_TAG, name.len as u8]);
         to.copy_from_slice(name_word);
-        // Over the excess of the name's word.
+        // Overwrite the excess bytes copied after the name.
         let room = room.get_mut(4 + name.len as usize..).unwrap_or_default();
         let Some(to) = room.first_chunk_mut::<{ 2 + WORD }>() else { return false };
         let (head, to) = to.split_at_mut(2);

@@ -1,4 +1,4 @@
-//! Protobuf's wire format, read without copying.
+//! A zero-copy reader for the protobuf wire format.
 //!
 //! ```text
 //! message := field*
@@ -9,9 +9,9 @@
 //!          | 4 bytes LE           type 5
 //! ```
 //!
-//! Groups (types 3 and 4) are refused: no message of ours has had any, and they are the only way to nest without a
-//! length. What else the specification asks for holds: fields in any order, unknown ones skipped, the last of a repeated
-//! scalar wins, repeated numbers packed or not.
+//! Groups (types 3 and 4) are rejected: none of the supported messages uses them, and they are the only way to nest
+//! without a length. Otherwise decoding follows the specification: fields may come in any order, unknown fields are
+//! skipped, the last value of a scalar field wins, and repeated numbers may be packed or unpacked.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use std::fmt;
@@ -26,12 +26,12 @@ pub const fn fixed64(number: u32) -> u32 {
     number << 3 | 1
 }
 
-/// Key of a field with a length: bytes, text, message, packed numbers.
+/// Key of a length-delimited field: bytes, a string, a message or packed numbers.
 pub const fn len(number: u32) -> u32 {
     number << 3 | 2
 }
 
-/// Where bytes stop being protobuf, and why.
+/// A protobuf decoding error and its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
     what: What,
@@ -69,7 +69,7 @@ impl From<Malformed> for crate::Refusal {
     }
 }
 
-/// Joins the lower seven bits of each byte: two bytes at a time, then four, then all.
+/// Packs the low seven bits of each byte together, merging groups of two, four and then eight bytes.
 #[inline]
 fn close_gaps(word: u64) -> u64 {
     let pairs = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
@@ -77,7 +77,8 @@ fn close_gaps(word: u64) -> u64 {
     (fours & 0x0fff_ffff) | (fours & 0x0fff_ffff_0000_0000) >> 4
 }
 
-/// Splits a field off the end, if it looks like a one-byte `key` and a varint of six bytes. Timestamps of this century have that length.
+/// If `bytes` appears to end in the one-byte `key` and a six-byte varint, returns the preceding bytes and the value.
+/// Millisecond timestamps in this century take six bytes.
 #[inline]
 pub fn six_byte_varint_behind(bytes: &[u8], key: u32) -> Option<(&[u8], u64)> {
     let field = u64::from_le_bytes(*bytes.last_chunk()?) >> 8;
@@ -85,46 +86,45 @@ pub fn six_byte_varint_behind(bytes: &[u8], key: u32) -> Option<(&[u8], u64)> {
     fits.then_some((bytes.get(..bytes.len() - 7)?, close_gaps(field >> 8)))
 }
 
-/// A position in a message. Offsets count from the start of the outermost one.
+/// A read position in a message. Offsets are relative to the start of the outermost message.
 #[derive(Clone, Copy, Debug)]
 pub struct Cursor<'a> {
-    /// Ends where the message ends.
+    /// The outermost message, truncated at the end of the current message.
     buf: &'a [u8],
     at: usize,
 }
 
 impl<'a> Cursor<'a> {
-    /// At the start of `buf`.
     #[inline]
     pub fn new(buf: &'a [u8]) -> Cursor<'a> {
         Cursor { buf, at: 0 }
     }
 
-    /// At offset `at` of `buf`.
+    /// Creates a cursor at offset `at` of `buf`.
     #[inline]
     pub fn resume(buf: &'a [u8], at: usize) -> Cursor<'a> {
         Cursor { buf, at: at.min(buf.len()) }
     }
 
-    /// Whether the message ends here.
+    /// Returns whether the cursor is at the end of the message.
     #[inline]
     pub fn is_done(&self) -> bool {
         self.at >= self.buf.len()
     }
 
-    /// Offset of the next byte.
+    /// Returns the offset of the next byte.
     #[inline]
     pub fn at(&self) -> usize {
         self.at
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     #[inline]
     pub fn left(&self) -> usize {
         self.buf.len() - self.at
     }
 
-    /// The bytes that are left.
+    /// Returns the unread bytes.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.buf.get(self.at..).unwrap_or_default()
@@ -135,7 +135,7 @@ impl<'a> Cursor<'a> {
         Malformed { what, at: self.at as u32 }
     }
 
-    /// The next number.
+    /// Reads a varint.
     #[inline(always)]
     pub fn varint(&mut self) -> Result<u64, Malformed> {
         match self.buf.get(self.at) {
@@ -147,7 +147,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The next number, likely of two bytes.
+    /// Reads a varint, with a fast path for two bytes.
     #[inline(always)]
     pub fn varint_short(&mut self) -> Result<u64, Malformed> {
         match self.buf.get(self.at..).and_then(<[u8]>::first_chunk::<2>) {
@@ -185,7 +185,7 @@ impl<'a> Cursor<'a> {
         Err(self.fault(if rest.len() < 10 { What::Truncated } else { What::Overlong }))
     }
 
-    /// The next field's key.
+    /// Reads a field key.
     #[inline(always)]
     pub fn key(&mut self) -> Result<u32, Malformed> {
         let key = self.varint()?;
@@ -196,7 +196,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A double, as raw bits.
+    /// Reads an 8-byte value as raw bits.
     #[inline(always)]
     pub fn fixed64(&mut self) -> Result<u64, Malformed> {
         match self.buf.get(self.at..).and_then(<[u8]>::first_chunk::<8>) {
@@ -208,25 +208,24 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A double.
     #[inline(always)]
     pub fn double(&mut self) -> Result<f64, Malformed> {
         Ok(f64::from_bits(self.fixed64()?))
     }
 
-    /// A zigzag number of 64 bits.
+    /// Reads a zigzag-encoded 64-bit integer.
     #[inline]
     pub fn sint64(&mut self) -> Result<i64, Malformed> {
         Ok(model::varint::unzigzag(self.varint()?))
     }
 
-    /// A zigzag number of 32 bits; higher bits are dropped, as protobuf has it.
+    /// Reads a zigzag-encoded 32-bit integer. Higher bits are dropped, as protobuf specifies.
     #[inline]
     pub fn sint32(&mut self) -> Result<i32, Malformed> {
         Ok(model::varint::unzigzag(u64::from(self.varint()? as u32)) as i32)
     }
 
-    /// The end of a payload whose length comes next; the position is then at its start.
+    /// Reads a length prefix and returns the payload's end offset, leaving the cursor at the payload's start.
     #[inline(always)]
     fn end(&mut self) -> Result<usize, Malformed> {
         let len = self.varint_short()?;
@@ -237,7 +236,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The bytes of a field with a length.
+    /// Reads the payload of a length-delimited field.
     #[inline(always)]
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let end = self.end()?;
@@ -246,7 +245,7 @@ impl<'a> Cursor<'a> {
         Ok(bytes)
     }
 
-    /// A field with a length, as a message of its own.
+    /// Reads a length-delimited field and returns a cursor over its payload.
     #[inline(always)]
     pub fn message(&mut self) -> Result<Cursor<'a>, Malformed> {
         let end = self.end()?;
@@ -255,14 +254,14 @@ impl<'a> Cursor<'a> {
         Ok(message)
     }
 
-    /// Passes over a field with a length.
+    /// Skips the payload of a length-delimited field.
     #[inline(always)]
     pub fn skip_len(&mut self) -> Result<(), Malformed> {
         self.at = self.end()?;
         Ok(())
     }
 
-    /// Passes over fields with a length for as long as they have this key, which is below 128.
+    /// Skips consecutive length-delimited fields with `key`, which must be below 128.
     #[inline(always)]
     pub fn skip_run(&mut self, key: u32) -> Result<(), Malformed> {
         while self.buf.get(self.at).is_some_and(|&byte| u32::from(byte) == key) {
@@ -272,7 +271,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// All doubles of a packed field.
+    /// Reads a packed field of doubles and calls `each` for every value.
     pub fn packed_doubles(&mut self, mut each: impl FnMut(f64)) -> Result<(), Malformed> {
         let (doubles, rest) = self.bytes()?.as_chunks::<8>();
         if !rest.is_empty() {
@@ -282,8 +281,8 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Passes over a field that the message does not have. `known` has a bit for each field number that it does have:
-    /// one of these arriving here came with the wrong type.
+    /// Skips an unknown field. `known` is a bit mask of the message's field numbers. A known number gets here only if
+    /// it has the wrong wire type, which is an error.
     #[inline(never)]
     pub fn unknown(&mut self, key: u32, known: u32) -> Result<(), Malformed> {
         if known.checked_shr(key >> 3).unwrap_or(0) & 1 == 1 {
@@ -302,7 +301,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The error for a field whose type does not fit.
+    /// Returns the error for a field with the wrong wire type.
     #[cold]
     pub fn wrong_type(&self, key: u32) -> Malformed {
         self.fault(if matches!(key & 7, 3 | 4) { What::Group } else { What::WireType })

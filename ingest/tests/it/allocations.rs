@@ -1,4 +1,4 @@
-//! Counts what the calling thread allocates, so that tests can hold decoders to their promise.
+//! Counts the current thread's allocations, so that tests can check the decoders' memory bounds.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -39,7 +39,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Old and new block exist side by side for a moment.
+        // The old and new blocks briefly coexist.
         account(size as isize);
         let moved = unsafe { System.realloc(pointer, layout, size) };
         account(-(layout.size() as isize));
@@ -47,16 +47,16 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// What a piece of work allocated.
+/// Allocation statistics for a closure.
 #[derive(Debug)]
 pub struct Allocated {
-    /// How often.
+    /// Number of allocations.
     pub count: u64,
-    /// Most bytes held at once beyond what was held before.
+    /// Peak increase in allocated bytes.
     pub peak: usize,
 }
 
-/// Runs `work` and counts.
+/// Runs `work` and measures its allocations.
 pub fn during<T>(work: impl FnOnce() -> T) -> (T, Allocated) {
     let (count, held) = (COUNT.get(), HELD.get());
     PEAK.set(held);

@@ -1,4 +1,4 @@
-//! What a sender is answered, case by case: the same cases that Prometheus's own receiver tells apart.
+//! Tests of the responses to remote write requests, covering the cases that Prometheus's receiver distinguishes.
 
 use crate::sink::Memory;
 use ingest::remote_write::encode::{self, Exemplar, Sample, Series};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const BOTH: [Protocol; 2] = [Protocol::V1, Protocol::V2];
 
-/// A whole request as the server runs it.
+/// Processes a request from start to finish, as the server does.
 fn post(sink: &Memory, protocol: Protocol, body: &[u8], limits: &Limits) -> Reply {
     let mut batch = Batch::default();
     let decoded = decompress(body, &mut batch.bytes, limits)
@@ -33,7 +33,7 @@ fn send(sink: &Memory, protocol: Protocol, series: &[Series]) -> Reply {
     post(sink, protocol, &encode::compress(&message), &Limits::default())
 }
 
-/// Samples, histograms, exemplars written, from the headers.
+/// Returns the numbers of samples, histograms and exemplars written, from the response headers.
 fn written(reply: &Reply) -> Option<[u64; 3]> {
     let header = |what| {
         let name = format!("X-Prometheus-Remote-Write-{what}-Written");
@@ -108,7 +108,7 @@ fn a_body_that_is_too_large_is_413_and_one_that_lies_about_its_size_is_400() {
     assert!(reply.body.contains("limits.write_decoded_bytes_max"), "{}", reply.body);
     assert_eq!(written(&reply), Some([0, 0, 0]));
 
-    // 32 MiB declared in 8 bytes: refused before memory is taken.
+    // An 8-byte body that declares 32 MiB is rejected before any allocation.
     let mut bomb = Vec::new();
     model::varint::put(&mut bomb, 32 << 20);
     bomb.extend_from_slice(&[0; 4]);
@@ -284,7 +284,7 @@ fn a_known_series_is_sent_to_the_sink_once() {
     }
 }
 
-/// The request with one series of these references and one good series; symbols are `"", __name__, up, a`.
+/// Builds a request with a series that uses `refs` and a valid series. The symbols are `"", __name__, up, a`.
 fn with_refs(refs: &[u8]) -> Vec<u8> {
     let mut message = Vec::new();
     for symbol in ["", "__name__", "up", "a"] {
@@ -343,7 +343,7 @@ fn a_series_without_samples_is_fine_in_v1_and_named_in_v2() {
             assert_eq!((reply.status, reply.body.as_str(), written(&reply)), (400, text, Some([1, 0, 0])));
         }
     }
-    // What is wrong with the labels comes first.
+    // A label error takes precedence over missing samples.
     let reply = send(&Memory::default(), Protocol::V2, &[Series::new(&[("a", "b")], &[])]);
     assert_eq!(reply.body, r#"invalid metric name or labels, got {a="b"}"#);
 }
@@ -478,7 +478,7 @@ fn exemplars_never_cost_a_sample() {
     in_order.exemplars = vec![exemplar(1), exemplar(2)];
     let mut backwards = up(&[(1, 1.0)]);
     backwards.exemplars = vec![exemplar(2), exemplar(1)];
-    // Prometheus sends each exemplar as a series of its own.
+    // Prometheus sends each exemplar as a separate series without samples.
     let alone = Series { samples: vec![], ..in_order.clone() };
     for protocol in BOTH {
         let sink = Memory::default();
@@ -502,7 +502,7 @@ fn exemplars_are_kept_with_the_labels_of_their_series() {
     };
     let mut known = up(&[(1, 1.0)]);
     known.exemplars = vec![exemplar("t1", 1), exemplar(&"x".repeat(128), 2)];
-    // Out of order, and without samples.
+    // This series has unsorted labels and no samples.
     let mut alone = Series::new(&[("job", "x"), ("__name__", "up"), ("empty", "")], &[]);
     alone.exemplars = vec![exemplar("t2", 3)];
     let mut nameless = Series::new(&[("job", "x")], &[]);
@@ -512,7 +512,7 @@ fn exemplars_are_kept_with_the_labels_of_their_series() {
         let reply = send(&sink, protocol, &[known.clone(), alone.clone(), nameless.clone()]);
         match protocol {
             Protocol::V1 => assert_eq!(reply.status, 204, "{}", reply.body),
-            // It names the series without a name, as before.
+            // Version 2 reports the series that has no metric name.
             Protocol::V2 => assert_eq!((reply.status, written(&reply)), (400, Some([1, 0, 2]))),
         }
         assert_eq!(
@@ -576,7 +576,7 @@ fn metadata_that_is_too_long_is_cut_and_refuses_nothing() {
 #[test]
 fn metadata_references_that_lead_nowhere_are_named_and_the_sample_is_stored() {
     let mut message = with_refs(&[1, 2]);
-    // A third series, whose help is symbol 99.
+    // Add a third series whose help refers to the nonexistent symbol 99.
     let tail =
         [0x0a, 2, 1, 2, 0x12, 11, 0x09, 0, 0, 0, 0, 0, 0, 0xf0, 0x3f, 0x10, 2, 0x2a, 4, 0x08, 1, 0x18, 99];
     message.extend_from_slice(&[0x2a, tail.len() as u8]);

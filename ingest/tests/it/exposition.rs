@@ -1,4 +1,4 @@
-//! Text and OpenMetrics, line by line.
+//! Tests of the Prometheus text and OpenMetrics parser.
 
 use crate::sink::{KEY, Memory};
 use ingest::exposition::{Format, Options, Unit, detect, parse};
@@ -25,7 +25,7 @@ fn import_with(format: Format, body: &[u8], options: &Options, limits: &Limits) 
     (sink, reply)
 }
 
-/// One good line: what is stored for it, without the timestamp if that is the default.
+/// Imports a valid line and returns the stored samples, with the default timestamp shown as `now`.
 fn stored(format: Format, line: &str) -> String {
     let body = if format == Format::OpenMetrics { format!("{line}\n# EOF\n") } else { line.to_string() };
     let (sink, reply) = import(format, &body);
@@ -33,7 +33,7 @@ fn stored(format: Format, line: &str) -> String {
     sink.dump().join("|").replace(&format!(" {NOW}="), " now=")
 }
 
-/// One bad line between two good ones: what is said of it.
+/// Imports an invalid line between two valid lines and returns its error message.
 fn fault(format: Format, line: &str) -> String {
     let (sink, reply) = import(format, format!("a 1\n{line}\nb 2\n# EOF\n"));
     assert_eq!(reply.status, 400, "{line}");
@@ -299,7 +299,7 @@ fn quoted(text: &str) -> String {
 }
 
 impl Printed {
-    /// As a line, in one of the many ways; `style` decides.
+    /// Formats the series as a line. The bits of `style` select among equivalent notations.
     fn print(&self, format: Format, style: u8) -> String {
         let blank = if style & 1 == 0 { "" } else { "\t " };
         let classic = model::labels::is_legacy_name(&self.name, true) && style & 2 == 0;
@@ -392,7 +392,7 @@ proptest! {
     }
 }
 
-/// Lines are either taken or reported, and what is taken is fit for a sink.
+/// Checks that parsing `body` yields only canonical, named series and a bounded number of problems.
 fn check(body: &[u8], open: bool) -> Result<(), TestCaseError> {
     let format = if open { Format::OpenMetrics } else { Format::Text };
     let mut batch = Batch::default();
@@ -402,7 +402,7 @@ fn check(body: &[u8], open: bool) -> Result<(), TestCaseError> {
         prop_assert!(model::Labels::from_canonical(batch.labels(one)).metric_name().is_some());
     }
     prop_assert_eq!(batch.values.len(), batch.series.len());
-    // LF, CR or a byte order mark.
+    // A line can end at LF, CR or a byte order mark.
     let lines = body.split(|b| matches!(b, b'\n' | b'\r' | 0xef)).count();
     prop_assert!(decoded.problems.spelled_out().len() <= lines + 1);
     Ok(())

@@ -1,4 +1,4 @@
-//! Text as people save and send it: whatever form it has, the same samples, or a message that names the cause.
+//! Tests of file encodings and line endings. Every variant must yield the same samples or an error naming the cause.
 
 use crate::sink::{KEY, Memory};
 use ingest::exposition::{self, Options, Unit};
@@ -25,7 +25,7 @@ fn import(body: impl AsRef<[u8]>) -> (Memory, Reply) {
     import_with(body.as_ref(), None, &Options { default_timestamp: NOW, ..Options::default() })
 }
 
-/// What is stored of a body that nothing is wrong with.
+/// Imports a valid body and returns the stored samples.
 fn stored(body: impl AsRef<[u8]>) -> Vec<String> {
     let (sink, reply) = import(&body);
     let text = String::from_utf8_lossy(body.as_ref());
@@ -50,14 +50,14 @@ fn latin1(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect()
 }
 
-/// The file in two parts, as `type a.txt b.txt` and `cat` join them.
+/// Simulates concatenating two files that each hold half of `file`. Both start with `mark`; the first ends in `end`.
 fn joined(file: &str, end: &str, mark: &str) -> String {
     let middle = file.match_indices('\n').nth(file.lines().count() / 2).unwrap().0 + 1;
     let (first, second) = file.split_at(middle);
     format!("{mark}{}{end}{mark}{second}", first.trim_end())
 }
 
-/// A file in every form in which people save it.
+/// Returns named variants of `file` with different encodings, line endings and whitespace.
 pub fn forms(file: &str) -> Vec<(&'static str, Sent)> {
     let (le, be) = (u16::to_le_bytes, u16::to_be_bytes);
     let marked = format!("\u{feff}{file}");
@@ -217,7 +217,7 @@ fn a_body_without_samples_is_400_and_names_curls_option() {
         "# a remark\n",
         "# EOF\n",
         "# HELP a The a.\n# TYPE a gauge\n",
-        // What `curl -d` makes of files.
+        // Files whose newlines were stripped by `curl -d`.
         "# HELP a The a.# TYPE a gaugea 1",
         "# HELP a The a.# TYPE a gaugea 1# EOF",
         "a 1b 2",

@@ -1,4 +1,4 @@
-//! Requests made to cost more than they should.
+//! Tests of the decoders' memory use, including on malicious requests.
 
 use crate::allocations;
 use crate::sink::KEY;
@@ -48,7 +48,7 @@ fn a_recycled_batch_decodes_without_an_allocation_per_series() {
     }
 }
 
-/// A message that repeats `unit` for about a megabyte.
+/// Builds a message of about one megabyte: `head` followed by repetitions of `unit`.
 fn repeated(head: &[u8], unit: &[u8]) -> Vec<u8> {
     let mut message = head.to_vec();
     while message.len() < 1 << 20 {
@@ -93,7 +93,7 @@ fn memory_is_bounded_by_the_limit_whatever_is_repeated() {
         let mut batch = Batch { bytes: message, ..Batch::default() };
         let (result, allocated) =
             allocations::during(|| decode(protocol, &mut batch, KEY, &Seen::default(), &limits));
-        // Vectors grow by doubling and are copied while they do.
+        // Allow a factor of 4: vectors grow by doubling, and the old and new buffers coexist during the copy.
         assert!(allocated.peak < 4 * limits.batch_bytes_max, "{what}: {allocated:?}");
         if let Err(refusal) = result {
             assert!(refusal.message.contains("limits.write_batch_bytes_max"), "{what}: {refusal}");

@@ -1,4 +1,4 @@
-//! Series as VictoriaMetrics exports them.
+//! Tests of importing the VictoriaMetrics JSON lines format.
 
 use crate::files::forms;
 use crate::sink::{KEY, Memory};

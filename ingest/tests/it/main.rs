@@ -1,4 +1,4 @@
-//! Decoding and storing, seen from outside.
+//! Integration tests of decoding and storing.
 
 mod allocations;
 mod contract;

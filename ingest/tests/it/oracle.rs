@@ -1,4 +1,4 @@
-//! Both decoders against `prost`, on messages that are valid, reordered, extended, damaged or random.
+//! Compares both remote write decoders with `prost` on valid, reordered, extended, corrupted and random messages.
 
 use crate::sink::KEY;
 use ingest::remote_write::{Protocol, Seen, decode};
@@ -30,14 +30,14 @@ mod v1 {
         pub histograms: Vec<super::Native>,
     }
 
-    /// Label bytes as a batch holds them.
+    /// A message for decoding the label bytes of a batch.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Labels {
         #[prost(message, repeated, tag = "1")]
         pub labels: Vec<Label>,
     }
 
-    // Bytes where the schema says string: UTF-8 is checked later than prost would.
+    // The schema uses strings, but `prost` would validate their UTF-8, which the decoders defer until later.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Label {
         #[prost(bytes = "vec", tag = "1")]
@@ -131,7 +131,7 @@ mod v2 {
     }
 }
 
-/// The histogram of both versions; `start_timestamp` is ignored in version 1.
+/// The histogram message of both versions. Version 1 ignores `start_timestamp`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Native {
     #[prost(oneof = "Count", tags = "1, 2")]
@@ -231,7 +231,7 @@ impl Native {
     }
 }
 
-/// One series, however it was decoded. Floats and histograms are compared by their bits.
+/// A series in a form common to both decoders. Floats and histograms are compared by their bits.
 #[derive(Debug, PartialEq)]
 struct Plain {
     labels: Vec<(Vec<u8>, Vec<u8>)>,
@@ -239,7 +239,7 @@ struct Plain {
     histograms: Vec<(i64, i64, Vec<u8>)>,
 }
 
-/// The histograms that are to be stored, and how many are not.
+/// Returns the histograms that should be stored, and the number that should be rejected.
 fn accepted(natives: &[Native], starts: bool) -> (Vec<(i64, i64, Vec<u8>)>, u64) {
     let mut rejected = 0;
     let mut accepted = Vec::new();
@@ -259,7 +259,7 @@ fn accepted(natives: &[Native], starts: bool) -> (Vec<(i64, i64, Vec<u8>)>, u64)
     (accepted, rejected)
 }
 
-/// What a batch holds; `None` when label bytes are not decodable, which a sink is told only for new series.
+/// Returns the series of a batch, or `None` if any label bytes are undecodable, since decoding does not validate them.
 fn plain(batch: &Batch) -> Option<Vec<Plain>> {
     let mut all = Vec::new();
     for one in &batch.series {
@@ -319,7 +319,8 @@ fn expected_v2(request: &v2::Request) -> (Vec<Plain>, u64) {
     (all, rejected)
 }
 
-/// Decodes with both and compares; returns whether the message was good. What was seen before, in this message or in any other one, must not matter.
+/// Compares our decoder with `prost` and returns whether the message was valid. Runs with both an empty and a warm
+/// [`Seen`] cache, which must give the same result.
 fn compare(protocol: Protocol, message: &[u8]) -> Result<bool, TestCaseError> {
     static ALL: LazyLock<Seen> = LazyLock::new(Seen::default);
     let fresh = compare_after(&Seen::default(), protocol, message)?;
@@ -345,7 +346,7 @@ fn compare_after(seen: &Seen, protocol: Protocol, message: &[u8]) -> Result<bool
             let ours = plain(&batch);
             prop_assert_eq!(ours.as_ref(), Some(&series));
             let bad: u64 = decoded.problems.tally(Reason::InvalidHistogram).rows;
-            // A series that cannot be stored at all reports its labels and not its histograms.
+            // In version 2, a series with invalid labels is reported for its labels instead of its histograms.
             if protocol == Protocol::V1 {
                 prop_assert_eq!(bad, rejected);
                 prop_assert_eq!(&batch.metadata, &families);
@@ -358,7 +359,7 @@ fn compare_after(seen: &Seen, protocol: Protocol, message: &[u8]) -> Result<bool
             prop_assert_eq!(batch.values.len(), batch.timestamps.len());
             Ok(true)
         }
-        // Labels are not looked into, so what is broken inside of them comes out when they are checked.
+        // Version 1 does not parse labels, so malformed labels are detected only by later validation.
         (Ok(_), Err(_)) => {
             let unused = protocol == Protocol::V1 && labels_are_broken(message);
             prop_assert!(unused, "prost refuses what we take");
@@ -375,7 +376,7 @@ fn compare_after(seen: &Seen, protocol: Protocol, message: &[u8]) -> Result<bool
     }
 }
 
-/// Whether a version 1 message decodes if labels of series are taken for opaque bytes.
+/// Returns whether a version 1 message is valid except for a malformed series label.
 fn labels_are_broken(message: &[u8]) -> bool {
     #[derive(Clone, PartialEq, prost::Message)]
     struct Request {
@@ -478,7 +479,7 @@ fn any_native() -> impl Strategy<Value = Native> {
     })
 }
 
-/// A histogram that agrees with itself, at any schema that may be sent.
+/// Generates a valid histogram with any exponential schema that may be sent.
 fn good_native() -> impl Strategy<Value = Native> {
     let buckets = || list((0i32..4, prop::collection::vec(0i64..1000, 1..4)), 4);
     (buckets(), buckets(), any::<bool>(), -4i32..53, 0u64..9, timestamp(), timestamp()).prop_map(
@@ -565,9 +566,9 @@ fn request_v2() -> impl Strategy<Value = v2::Request> {
     })
 }
 
-// --- The same message, spelled otherwise --------------------------------------------------------------------------
+// --- Alternative encodings of the same message ---
 
-/// Takes decisions from a list of numbers, so that proptest can shrink them.
+/// A source of pseudo-random choices backed by a list of bytes, so that proptest can shrink them.
 struct Choices<'a>(std::iter::Cycle<std::slice::Iter<'a, u8>>);
 
 impl Choices<'_> {
@@ -576,11 +577,10 @@ impl Choices<'_> {
     }
 }
 
-/// Which fields of a message hold messages.
+/// Returns whether the field at `path` holds a nested message.
 type Schema = fn(depth: usize, path: &[u32]) -> bool;
 
-/// Shuffles the fields of a message and of those within, adds unknown ones, writes lengths overlong, unpacks what is
-/// packed or leaves it.
+/// Re-encodes a message recursively: shuffles its fields, adds unknown fields, and pads keys and lengths.
 fn respell(message: &[u8], path: &mut Vec<u32>, nested: Schema, choices: &mut Choices) -> Vec<u8> {
     let mut fields: Vec<Vec<u8>> = Vec::new();
     let mut rest = message;
@@ -631,7 +631,7 @@ fn respell(message: &[u8], path: &mut Vec<u32>, nested: Schema, choices: &mut Ch
     fields.concat()
 }
 
-/// A varint with `extra` bytes more than it needs.
+/// Appends a varint padded with `extra` redundant bytes.
 fn put(out: &mut Vec<u8>, value: u64, extra: usize) {
     model::varint::put(out, value);
     for _ in 0..extra {
@@ -682,7 +682,7 @@ proptest! {
     fn v2_agrees_with_prost_on_any_message_in_any_spelling(request in request_v2(), choices in choices()) {
         let message = request.encode_to_vec();
         prop_assert!(compare(Protocol::V2, &message)?);
-        // Shuffling may bring another symbol to the front, which is then refused.
+        // Shuffling may move a non-empty symbol to the front, which makes the message invalid.
         let respelled = respell(&message, &mut vec![], nested_v2, &mut Choices(choices.iter().cycle()));
         compare(Protocol::V2, &respelled)?;
     }
@@ -713,7 +713,7 @@ proptest! {
 
     #[test]
     fn random_series_agree_with_prost(body in prop::collection::vec(any::<u8>(), 0..120), tags in choices()) {
-        // Small field numbers and types reach deeper than wholly random bytes do.
+        // Small field numbers and wire types exercise more of the decoder than uniformly random bytes.
         let inner: Vec<u8> = body.iter().zip(tags.iter().cycle()).flat_map(|(b, t)| [t % 0x40, b % 24]).collect();
         for (protocol, tag) in [(Protocol::V1, 0x0a), (Protocol::V2, 0x2a)] {
             let mut message = vec![tag];

@@ -1,4 +1,4 @@
-//! Metric families as Go's client library pushes them, encoded by another library.
+//! Tests of the protobuf exposition format that the Go client library pushes, with bodies encoded by `prost`.
 
 use crate::sink::{KEY, Memory};
 use ingest::exposition::{self, Options};
@@ -49,7 +49,7 @@ struct Label {
 struct Value {
     #[prost(double, optional, tag = "1")]
     value: Option<f64>,
-    /// Of a counter.
+    /// Counters only.
     #[prost(message, optional, tag = "2")]
     exemplar: Option<Exemplar>,
 }
@@ -80,7 +80,7 @@ struct Histogram {
     sum: Option<f64>,
     #[prost(message, repeated, tag = "3")]
     bucket: Vec<Bucket>,
-    /// Of a native histogram.
+    /// Native histograms only.
     #[prost(sint32, optional, tag = "5")]
     schema: Option<i32>,
 }

@@ -1,4 +1,4 @@
-//! Remote read against `prost`.
+//! Tests of remote read, with `prost` as the reference implementation.
 
 use ingest::remote_read::{Frames, Query, Request, ResponseType, Results};
 use model::histogram::{Counts, ResetHint, Span};
@@ -90,7 +90,7 @@ struct Sample {
     timestamp: i64,
 }
 
-/// Some fields of a histogram.
+/// The histogram fields that these tests check.
 #[derive(Clone, PartialEq, Message)]
 struct Native {
     #[prost(double, optional, tag = "2")]
@@ -255,7 +255,7 @@ fn a_message_has_a_result_for_each_query() {
     assert_eq!(integer.positive_deltas, [3, 1]);
 }
 
-/// The messages of a stream.
+/// Decodes the frames of a streamed response and verifies their checksums.
 fn frames(mut bytes: &[u8]) -> Vec<ChunkedReadResponse> {
     let mut all = Vec::new();
     while !bytes.is_empty() {
@@ -277,7 +277,7 @@ fn a_frame_has_the_chunks_of_a_series_in_the_order_of_time() {
         starts: vec![],
         histograms: vec![
             (-3, 0, integers(ResetHint::Unknown, 1, 1)),
-            // Fewer than before: a reset, which readers see only between chunks.
+            // The count decreases. This reset must start a new chunk, since readers detect resets only between chunks.
             (-2, 0, integers(ResetHint::Unknown, 1, 0)),
             (-1, 0, integers(ResetHint::Unknown, 1, 2)),
             (400, 0, integers(ResetHint::Unknown, 1, 2)),

@@ -1,4 +1,4 @@
-//! A sink in memory: a map by id that keeps the contract of [`Sink`] to the letter.
+//! An in-memory sink that strictly follows the [`Sink`] contract.
 
 use model::value::Value;
 use model::{
@@ -22,13 +22,13 @@ pub struct Memory {
     pub series: Mutex<BTreeMap<SeriesId, Series>>,
     pub metadata: Mutex<Vec<Metadata>>,
     pub exemplars: Mutex<Vec<Exemplar>>,
-    /// Rows outside are rejected.
+    /// The accepted time range. Samples outside it are rejected.
     pub range: TimeRange,
-    /// New series beyond are rejected.
+    /// Maximum number of series. Further new series are rejected.
     pub series_max: usize,
-    /// What every append fails with.
+    /// If set, every append fails with this error.
     pub failure: Option<Error>,
-    /// Series sent by all appends so far.
+    /// The number of series in each append so far.
     pub appends: Mutex<Vec<usize>>,
 }
 
@@ -47,7 +47,7 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Everything stored, one line a series: `{labels} timestamp=value…`.
+    /// Returns the stored data, one line per series: `{labels} timestamp=value…`.
     pub fn dump(&self) -> Vec<String> {
         let series = self.series.lock().unwrap();
         let mut lines: Vec<String> = series
@@ -66,14 +66,13 @@ impl Memory {
         lines
     }
 
-    /// Bits of one float.
+    /// Returns the bits of the float sample at `timestamp`.
     pub fn bits(&self, series: &str, timestamp: i64) -> Option<u64> {
         let all = self.series.lock().unwrap();
         let one = all.values().find(|s| s.labels.to_string() == series)?;
         one.floats.get(&timestamp).map(|(v, _)| v.to_bits())
     }
 
-    /// One histogram.
     pub fn histogram(&self, series: &str, timestamp: i64) -> Option<Histogram> {
         let all = self.series.lock().unwrap();
         let one = all.values().find(|s| s.labels.to_string() == series)?;
@@ -84,7 +83,7 @@ impl Memory {
         self.metadata.lock().unwrap().clone()
     }
 
-    /// As `series timestamp value labels`.
+    /// Returns the stored exemplars, each formatted as `series timestamp value labels`.
     pub fn exemplars(&self) -> Vec<String> {
         let all = self.exemplars.lock().unwrap();
         all.iter().map(|e| format!("{} {} {} {}", e.series, e.timestamp, e.value, e.labels)).collect()
