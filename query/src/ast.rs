@@ -318,7 +318,7 @@ pub enum DurationKind {
     Paren(Box<DurationExpr>),
 }
 
-/// How a range selector treats its edges (`anchored`, `smoothed`).
+/// The modifier that controls the treatment of a selector's window edges (`anchored`, `smoothed`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Extension {
     /// Only samples inside the window.

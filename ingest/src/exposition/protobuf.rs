@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! MetricFamily { name = 1, help = 2, type = 3, metric = 4, unit = 5 }
-//! Metric       { label = 1 { name = 1, value = 2 }, gauge = 2, counter = 3, summary = 4, untyped = 5, timestamp_ms = 6, histogram = 7 }
+//! Metric       { label = 1 { name = 1, value = 2 }, gauge = 2, counter = 3, summary = 4, untyped = 5,
+//!                timestamp_ms = 6, histogram = 7 }
 //! Counter      { value = 1, exemplar = 2 }
 //! Summary      { count = 1, sum = 2, quantile = 3 { quantile = 1, value = 2 } }
-//! Histogram    { count = 1, sum = 2, bucket = 3 { count = 1, upper_bound = 2, exemplar = 3, count_float = 4 }, count_float = 4 }
+//! Histogram    { count = 1, sum = 2, bucket = 3 { count = 1, upper_bound = 2, exemplar = 3, count_float = 4 },
+//!                count_float = 4 }
 //! Exemplar     { label = 1 { name = 1, value = 2 }, value = 2, timestamp = 3 { seconds = 1, nanos = 2 } }
 //! ```
 //!
