@@ -1,24 +1,23 @@
-//! The rows of one write request, in columns.
+//! The samples of one write request, stored in columns.
 //!
-//! A batch owns the decoded body, so labels stay where they lie and a recycled batch allocates nothing.
+//! A batch owns the decompressed request body, so labels are not copied and a reused batch does not allocate.
 
 use crate::{Exemplar, Histogram, Metadata, SeriesId};
 use std::ops::Range;
 
-/// The samples of one request. `clear` and reuse it.
+/// The samples of one request. Call `clear` to reuse it for the next request.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// The decompressed body, behind it label bytes that had to be assembled. [`BatchSeries::labels`] points in here.
+    /// The decompressed body, followed by any label sets that had to be re-encoded. [`Batch::labels`] slices it.
     pub bytes: Vec<u8>,
     /// One entry per series of the request; a series may occur more than once.
     pub series: Vec<BatchSeries>,
-    /// Float samples' timestamps, milliseconds.
+    /// Timestamps of the float samples, in milliseconds.
     pub timestamps: Vec<i64>,
-    /// Float samples' raw bits, as many as timestamps.
+    /// Raw bits of the float samples, one per timestamp.
     pub values: Vec<u64>,
-    /// Float samples' start timestamps, milliseconds, 0 for unset. Empty when no sample of the batch has one.
+    /// Start timestamps of the float samples in milliseconds, or 0 if unset. Empty if no sample has one.
     pub starts: Vec<i64>,
-    /// Native histograms.
     pub histograms: Vec<HistogramRow>,
     /// Metric families described by the request.
     pub metadata: Vec<Metadata>,
@@ -26,47 +25,43 @@ pub struct Batch {
     pub exemplars: Vec<Exemplar>,
 }
 
-/// One series of a batch and where its rows are.
+/// One series of a batch, with the locations of its labels and rows.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSeries {
-    /// The hash of the label bytes *as they lie*. It is the series' id if these are canonical.
+    /// Hash of the label bytes exactly as they are in the batch. It is the series id only if they are canonical.
     pub id: SeriesId,
-    /// Whether the label bytes are known to be canonical. A sink creates a series only if they are; it appends to a
-    /// series that it already knows either way, since only canonical bytes can have its id.
+    /// Whether the label bytes are known to be canonical. A sink requires this to create a series, but not to append to
+    /// a known series, because only canonical bytes can hash to a known id.
     pub checked: bool,
-    /// Where the label bytes start in [`Batch::bytes`].
+    /// Offset of the label bytes in [`Batch::bytes`].
     pub labels_at: u32,
-    /// How many label bytes there are.
     pub labels_len: u32,
-    /// First float row.
+    /// Index of the first row in the float columns.
     pub floats_at: u32,
-    /// How many float rows.
     pub floats_len: u32,
-    /// First histogram row.
+    /// Index of the first row in [`Batch::histograms`].
     pub histograms_at: u32,
-    /// How many histogram rows.
     pub histograms_len: u32,
 }
 
 /// One native histogram sample.
 #[derive(Clone, Debug)]
 pub struct HistogramRow {
-    /// Milliseconds.
+    /// Timestamp in milliseconds.
     pub timestamp: i64,
-    /// Start timestamp in milliseconds, 0 for unset.
+    /// Start timestamp in milliseconds, or 0 if unset.
     pub start: i64,
-    /// The histogram.
     pub histogram: Histogram,
 }
 
 impl Batch {
-    /// Empties the batch and keeps its memory.
+    /// Empties the batch and keeps its allocations.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.clear_rows();
     }
 
-    /// Empties everything but `bytes`, for a caller that overwrites these.
+    /// Empties everything except `bytes`, for callers that overwrite that buffer.
     pub fn clear_rows(&mut self) {
         self.series.clear();
         self.timestamps.clear();
@@ -77,14 +72,14 @@ impl Batch {
         self.exemplars.clear();
     }
 
-    /// The label bytes of a series.
+    /// Returns the label bytes of a series.
     #[inline]
     pub fn labels(&self, series: &BatchSeries) -> &[u8] {
         let at = series.labels_at as usize;
         &self.bytes[at..at + series.labels_len as usize]
     }
 
-    /// The start timestamp of float row `row`, 0 for unset.
+    /// Returns the start timestamp of float row `row`, or 0 if unset.
     #[inline]
     pub fn start(&self, row: usize) -> i64 {
         self.starts.get(row).copied().unwrap_or(0)
@@ -92,13 +87,13 @@ impl Batch {
 }
 
 impl BatchSeries {
-    /// Its rows in the float columns.
+    /// Returns the series' index range in the float columns.
     #[inline]
     pub fn floats(&self) -> Range<usize> {
         self.floats_at as usize..(self.floats_at + self.floats_len) as usize
     }
 
-    /// Its rows in [`Batch::histograms`].
+    /// Returns the series' index range in [`Batch::histograms`].
     #[inline]
     pub fn histograms(&self) -> Range<usize> {
         self.histograms_at as usize..(self.histograms_at + self.histograms_len) as usize

@@ -1,19 +1,20 @@
-//! Whether this machine's clock can be believed.
+//! Decides whether this machine's wall clock can be trusted.
 //!
-//! What is let in, what is hidden and what is removed follows from one clock, and a clock can be a year off: a board without a clock chip, a
-//! virtual machine that stood still, a mistyped date. So it is compared with everything else that tells the time:
+//! The wall clock determines which samples are accepted, hidden and expired, but it can be wrong by a year: a board
+//! without a real-time clock, a suspended virtual machine, a mistyped date. It is therefore checked against every other
+//! source of time:
 //!
 //! ```text
-//! the monotonic clock         ─▶ the clock was set
-//! the time kept on disk       ─▶ the clock is behind, or the node was away for very long
-//! other nodes' clocks         ─▶ most of them differ
-//! the newest sample of writes ─▶ no sender's clock is like this one
+//! the monotonic clock         ─▶ the wall clock jumped
+//! the time stored on disk     ─▶ the clock is behind, or the node was down for a very long time
+//! other nodes' clocks         ─▶ most of them disagree
+//! the newest written samples  ─▶ no sender's clock agrees
 //! ```
 //!
-//! While any of these contradicts, the clock is *doubted*: no sample is refused, hidden or removed because of its age. Samples of the present are
-//! what confirms a clock, here or at another node whose clock agrees.
+//! While any source contradicts it, the clock is *doubted*, and no sample is rejected, hidden or removed for its age.
+//! The clock is *confirmed* when samples with current timestamps arrive, here or at a node whose clock agrees.
 //!
-//! No clock is read here: both are handed in.
+//! This module reads no system clock. The caller supplies both the wall clock and the monotonic clock.
 
 use crate::{Batch, Error, Timestamp};
 use std::collections::BTreeMap;
@@ -22,53 +23,54 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// A wall clock.
 pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
-/// Milliseconds since some moment before the start, by a clock that cannot be set.
+/// A monotonic clock: milliseconds since an arbitrary point before startup.
 pub type Running = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// A node that was away for longer is asked whether its clock is right.
+/// Maximum apparent downtime before the clock is doubted at startup.
 const AWAY_MAX_MS: i64 = 7 * 86_400_000;
-/// So long samples may contradict the clock before it is doubted for it; meanwhile senders are asked to wait.
+/// Time for which only future samples must arrive before the clock is doubted. Senders are told to retry meanwhile.
 const PATIENCE_MS: u64 = 60_000;
-/// The same for samples from the past, which a sender may send that catches up. What contradicted the clock is remembered for as long.
+/// Time for which only old samples must arrive before the clock is doubted. It is long because a sender may be catching
+/// up. Contradicting samples are also remembered for this long.
 const CATCH_UP_MS: u64 = 3_600_000;
-/// What another node said of its clock counts for so long.
+/// Time for which a peer's clock reading stays valid.
 const HEARD_MS: u64 = 30_000;
-/// No clock is wrong by a century, but a sender that writes microseconds is.
+/// Largest plausible clock error, a century. A larger offset has another cause, such as timestamps in microseconds.
 const PLAUSIBLE_MS: i64 = 100 * 365 * 86_400_000;
 
-/// How far a clock can be believed.
+/// The level of trust in a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Samples of the present have arrived, here or at a node whose clock agrees.
+    /// Samples with current timestamps have arrived, here or at a node whose clock agrees.
     Confirmed,
-    /// Nothing speaks against it, and nothing for it yet.
+    /// There is no evidence for or against the clock yet.
     Unconfirmed,
-    /// Something contradicts it.
+    /// Another source of time contradicts the clock.
     Doubted(Doubt),
 }
 
-/// What contradicts a clock, and by how much the clock is ahead of it, in milliseconds.
+/// The source of time that contradicts the clock, and the milliseconds by which the clock is ahead of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The time that has gone by since the clock was last believed.
+    /// The monotonic time elapsed since the clock was last trusted.
     Elapsed(i64),
-    /// The time at which the data directory was last in use.
+    /// The stored time at which the data directory was last in use.
     Kept(i64),
     /// The clocks of most nodes.
     Nodes(i64),
-    /// The samples that arrive.
+    /// The timestamps of incoming samples.
     Samples(i64),
 }
 
 impl Doubt {
-    /// By how much the clock is ahead of what contradicts it.
+    /// Returns how far the clock is ahead of the contradicting source. Negative if it is behind.
     pub fn ahead_ms(self) -> i64 {
         match self {
             Doubt::Elapsed(ms) | Doubt::Kept(ms) | Doubt::Nodes(ms) | Doubt::Samples(ms) => ms,
         }
     }
 
-    /// One word, for metrics.
+    /// Returns a one-word name for use in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Doubt::Elapsed(_) => "elapsed",
@@ -92,7 +94,7 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// Milliseconds in the unit that people would use; the sign is left out.
+/// Formats milliseconds as an unsigned duration in a readable unit, such as `90 minutes`.
 #[derive(Clone, Copy, Debug)]
 pub struct Span(pub i64);
 
@@ -107,20 +109,20 @@ impl fmt::Display for Span {
     }
 }
 
-/// This machine's clock and what speaks for and against it. Copies share both.
+/// The wall clock and the evidence for and against it. Clones share the same state.
 #[derive(Clone)]
 pub struct Clock(Arc<Inner>);
 
 struct Inner {
     wall: Wall,
     running: Running,
-    /// Clocks that differ by no more agree.
+    /// Maximum difference at which two clocks still agree.
     tolerance_ms: i64,
-    /// `None`: always believed.
+    /// `None` for a clock that is always trusted.
     evidence: Option<Mutex<Evidence>>,
 }
 
-/// What another node's clock showed.
+/// A peer's wall clock reading, with the local monotonic time at which it was received.
 #[derive(Clone, Copy)]
 struct Heard {
     shown: i64,
@@ -128,13 +130,13 @@ struct Heard {
     confirmed: bool,
 }
 
-/// What is known besides the clock itself.
+/// Observations from the other sources of time.
 #[derive(Default)]
 struct Evidence {
-    /// When the clock was last believed.
+    /// Readings of both clocks from when the wall clock was last trusted.
     base: Option<Base>,
     confirmed: bool,
-    /// When a person said that it is right.
+    /// Monotonic time at which an administrator last confirmed the clock.
     vouched: Option<u64>,
     nodes: BTreeMap<u128, Heard>,
     strange: Option<Strange>,
@@ -144,23 +146,23 @@ struct Evidence {
 struct Base {
     wall: i64,
     running: u64,
-    /// As the data directory says: the node cannot know how long it has been away since.
+    /// Whether `wall` came from the data directory, in which case the downtime since then is unknown.
     kept: bool,
 }
 
-/// Writes without a sample of the present.
+/// A run of writes that had no current timestamps. All times are monotonic.
 #[derive(Clone, Copy)]
 struct Strange {
     since: u64,
     last: u64,
-    /// By how much the clock is ahead of the last of them.
+    /// Offset of the clock from the newest sample of the latest such write. Positive if the clock is ahead.
     ahead_ms: i64,
-    /// When a write with samples of the present last came between them.
+    /// Time at which the clock was last confirmed during the run, usually by a write with current timestamps.
     present: Option<u64>,
 }
 
 impl<F: Fn() -> Timestamp + Send + Sync + ?Sized + 'static> From<Arc<F>> for Clock {
-    /// A clock that is always believed, and that is not set while it runs.
+    /// Creates a clock that is always trusted. `wall` also serves as the monotonic clock, so it must not be reset.
     fn from(wall: Arc<F>) -> Clock {
         let same = wall.clone();
         Clock(Arc::new(Inner {
@@ -173,34 +175,35 @@ impl<F: Fn() -> Timestamp + Send + Sync + ?Sized + 'static> From<Arc<F>> for Clo
 }
 
 impl Clock {
-    /// A clock of which nothing is known yet. Clocks that differ by no more than `tolerance_ms` agree.
+    /// Creates an unconfirmed clock. Two clocks agree if they differ by at most `tolerance_ms`.
     pub fn new(wall: Wall, running: Running, tolerance_ms: i64) -> Clock {
         Clock(Arc::new(Inner { wall, running, tolerance_ms, evidence: Some(Mutex::default()) }))
     }
 
-    /// What it shows.
+    /// Returns the wall clock time.
     pub fn now(&self) -> Timestamp {
         (self.0.wall)()
     }
 
-    /// Milliseconds since some moment, by the clock that cannot be set.
+    /// Returns the monotonic time.
     pub fn running_ms(&self) -> u64 {
         (self.0.running)()
     }
 
-    /// Works with the evidence and what the clocks show, if there is any.
+    /// Calls `work` with the locked evidence, the wall time and the monotonic time. Returns `None` for a clock that is
+    /// always trusted.
     fn with<T>(&self, work: impl FnOnce(&mut Evidence, i64, u64) -> T) -> Option<T> {
         let mut evidence = self.0.evidence.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
         Some(work(&mut evidence, self.now().0, self.running_ms()))
     }
 
-    /// How far it can be believed at this moment.
+    /// Returns the current level of trust in the clock.
     pub fn standing(&self) -> Standing {
         let judge = |evidence: &mut Evidence, now, running| evidence.judge(now, running, self.0.tolerance_ms);
         self.with(judge).unwrap_or(Standing::Confirmed)
     }
 
-    /// What contradicts it, if anything does.
+    /// Returns the reason why the clock is doubted, if it is.
     pub fn doubt(&self) -> Option<Doubt> {
         match self.standing() {
             Standing::Doubted(doubt) => Some(doubt),
@@ -208,14 +211,17 @@ impl Clock {
         }
     }
 
-    /// The first moment within a retention; `None` while the clock is doubted: then nothing is known to be past it.
+    /// Returns the oldest timestamp within the retention. Returns `None` while the clock is doubted, because no sample
+    /// is then known to have expired.
     pub fn cut_off(&self, retention_ms: Option<i64>) -> Option<i64> {
         let cut_off = retention_ms.map_or(i64::MIN, |retention_ms| self.now().0.saturating_sub(retention_ms));
         self.doubt().is_none().then_some(cut_off)
     }
 
-    /// The first and the last moment that is let in. Only a confirmed clock refuses what is too old, and any other nothing that another clock
-    /// could show. Without a majority for this clock, the present of a peer is not refused either.
+    /// Returns the oldest and newest timestamps that writes may have.
+    ///
+    /// Only a confirmed clock rejects old samples. Any other clock rejects only timestamps that are implausibly far in
+    /// the future. Unless a majority of nodes agrees with this clock, every peer's current time is accepted too.
     pub fn bounds(&self, retention_ms: Option<i64>, future_max_ms: i64) -> (i64, i64) {
         let (now, standing) = (self.now().0, self.standing());
         let oldest = match (standing, retention_ms) {
@@ -229,7 +235,8 @@ impl Clock {
         (oldest, now.saturating_add(most))
     }
 
-    /// How far it is behind its peers, if as many nodes differ from it as agree. A sender that catches up may have confirmed a clock that is behind.
+    /// Returns how far the clock is behind the peer that is furthest ahead, or 0 if a majority or an administrator
+    /// backs it. A sender that is catching up may have confirmed a clock that is behind.
     fn lag_ms(&self) -> i64 {
         let lag = |evidence: &mut Evidence, now, running| {
             let peers = || evidence.recent_peers(now, running).map(|(_, ahead_ms, _)| ahead_ms);
@@ -239,7 +246,7 @@ impl Clock {
         self.with(lag).flatten().unwrap_or(0).clamp(0, PLAUSIBLE_MS)
     }
 
-    /// The data directory was in use at this time.
+    /// Records the time at which the data directory was last in use.
     pub fn kept(&self, at: Timestamp) {
         self.with(|evidence, now, running| {
             if at.0.saturating_sub(now) < PLAUSIBLE_MS {
@@ -248,7 +255,7 @@ impl Clock {
         });
     }
 
-    /// A person says that it is right. For a minute that counts more than anything else.
+    /// Records that an administrator has confirmed the clock. For one minute this overrides peers and samples.
     pub fn confirm(&self) {
         self.with(|evidence, now, running| {
             evidence.confirm(now, running);
@@ -256,14 +263,14 @@ impl Clock {
         });
     }
 
-    /// Another node says what its clock shows, and whether that is confirmed.
+    /// Records a peer's wall clock reading and whether that peer's clock is confirmed.
     pub fn hear(&self, node: u128, shown: Timestamp, confirmed: bool) {
         self.with(|evidence, _, running| {
             evidence.nodes.insert(node, Heard { shown: shown.0, running, confirmed });
         });
     }
 
-    /// By how many milliseconds the clocks of other nodes are ahead of this one, as far as they were heard lately.
+    /// Returns the milliseconds by which each recently heard peer's clock is ahead of this clock.
     pub fn nodes(&self) -> BTreeMap<u128, i64> {
         let ahead = |evidence: &mut Evidence, now, running| {
             evidence.recent_peers(now, running).map(|(node, ahead_ms, _)| (node, ahead_ms)).collect()
@@ -271,10 +278,12 @@ impl Clock {
         self.with(ahead).unwrap_or_default()
     }
 
-    /// Learns from what a sender brings, before that is let in. What has the time `stamped` got it from this very clock and says nothing.
+    /// Uses the timestamps of a batch as evidence, before the batch is accepted. Timestamps equal to `stamped` were
+    /// assigned by this clock and are ignored.
     ///
     /// # Errors
-    /// [`Error::Busy`] for samples from the future while it is open whose clock is wrong: the next samples of others tell.
+    /// [`Error::Busy`] for future samples while it is unclear which clock is wrong. Writes from other senders will
+    /// settle that.
     pub fn compare(&self, batch: &Batch, stamped: Option<Timestamp>) -> Result<(), Error> {
         let times = || {
             let histograms = batch.histograms.iter().map(|row| row.timestamp);
@@ -287,7 +296,7 @@ impl Clock {
             let is_present = |t: &i64| t.abs_diff(now) <= tolerance_ms.unsigned_abs();
             let confirms = match evidence.judge(now, running, tolerance_ms) {
                 Standing::Confirmed => times().any(|t| is_present(&t)),
-                // Of a sender that catches up some samples have the time of a clock that is behind: they confirm nothing.
+                // A sender that is catching up has some samples that match a slow clock, so require a majority.
                 _ => 2 * times().filter(is_present).count() > times().count(),
             };
             if confirms {
@@ -301,25 +310,25 @@ impl Clock {
 }
 
 impl Evidence {
-    /// Samples of the present have come, or as good as that.
+    /// Marks the clock as confirmed, by current samples, a peer or an administrator.
     fn confirm(&mut self, now: i64, running: u64) {
         self.confirmed = true;
         self.base = Some(Base { wall: now, running, kept: false });
         self.strange = self.strange.map(|strange| Strange { present: Some(running), ..strange });
     }
 
-    /// Whether a person has just said that the clock is right.
+    /// Returns whether an administrator confirmed the clock within the last minute.
     fn is_vouched(&self, running: u64) -> bool {
         self.vouched.is_some_and(|at| running.saturating_sub(at) <= PATIENCE_MS)
     }
 
-    /// A write without a sample of the present has come.
+    /// Records a write without current timestamps. Returns [`Error::Busy`] if the sender should retry later.
     fn wonder(&mut self, now: i64, running: u64, newest: i64, tolerance_ms: i64) -> Result<(), Error> {
         let ahead_ms = now.saturating_sub(newest);
-        // Both clocks may be wrong by the tolerance.
+        // Both clocks may be off by the tolerance.
         let is_future = ahead_ms < -2 * tolerance_ms;
         let doubted = matches!(self.judge(now, running, tolerance_ms), Standing::Doubted(_));
-        // A confirmed clock is not put into question by an import.
+        // Ignore implausible or only slightly early timestamps. Old data does not cast doubt on a confirmed clock.
         if ahead_ms < -PLAUSIBLE_MS || (!is_future && (self.confirmed || ahead_ms < 0)) {
             return Ok(());
         }
@@ -343,7 +352,7 @@ impl Evidence {
         })
     }
 
-    /// Other nodes that were heard lately, by how much their clocks are ahead, and whether these are confirmed.
+    /// Returns each recently heard peer's id, how far its clock is ahead, and whether its clock is confirmed.
     fn recent_peers(&self, now: i64, running: u64) -> impl Iterator<Item = (u128, i64, bool)> {
         let lately =
             self.nodes.iter().filter(move |(_, heard)| running.saturating_sub(heard.running) <= HEARD_MS);
@@ -356,7 +365,7 @@ impl Evidence {
     fn judge(&mut self, now: i64, running: u64, tolerance_ms: i64) -> Standing {
         let (agreeing, mut differing): (Vec<_>, Vec<_>) =
             self.recent_peers(now, running).partition(|(_, ahead_ms, _)| ahead_ms.abs() <= tolerance_ms);
-        // With this node.
+        // Count this node too.
         let agree = agreeing.len() + 1;
         if differing.len() <= agree && !self.confirmed && agreeing.iter().any(|(_, _, confirmed)| *confirmed)
         {
@@ -385,7 +394,7 @@ impl Evidence {
         if let Some(strange) = self.strange.filter(|strange| strange.contradicts(running)) {
             return Standing::Doubted(Doubt::Samples(strange.ahead_ms));
         }
-        // Small corrections never add up to a leap.
+        // Move the base forward, so that small corrections do not accumulate into an apparent jump.
         self.base = self.base.map(|_| Base { wall: now, running, kept: false });
         match self.confirmed {
             true => Standing::Confirmed,
@@ -395,11 +404,11 @@ impl Evidence {
 }
 
 impl Strange {
-    /// Whether nothing else has come for so long that it is the clock that must be wrong.
+    /// Returns whether current timestamps have been absent for so long that the clock must be wrong.
     fn contradicts(&self, running: u64) -> bool {
         let is_future = self.ahead_ms < 0;
         let patience_ms = if is_future { PATIENCE_MS } else { CATCH_UP_MS };
-        // A clock that is behind removes nothing too early, so that doubt need not outlast what raised it.
+        // A clock that is behind never expires data early, so this doubt may lapse when the future samples stop.
         let is_over = is_future && running.saturating_sub(self.last) > CATCH_UP_MS;
         self.present.is_none() && !is_over && self.last.saturating_sub(self.since) >= patience_ms
     }
@@ -416,7 +425,7 @@ mod tests {
     const NOW: i64 = 1_800_000_000_000;
     const MONTH: Option<i64> = Some(30 * DAY);
 
-    /// A machine whose clock shows the true time and an error.
+    /// A machine whose clock is offset from the true time by `error`.
     struct Machine {
         clock: Clock,
         error: Arc<AtomicI64>,
@@ -432,7 +441,7 @@ mod tests {
             Machine { clock, error, elapsed }
         }
 
-        /// The true time.
+        /// Returns the true time.
         fn truth(&self) -> i64 {
             NOW + self.elapsed.load(Relaxed) as i64
         }
@@ -441,7 +450,7 @@ mod tests {
             self.elapsed.fetch_add(ms as u64, Relaxed);
         }
 
-        /// A write of one sample, `ago` before the truth, and whether it is let in: `None` for "come again".
+        /// Writes one sample `ago` ms before the true time. Returns whether it is accepted, or `None` for "retry".
         fn write(&self, ago: i64) -> Option<bool> {
             let t = self.truth() - ago;
             let batch = Batch { timestamps: vec![t], values: vec![0], ..Batch::default() };
@@ -478,7 +487,7 @@ mod tests {
         assert_eq!(right.write(-YEAR), Some(false), "others are of the present");
         right.wait(2 * MINUTE);
         assert_eq!(right.write(-YEAR), None, "who knows what has happened since?");
-        // With other nodes there is nothing to wait for.
+        // A confirmed peer settles which clock is wrong, so the sender need not wait.
         right.clock.hear(2, Timestamp(right.truth()), true);
         assert_eq!(right.write(-YEAR), Some(false));
         assert_eq!(right.write(-1000 * YEAR), Some(false), "no clock is so wrong");
@@ -486,7 +495,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_behind_refuses_nothing_for_good() {
-        // A board without a clock chip.
+        // A board without a real-time clock.
         let board = Machine::new(-YEAR);
         assert!(
             board.clock.bounds(MONTH, MINUTE).1 > board.truth(),
@@ -537,7 +546,7 @@ mod tests {
         assert_eq!(started(3 * DAY, 0).clock.standing(), Standing::Unconfirmed);
         assert_eq!(started(DAY, YEAR).clock.doubt(), Some(Doubt::Kept(YEAR + DAY)));
         assert_eq!(started(DAY, -YEAR).clock.doubt(), Some(Doubt::Kept(DAY - YEAR)));
-        // Only the senders' timestamps tell a node that was off for a year from a clock that is a year ahead.
+        // Only the senders' timestamps can distinguish a year of downtime from a clock that is a year ahead.
         let back = started(YEAR, 0);
         assert_eq!((back.clock.doubt(), back.hides()), (Some(Doubt::Kept(YEAR)), false));
         assert_eq!(back.write(YEAR), Some(true));
@@ -556,7 +565,7 @@ mod tests {
         assert_eq!(machine.clock.nodes(), [(2, YEAR), (3, YEAR)].into());
         machine.error.store(0, Relaxed);
         assert_eq!(machine.clock.standing(), Standing::Confirmed);
-        // One of the others is wrong.
+        // One peer's clock is wrong.
         machine.clock.hear(2, Timestamp(truth().0 + YEAR), true);
         assert_eq!(machine.clock.standing(), Standing::Confirmed);
         machine.wait(MINUTE);

@@ -1,33 +1,33 @@
-//! Series that were deleted on purpose.
+//! Explicit deletion of series.
 
 use crate::{Labels, MatchOp, Matcher, TimeRange, varint};
 
-/// Takes away the samples in `range` that there are of the series that satisfy all matchers of one selector. What is written afterwards stays, whatever its
-/// time.
+/// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
+/// the deletion are kept, regardless of their timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// Tells it from every other, and which came first: from 1. A copy of a data directory has what was there before it was made, up to 0.
+    /// Unique, increasing number, from 1. In a snapshot, deletions that preceded it have numbers of 0 or less.
     pub number: i64,
-    /// None of them is empty.
+    /// A series must satisfy all matchers of one selector. No selector is empty.
     pub selectors: Vec<Vec<Matcher>>,
-    /// The time of the samples.
+    /// Time range of the samples to delete.
     pub range: TimeRange,
 }
 
 impl Deletion {
-    /// Matchers of one deletion.
+    /// Maximum number of matchers in one deletion.
     pub const MATCHERS_MAX: usize = 1024;
 
-    /// Whether a series is meant.
+    /// Returns whether the deletion applies to the series with these labels.
     pub fn concerns(&self, labels: &Labels) -> bool {
         let satisfies = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
         self.selectors.iter().any(|selector| selector.iter().all(satisfies))
     }
 
-    /// All but the number.
+    /// Encodes all fields except `number`. Each list and string is prefixed with its length.
     ///
     /// ```text
-    /// deletion := min:zigzag max:zigzag selectors | selector := matchers | matcher := op:u8 name value     each list and text begins with its length
+    /// deletion := min:zigzag max:zigzag selectors | selector := matchers | matcher := op:u8 name value
     /// ```
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -52,7 +52,7 @@ impl Deletion {
         out
     }
 
-    /// Reads what [`Deletion::encode`] wrote; `None` if it is anything else.
+    /// Decodes the output of [`Deletion::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(number: i64, bytes: &[u8]) -> Option<Deletion> {
         let mut input = Input(bytes);
         let range = TimeRange::new(varint::unzigzag(input.varint()?), varint::unzigzag(input.varint()?));

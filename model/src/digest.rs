@@ -1,13 +1,14 @@
-//! Hashes of content that do not depend on its order.
+//! Order-independent hashes of samples.
 
 use crate::{Samples, SeriesId};
 use std::fmt;
 use std::ops::{Add, AddAssign};
 
-/// What a set of samples is, in 128 bits: the sum of a hash of each (series, timestamp, start timestamp, value).
+/// A 128-bit hash of a set of samples: the sum of the hashes of all (series, timestamp, start timestamp, value) tuples.
 ///
-/// Equal content has equal digests, whatever the order of arrival and the layout in files. Sums, so that parts are added up and
-/// a part that changed is exchanged. It is a guard against faults, not against an attacker: the series ids in it are keyed, the mixing is not.
+/// Equal samples give equal digests, regardless of arrival order and file layout. Because a digest is a sum, digests of
+/// parts can be added, and a changed part can be replaced. It detects faults but does not resist attackers: the series
+/// ids are keyed, but the mixing is not.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Digest(pub u128);
 
@@ -38,30 +39,29 @@ impl std::iter::Sum for Digest {
     }
 }
 
-/// Both halves of the product: every bit of the result depends on every bit of both factors.
+/// Multiplies and XORs the two halves of the product, so that every result bit depends on every bit of both factors.
 #[inline]
 fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     product as u64 ^ (product >> 64) as u64
 }
 
-/// What makes the hashes of a series its own.
+/// The per-series seed for sample hashes.
 #[derive(Clone, Copy)]
 pub struct DigestKey(u64, u64);
 
 impl DigestKey {
-    /// Of a series.
     #[inline]
     pub fn new(id: SeriesId) -> DigestKey {
         let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
-        // A factor of zero would forget the other one.
+        // Force both words to be odd, because a zero factor would erase the other factor.
         DigestKey(
             fold(high ^ 0x9e37_79b9_7f4a_7c15, low ^ 0xd6e8_feb8_6659_fd93) | 1,
             low.rotate_left(32) ^ high | 1,
         )
     }
 
-    /// Of one float without a start timestamp.
+    /// Returns the digest of one float sample without a start timestamp.
     #[inline]
     pub fn float(self, timestamp: i64, value: f64) -> Digest {
         self.mix(timestamp, 0, value.to_bits())
@@ -78,7 +78,7 @@ impl DigestKey {
 }
 
 impl Digest {
-    /// Of the samples of one series.
+    /// Returns the digest of one series' samples.
     pub fn of(id: SeriesId, samples: &Samples) -> Digest {
         let key = DigestKey::new(id);
         let mut sum = Digest::default();
@@ -96,7 +96,7 @@ impl Digest {
             bytes.clear();
             bytes.reserve(histogram.memory());
             histogram.encode(&mut bytes);
-            // The value's place is taken by a hash of the encoded histogram, kept apart from floats by its length.
+            // Use a hash of the encoded histogram as the value. Seeding it with the length separates it from floats.
             let hash = bytes.chunks(8).fold(bytes.len() as u64 ^ 0x1d8e_4e27_c47d_124f, |hash, chunk| {
                 let mut word = [0; 8];
                 word[..chunk.len()].copy_from_slice(chunk);

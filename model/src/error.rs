@@ -1,77 +1,74 @@
-//! What can go wrong behind the seams, by what a caller can do about it.
+//! Errors of sinks, sources and replicas, classified by how a caller can react.
 
 use std::path::PathBuf;
 
 /// An error of a [`Sink`](crate::Sink) or a [`Source`](crate::Source). One table in `server` maps it to HTTP statuses.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// A limit was reached. The message names the limit, its value, what was asked, and the key that sets it.
+    /// A limit was exceeded. The message names the limit, the requested amount, and the configuration key.
     #[error("{what}: {got} is over the limit of {max} ({})", way_out(key))]
     Limit {
-        /// What was counted, for a person: `series fetched by one query`.
+        /// Readable name of the counted quantity, such as `series fetched by one query`.
         what: &'static str,
         /// The configuration key that sets the limit, or [`FIXED`].
         key: &'static str,
-        /// The limit in force.
         max: u64,
-        /// What was asked for, or reached when counting stopped.
+        /// The requested amount, or the amount reached when counting stopped.
         got: u64,
     },
-    /// Too much is under way; the same request can succeed later.
+    /// A temporary condition, such as overload. The same request can succeed later.
     #[error("{reason}; try again in {retry_after_s} s")]
     Busy {
-        /// Which queue or budget is full.
+        /// The cause, such as the queue or budget that is full.
         reason: &'static str,
-        /// Seconds after which a retry makes sense.
+        /// Suggested delay before retrying, in seconds.
         retry_after_s: u32,
     },
-    /// Writes are refused until an administrator acts (disk full, disk failed); reads go on.
+    /// Writes are rejected until an administrator acts (disk full, disk failed). Reads still work.
     #[error("read-only: {reason}")]
     ReadOnly {
-        /// Why, and what fixes it.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// Too few copies of some shards can be reached.
+    /// Too few replicas of some shards are reachable.
     #[error("{}", unavailable(shards, *have, *need, missing))]
     Unavailable {
-        /// The shards' numbers, in order.
+        /// The affected shards, in ascending order.
         shards: Vec<u16>,
-        /// Replicas that answered, of the shard that lacks the most.
+        /// Number of replicas that responded, for the worst affected shard.
         have: u8,
-        /// Replicas that must answer.
+        /// Number of replicas that must respond.
         need: u8,
-        /// Which replicas did not, and why: `127.0.0.1:7421 (timed out)`.
+        /// The replicas that did not respond, with reasons: `127.0.0.1:7421 (timed out)`.
         missing: Vec<String>,
     },
-    /// Bytes on disk failed their checksum or make no sense; they are never returned.
+    /// Data on disk failed its checksum or is malformed. Such data is never returned.
     #[error("corrupt data in {path} at byte {offset}: {what}")]
     Corrupt {
-        /// The damaged file.
         path: PathBuf,
-        /// Where in it.
+        /// Byte offset in the file.
         offset: u64,
-        /// What was expected and what was found.
+        /// Description of the expected and the actual data.
         what: String,
     },
-    /// The operating system refused an operation on a file.
+    /// A file operation failed.
     #[error("{op} {path}: {message}")]
     Io {
         /// The operation: `write`, `fsync`, `open`.
         op: &'static str,
-        /// The file.
         path: PathBuf,
         /// The operating system's message.
         message: String,
     },
-    /// The caller gave up (client gone, deadline passed, shutdown).
+    /// The request was canceled by a client disconnect, a deadline or a shutdown.
     #[error("canceled")]
     Canceled,
 }
 
-/// In place of a key: nothing changes this limit.
+/// Placeholder key for a limit that is not configurable.
 pub const FIXED: &str = "(fixed)";
 
-/// What to do about a limit, from its key.
+/// Returns the advice shown in a limit error for this configuration key.
 pub fn way_out(key: &str) -> String {
     match key {
         FIXED => "the limit is fixed".to_owned(),
@@ -79,7 +76,7 @@ pub fn way_out(key: &str) -> String {
     }
 }
 
-/// Shards and nodes that a message names before it counts the rest.
+/// Maximum number of shards or nodes listed in a message. The rest are only counted.
 const NAMED_MAX: usize = 8;
 
 fn unavailable(shards: &[u16], have: u8, need: u8, missing: &[String]) -> String {

@@ -1,27 +1,25 @@
-//! Exemplars: single observations, whose labels lead to a trace.
+//! Exemplars: individual observations whose labels link to a trace.
 //!
 //! ```text
-//! exemplars := exemplar*                                               to the end
-//! exemplar  := len series  timestamp:zigzag  value:u64  len labels     series and labels are canonical (`crate::labels`)
+//! exemplars := exemplar*                                             until the end of the input
+//! exemplar  := len series  timestamp:zigzag  value:u64  len labels   series and labels are canonical (`crate::labels`)
 //! ```
 //!
-//! A series without bytes is that of the exemplar before.
+//! An empty `series` means the same series as in the previous exemplar.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use crate::{Labels, labels, varint};
 use std::cmp::Ordering;
 
-/// One observation of those that a series counts. Ordered by series, then by time; equal ones are the same.
+/// One of the observations counted by a series. Ordered by series, then by timestamp. Equal exemplars are duplicates.
 #[derive(Clone, Debug, Default)]
 pub struct Exemplar {
-    /// The labels of the series.
     pub series: Labels,
-    /// Milliseconds.
+    /// Timestamp in milliseconds.
     pub timestamp: i64,
-    /// What was observed.
     pub value: f64,
-    /// Its own labels, such as a trace's id.
+    /// The exemplar's own labels, such as a trace id.
     pub labels: Labels,
 }
 
@@ -49,7 +47,7 @@ impl PartialEq for Exemplar {
     }
 }
 
-/// Appends exemplars to `out`.
+/// Appends the encoded exemplars to `out`.
 pub fn encode(exemplars: &[Exemplar], out: &mut Vec<u8>) {
     let mut before = None;
     for one in exemplars {
@@ -64,14 +62,14 @@ pub fn encode(exemplars: &[Exemplar], out: &mut Vec<u8>) {
     }
 }
 
-/// Cuts exemplars into parts of which [`encode`] makes at most `bytes_max` bytes each. One that takes more stands alone.
+/// Splits exemplars into parts that [`encode`] to at most `bytes_max` bytes each. A larger exemplar gets its own part.
 pub fn parts(mut exemplars: &[Exemplar], bytes_max: usize) -> impl Iterator<Item = &[Exemplar]> {
     std::iter::from_fn(move || {
         let (mut bytes, mut before) = (0, None);
         let fits = exemplars.iter().take_while(|one| {
             let is_same = before.replace(&one.series) == Some(&one.series);
             let series = if is_same { 0 } else { one.series.as_bytes().len() };
-            // Two lengths of up to 5 bytes, up to 10 of the time, 8 of the value.
+            // Worst-case overhead: two lengths of 5 bytes, a timestamp of 10, and a value of 8.
             bytes += series + one.labels.as_bytes().len() + 28;
             bytes <= bytes_max
         });
@@ -81,7 +79,7 @@ pub fn parts(mut exemplars: &[Exemplar], bytes_max: usize) -> impl Iterator<Item
     })
 }
 
-/// Reads what [`encode`] wrote; `None` if it is anything else.
+/// Decodes the output of [`encode`]. Returns `None` if the bytes are malformed.
 pub fn decode(mut bytes: &[u8]) -> Option<Vec<Exemplar>> {
     let mut all: Vec<Exemplar> = Vec::new();
     while !bytes.is_empty() {
@@ -143,7 +141,7 @@ mod tests {
         let bytes = encoded(&all);
         assert!(bytes.len() < 1100, "{}", bytes.len());
         assert_eq!(decode(&bytes).unwrap(), all);
-        // The first has none before it.
+        // The first exemplar cannot refer to a previous series.
         assert_eq!(decode(&[0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0]), None);
     }
 

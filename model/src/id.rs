@@ -1,11 +1,12 @@
-//! The identity of a series, and where it lives.
+//! Series ids and their assignment to shards.
 
 use highway::{HighwayHash, HighwayHasher, Key};
 use std::fmt;
 
 /// The 128-bit keyed hash of a series' canonical label bytes.
 ///
-/// The key is the cluster's, so a client cannot construct collisions. Labels are still compared when a series is created.
+/// The key is specific to the cluster, so a client cannot construct collisions. Labels are still compared when a series
+/// is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesId(pub u128);
 
@@ -16,9 +17,9 @@ impl fmt::Debug for SeriesId {
 }
 
 impl SeriesId {
-    /// The shard that this series belongs to: the top bits of the id, so that a shard can later be split in two.
+    /// Returns the series' shard. It is the top bits of the id, so that a shard can later be split in two.
     ///
-    /// `shards` is a power of two, at most 65,536.
+    /// `shards` must be a power of two, at most 65,536.
     #[inline]
     pub fn shard(self, shards: u32) -> Shard {
         debug_assert!(shards.is_power_of_two());
@@ -26,11 +27,11 @@ impl SeriesId {
     }
 }
 
-/// A shard's number, below the cluster's number of shards.
+/// A shard number, less than the cluster's shard count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Shard(pub u16);
 
-/// The secret that turns labels into ids (HighwayHash, 256-bit key), the same on every node of a cluster.
+/// The secret 256-bit HighwayHash key that hashes labels to series ids. All nodes of a cluster use the same key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SeriesKey(pub [u64; 4]);
 
@@ -41,10 +42,10 @@ impl fmt::Debug for SeriesKey {
 }
 
 impl SeriesKey {
-    /// The key of a cluster. Derived from its identity, so that every node has the same.
+    /// Derives the key from the cluster id, so that all nodes compute the same key.
     pub fn of_cluster(cluster: u128) -> SeriesKey {
         let (high, low) = ((cluster >> 64) as u64, cluster as u64);
-        // HighwayHash wants 256 bits; the other half is a bijection of the first and adds no strength, nor need it.
+        // HighwayHash needs 256 bits. The second half is derived from the first and adds no strength; 128 bits suffice.
         SeriesKey([
             high,
             low,
@@ -53,7 +54,7 @@ impl SeriesKey {
         ])
     }
 
-    /// The id of the series with these canonical label bytes.
+    /// Returns the id of the series with these canonical label bytes.
     #[inline]
     pub fn id(&self, canonical: &[u8]) -> SeriesId {
         let [low, high] = HighwayHasher::new(Key(self.0)).hash128(canonical);

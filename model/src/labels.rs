@@ -1,4 +1,4 @@
-//! Label sets in one canonical byte form.
+//! Label sets and their canonical encoding.
 //!
 //! ```text
 //! labels := label*                      sorted by name (bytewise), names unique, no empty name or value
@@ -6,9 +6,8 @@
 //! pair   := 0x0a len(name) name 0x12 len(value) value
 //! ```
 //!
-//! This is, byte for byte, what a remote-write 1.0 sender puts on the wire for the `labels` field of a `TimeSeries`. So
-//! the bytes of a well-formed request can be hashed as they lie, and a series that is already known is found without
-//! looking inside them.
+//! This is exactly the remote write 1.0 encoding of the `labels` field of a `TimeSeries`. The labels of a well-formed
+//! request can therefore be hashed in place, and a known series is found without parsing them.
 
 use crate::varint;
 use std::cmp::Ordering;
@@ -24,7 +23,7 @@ const VALUE_TAG: u8 = 0x12;
 
 /// An immutable label set in canonical form; cheap to clone.
 ///
-/// Ordering is Prometheus's: label by label, name before value; a prefix sorts first.
+/// Ordered as in Prometheus: label by label, name before value, and a prefix sorts first.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Labels(Arc<[u8]>);
 
@@ -34,24 +33,22 @@ impl Default for Labels {
     }
 }
 
-/// Why bytes or pairs are not a valid label set. The texts are those of Prometheus where it has one.
+/// The reason why a label set is invalid. The messages match those of Prometheus where it has an equivalent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
-    /// The bytes do not follow the wire form.
+    /// The bytes are not a valid encoding.
     #[error("malformed label bytes")]
     Malformed,
-    /// A name or value is not UTF-8.
     #[error("label name or value is not valid UTF-8")]
     NotUtf8,
-    /// A label without a name.
     #[error("empty label name")]
     EmptyName,
-    /// The same name twice.
+    /// This label name occurs more than once.
     #[error("duplicated label {0}")]
     Duplicate(String),
 }
 
-/// Appends one label in canonical form. The caller keeps the order.
+/// Appends one label in canonical form. The caller must append labels in name order.
 #[inline]
 pub fn push(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     let pair = 2 + varint_len(name.len()) + name.len() + varint_len(value.len()) + value.len();
@@ -70,15 +67,16 @@ fn varint_len(value: usize) -> usize {
     (64 - (value as u64 | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// Whether `bytes` are canonical: well-formed in this very layout, UTF-8, strictly sorted, nothing empty.
+/// Returns whether `bytes` are canonical: minimally encoded, valid UTF-8, strictly sorted by name, and without empty
+/// names or values.
 pub fn is_canonical(bytes: &[u8]) -> bool {
     is_canonical_and(bytes, |_, _| true)
 }
 
-/// Whether the bytes are canonical and `accepts(name, value)` holds for each label.
+/// Returns whether `bytes` are canonical and `accepts(name, value)` holds for every label.
 #[inline]
 pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> bool) -> bool {
-    // Nearly always so, and told in a fraction of the time that looking at each name and value takes.
+    // Labels are nearly always ASCII, and checking that once is much faster than validating each name and value.
     let is_ascii = bytes.is_ascii();
     let is_text = |bytes| is_ascii || std::str::from_utf8(bytes).is_ok();
     let mut rest = bytes;
@@ -103,7 +101,7 @@ pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> b
     true
 }
 
-/// One label from the front, only in the exact field order of the canonical form.
+/// Parses the first label into name, value and remaining bytes. Accepts only the canonical field order.
 #[inline(always)]
 fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
@@ -126,12 +124,12 @@ fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((name, pair, after))
 }
 
-/// Walks the labels of canonical bytes.
+/// Iterator over the names and values in canonical label bytes.
 #[derive(Clone)]
 pub struct Iter<'a>(&'a [u8]);
 
 impl<'a> Iter<'a> {
-    /// Over bytes that are known to be canonical.
+    /// Creates an iterator over bytes that must be canonical.
     pub fn new(canonical: &'a [u8]) -> Iter<'a> {
         Iter(canonical)
     }
@@ -148,11 +146,11 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-/// Walks the labels of canonical bytes without looking whether they are UTF-8. Enough to compare them: text is in the order of its bytes.
+/// Like [`Iter`], but yields bytes and skips UTF-8 validation. Sufficient for comparisons, as strings sort bytewise.
 pub struct Pairs<'a>(&'a [u8]);
 
 impl<'a> Pairs<'a> {
-    /// The bytes are canonical.
+    /// Creates an iterator over bytes that must be canonical.
     pub fn new(canonical: &'a [u8]) -> Pairs<'a> {
         Pairs(canonical)
     }
@@ -176,7 +174,7 @@ fn text(bytes: &[u8]) -> &str {
 }
 
 impl Labels {
-    /// Takes bytes that are known to be canonical ([`is_canonical`]); checked in debug builds.
+    /// Copies bytes that must be canonical ([`is_canonical`]). Only debug builds check this.
     pub fn from_canonical(bytes: &[u8]) -> Labels {
         debug_assert!(is_canonical(bytes), "BUG: label bytes are not canonical");
         Labels(Arc::from(bytes))
@@ -201,32 +199,31 @@ impl Labels {
         Ok(Labels(Arc::from(bytes)))
     }
 
-    /// The canonical bytes.
+    /// Returns the canonical bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The labels, sorted by name.
+    /// Iterates over the labels in name order.
     pub fn iter(&self) -> Iter<'_> {
         Iter(&self.0)
     }
 
-    /// The value of the label `name`, if it is there.
+    /// Returns the value of the label `name`, if present.
     pub fn get(&self, name: &str) -> Option<&str> {
         Pairs(&self.0).find(|(n, _)| *n == name.as_bytes()).map(|(_, v)| text(v))
     }
 
-    /// The metric's name, if it has one.
+    /// Returns the value of the `__name__` label, if present.
     pub fn metric_name(&self) -> Option<&str> {
         self.get(METRIC_NAME)
     }
 
-    /// Whether there is no label at all.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Only the labels for which `keep(name, value)` holds.
+    /// Returns a copy with only the labels for which `keep(name, value)` holds.
     pub fn retain(&self, mut keep: impl FnMut(&str, &str) -> bool) -> Labels {
         let mut bytes = Vec::with_capacity(self.0.len());
         for (name, value) in self.iter().filter(|(n, v)| keep(n, v)) {
@@ -235,7 +232,7 @@ impl Labels {
         if bytes.len() == self.0.len() { self.clone() } else { Labels(Arc::from(bytes)) }
     }
 
-    /// With the label `name` set to `value`, or removed when `value` is empty.
+    /// Returns a copy with the label `name` set to `value`, or removed if `value` is empty.
     pub fn with(&self, name: &str, value: &str) -> Labels {
         let mut bytes = Vec::with_capacity(self.0.len() + name.len() + value.len() + 8);
         let mut pending = (!value.is_empty()).then_some(());
@@ -268,7 +265,8 @@ impl Ord for Labels {
     }
 }
 
-/// Bytes of whole labels that two canonical sets begin with. It compares words, and may miss the last such label.
+/// Returns the length in bytes of the whole labels that both sets start with. It compares 8 bytes at a time, so it may
+/// miss the last shared label.
 fn shared_labels_len(a: &[u8], b: &[u8]) -> usize {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
     let equal = &a[..8 * words.take_while(|(a, b)| a == b).count()];
@@ -279,7 +277,7 @@ fn shared_labels_len(a: &[u8], b: &[u8]) -> usize {
     equal.len() - std::iter::successors(Some(equal), skip_label).last().map_or(0, <[u8]>::len)
 }
 
-/// Whether a metric or label name can be written without quotes (the classic Prometheus alphabet).
+/// Returns whether a metric or label name uses only Prometheus's legacy character set, and so needs no quotes.
 pub fn is_legacy_name(name: &str, colons: bool) -> bool {
     !name.is_empty()
         && name.bytes().enumerate().all(|(i, b)| {
@@ -287,7 +285,7 @@ pub fn is_legacy_name(name: &str, colons: bool) -> bool {
         })
 }
 
-/// As Prometheus prints a series: `name{a="b", c="d"}`, names outside the classic alphabet quoted.
+/// Formats a series as Prometheus does: `name{a="b", c="d"}`. Names outside the legacy character set are quoted.
 impl fmt::Display for Labels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.metric_name().unwrap_or("");
@@ -326,7 +324,7 @@ impl fmt::Debug for Labels {
     }
 }
 
-/// A string in double quotes, escaped as Go's `%q` does.
+/// Displays a string in double quotes, escaped like Go's `%q`.
 pub struct Quoted<'a>(pub &'a str);
 
 impl fmt::Display for Quoted<'_> {
@@ -404,7 +402,7 @@ mod tests {
         push(&mut swapped, b"a", b"1");
         assert!(!is_canonical(&swapped));
         assert!(!is_canonical(&labels.as_bytes()[1..]));
-        // The same label with an overlong length still decodes as protobuf, but has another hash: not canonical.
+        // An overlong varint is valid protobuf, but changes the hash, so it is not canonical.
         assert!(!is_canonical(&[0x0a, 0x86, 0x00, 0x0a, 1, b'a', 0x12, 1, b'1']));
         let mut empty = Vec::new();
         push(&mut empty, b"a", b"");

@@ -1,10 +1,10 @@
-//! The nouns of a time-series database, and the seams that the rest of the house is joined by.
+//! The core types of the database, and the traits that connect the other crates.
 //!
-//! A [`Batch`] of samples goes into a [`Sink`]; a [`Source`] gives back [`SeriesSet`]s. `storage` implements both for
-//! one node, `cluster` for many. `ingest` feeds the one and `query` reads the other. Neither knows which implementation is behind it.
-//! A [`Replica`] is what `cluster` sees of the engine of one node.
+//! A [`Sink`] accepts a [`Batch`] of samples, and a [`Source`] returns [`SeriesSet`]s. `storage` implements both traits
+//! for one node, and `cluster` for many. `ingest` writes to a sink and `query` reads from a source, without knowing the
+//! implementation. [`Replica`] is the interface through which `cluster` uses one node's engine.
 //!
-//! Everything here is pure: no files, no sockets, no clock, no threads.
+//! This crate is pure: it uses no files, sockets, system clocks or threads.
 
 pub mod batch;
 pub mod clock;

@@ -4,7 +4,7 @@ use crate::regex::{self, Anchored};
 use std::fmt;
 use std::sync::Arc;
 
-/// How a matcher compares.
+/// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MatchOp {
     /// `=`
@@ -20,9 +20,7 @@ pub enum MatchOp {
 /// A condition on one label. A missing label counts as the empty string.
 #[derive(Clone)]
 pub struct Matcher {
-    /// The label's name.
     pub name: String,
-    /// The comparison.
     pub op: MatchOp,
     /// The string or regular expression, as written.
     pub value: String,
@@ -30,7 +28,7 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// A matcher; fails when a regular expression does not compile.
+    /// Creates a matcher. Fails if its regular expression does not compile.
     pub fn new(
         name: impl Into<String>,
         op: MatchOp,
@@ -39,7 +37,7 @@ impl Matcher {
         Matcher::with(name.into(), op, value.into(), Anchored::new)
     }
 
-    /// A matcher that some release has stored.
+    /// Like `new`, for a matcher read from disk. Also accepts the expressions that earlier releases allowed.
     pub(crate) fn stored(name: &str, op: MatchOp, value: &str) -> Result<Matcher, regex::Error> {
         Matcher::with(name.to_owned(), op, value.to_owned(), Anchored::stored)
     }
@@ -57,12 +55,12 @@ impl Matcher {
         Ok(Matcher { name, op, value, regex })
     }
 
-    /// `name="value"`.
+    /// Creates the matcher `name="value"`.
     pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Matcher {
         Matcher { name: name.into(), op: MatchOp::Equal, value: value.into(), regex: None }
     }
 
-    /// Whether a label with this value satisfies the matcher.
+    /// Returns whether a label with this value satisfies the matcher.
     pub fn matches(&self, value: &str) -> bool {
         match (self.op, &self.regex) {
             (MatchOp::Equal, _) => self.value == value,
@@ -73,12 +71,12 @@ impl Matcher {
         }
     }
 
-    /// Whether a series without this label satisfies the matcher.
+    /// Returns whether a series without this label satisfies the matcher.
     pub fn matches_missing(&self) -> bool {
         self.matches("")
     }
 
-    /// The compiled expression of `=~` and `!~`.
+    /// Returns the compiled expression of a `=~` or `!~` matcher.
     pub fn regex(&self) -> Option<&Anchored> {
         self.regex.as_deref()
     }
@@ -92,7 +90,7 @@ impl PartialEq for Matcher {
 
 impl Eq for Matcher {}
 
-/// As in a PromQL selector: `name=~"a.*"`.
+/// Formats the matcher as in a PromQL selector: `name=~"a.*"`.
 impl fmt::Display for Matcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let op = match self.op {

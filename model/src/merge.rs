@@ -1,8 +1,8 @@
-//! Joining the samples that several places have of one series.
+//! Merges the samples of one series from several sources.
 //!
-//! For one timestamp the greatest value wins ([`crate::value`]: stale marker < float < histogram, then by value); of equal
-//! values the later start timestamp. That is a maximum under a total order, so copies may be merged in any order and
-//! any number of times.
+//! At each timestamp the greatest value wins (see [`crate::value`]: stale marker < float < histogram, then by value),
+//! and the later start timestamp breaks ties. This is a maximum under a total order, so merging is commutative,
+//! associative and idempotent.
 
 use crate::value::cmp_floats;
 use crate::{Histogram, Samples};
@@ -11,11 +11,11 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-/// Merges the samples of `parts` into `into`, which is emptied first. Each part is sorted by time and has one sample a
-/// timestamp, and so does the result.
+/// Replaces the contents of `into` with the merge of `parts`. Each part must be sorted by time with one sample per
+/// timestamp, and the result is too.
 ///
-/// Parts that lie behind each other are put together first, in as few lanes as that takes, and then lanes are merged two by two. So thousands of
-/// small parts, as late samples leave them, cost a few passes over their samples and not one each.
+/// Non-overlapping parts are first concatenated into as few lanes as possible, and the lanes are then merged pairwise.
+/// Thousands of small parts, as late samples produce, therefore need only a few passes rather than one pass per part.
 pub fn merge(parts: &[&Samples], into: &mut Samples) {
     into.clear();
     let mut parts: Vec<&Samples> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
@@ -44,10 +44,10 @@ pub fn merge(parts: &[&Samples], into: &mut Samples) {
     }
 }
 
-/// Sorted parts as few runs in which none begins before the end of another.
+/// Concatenates parts, sorted by first timestamp, into the fewest lanes such that no parts within a lane overlap.
 fn lanes(parts: Vec<&Samples>) -> Vec<Cow<'_, Samples>> {
     let mut lanes: Vec<Cow<'_, Samples>> = Vec::new();
-    // The one that ends first is on top.
+    // Min-heap of lanes by last timestamp.
     let mut ends: BinaryHeap<Reverse<(Option<i64>, usize)>> = BinaryHeap::new();
     for part in parts {
         let free = ends.peek().filter(|Reverse((end, _))| *end < first(part)).map(|Reverse((_, lane))| *lane);
@@ -67,8 +67,10 @@ fn lanes(parts: Vec<&Samples>) -> Vec<Cow<'_, Samples>> {
     lanes
 }
 
-/// What `own` lacks of `theirs`: samples at timestamps where `own` has none, or one that loses. Merged with `own` they give what all of
-/// `theirs` would give. `own` is sorted and has one sample a timestamp, `theirs` may be in any order.
+/// Replaces the contents of `into` with the samples of `theirs` that `own` lacks or that beat the sample in `own`.
+/// Merging them into `own` has the same result as merging all of `theirs`.
+///
+/// `own` must be sorted with one sample per timestamp. `theirs` may be in any order.
 pub fn lacking(own: &Samples, theirs: &Samples, into: &mut Samples) {
     into.clear();
     let histogram_at = |t: i64| own.histograms.binary_search_by_key(&t, |h| h.0);
@@ -86,7 +88,7 @@ pub fn lacking(own: &Samples, theirs: &Samples, into: &mut Samples) {
     into.histograms.extend(theirs.histograms.iter().filter(lacks).cloned());
 }
 
-/// Sorts samples that arrived in any order and keeps the winner of each timestamp. `starts` may be empty.
+/// Sorts samples by time and keeps only the winner at each timestamp. `starts` may be empty.
 pub fn normalize(samples: &mut Samples) {
     let floats_sorted = samples.timestamps.is_sorted_by(|a, b| a < b);
     let histograms_sorted = samples.histograms.is_sorted_by(|a, b| a.0 < b.0);
@@ -120,7 +122,7 @@ pub fn normalize(samples: &mut Samples) {
     }
 }
 
-/// Appends a float; `starts` comes into being with the first start timestamp.
+/// Appends a float sample. The `starts` column is populated only once a sample has a start timestamp.
 pub fn push_float(samples: &mut Samples, timestamp: i64, value: f64, start: i64) {
     if start != 0 && samples.starts.is_empty() {
         samples.starts.resize(samples.timestamps.len(), 0);
@@ -136,14 +138,14 @@ fn start_at(samples: &Samples, i: usize) -> i64 {
     samples.starts.get(i).copied().unwrap_or(0)
 }
 
-/// The earliest timestamp.
+/// Returns the earliest timestamp.
 fn first(samples: &Samples) -> Option<i64> {
     let float = samples.timestamps.first().copied();
     let histogram = samples.histograms.first().map(|h| h.0);
     float.into_iter().chain(histogram).min()
 }
 
-/// The latest timestamp.
+/// Returns the latest timestamp.
 fn last(samples: &Samples) -> Option<i64> {
     let histogram = samples.histograms.last().map(|h| h.0);
     samples.timestamps.last().copied().max(histogram)
@@ -168,7 +170,7 @@ fn cmp_histograms(a: &(i64, i64, Arc<Histogram>), b: &(i64, i64, Arc<Histogram>)
 }
 
 fn merge_two(a: &Samples, b: &Samples, into: &mut Samples) {
-    // Histograms first: a float loses to a histogram of the same timestamp from the other side.
+    // Merge histograms first, because a float loses to a histogram with the same timestamp.
     let (mut i, mut j) = (0, 0);
     while let (Some(x), Some(y)) = (a.histograms.get(i), b.histograms.get(j)) {
         let order = x.0.cmp(&y.0);
@@ -237,7 +239,7 @@ mod tests {
         })
     }
 
-    /// Everything that tells samples apart, bit for bit.
+    /// Checks the invariants of `samples` and returns them as rows that compare bitwise.
     fn rows(samples: &Samples) -> Vec<(i64, Option<u64>, Option<String>, i64)> {
         assert!(samples.starts.is_empty() || samples.starts.len() == samples.timestamps.len());
         assert_eq!(samples.values.len(), samples.timestamps.len());
@@ -257,7 +259,7 @@ mod tests {
         into
     }
 
-    /// Samples in any order, with repeated timestamps.
+    /// Generates unordered samples with duplicate timestamps.
     fn unsorted() -> impl Strategy<Value = Samples> {
         let value = prop::sample::select(vec![
             crate::value::stale(),
@@ -367,7 +369,7 @@ mod tests {
             values: vec![1.0; 100],
             ..Samples::default()
         };
-        // Days that were written backwards, with a part over every two of them; and parts that all lie over each other.
+        // Two cases: a reverse-order backfill with occasional long overlapping parts, and parts that all overlap.
         let backwards: Vec<Samples> =
             (0..20_000).map(|i| if i % 40 == 0 { part(i * 100, 80) } else { part(i * 100, 1) }).collect();
         let interleaved: Vec<Samples> = (0..20_000).map(|i| part(i, 20_000)).collect();

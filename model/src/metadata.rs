@@ -1,29 +1,29 @@
-//! What a metric is about: type, help, unit.
+//! Metric metadata: type, help text and unit.
 
 /// A metric's type, numbered as in remote write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MetricType {
-    /// Not told.
+    /// The sender did not specify a type.
     #[default]
     Unknown = 0,
-    /// Only goes up, or restarts at zero.
+    /// A value that only increases, or resets to zero.
     Counter = 1,
-    /// Goes up and down.
+    /// A value that can increase and decrease.
     Gauge = 2,
     /// Cumulative buckets, or a native histogram.
     Histogram = 3,
-    /// A histogram whose buckets go up and down.
+    /// A histogram whose bucket counts can decrease.
     GaugeHistogram = 4,
     /// Precomputed quantiles.
     Summary = 5,
-    /// Constant 1, information in labels.
+    /// A constant 1 whose labels carry the information.
     Info = 6,
     /// One series per state.
     StateSet = 7,
 }
 
 impl MetricType {
-    /// From the number on the wire; unknown numbers are [`MetricType::Unknown`].
+    /// Converts the remote write number. Undefined numbers become [`MetricType::Unknown`].
     pub fn from_wire(number: u64) -> MetricType {
         use MetricType::*;
         [Unknown, Counter, Gauge, Histogram, GaugeHistogram, Summary, Info, StateSet]
@@ -32,7 +32,7 @@ impl MetricType {
             .unwrap_or_default()
     }
 
-    /// As in the text format and in `/api/v1/metadata`.
+    /// Returns the name used in the text format and in `/api/v1/metadata`.
     pub fn as_str(self) -> &'static str {
         match self {
             MetricType::Unknown => "unknown",
@@ -47,14 +47,13 @@ impl MetricType {
     }
 }
 
-/// What is known about one metric family.
+/// The metadata of one metric family.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Metadata {
-    /// The family's name, without `_total`, `_bucket` and the like.
+    /// The family name, without suffixes such as `_total` or `_bucket`.
     pub family: String,
-    /// Its type.
     pub metric_type: MetricType,
-    /// One sentence for people.
+    /// Human-readable description.
     pub help: String,
     /// The unit, or empty.
     pub unit: String,

@@ -1,17 +1,19 @@
-//! What a cluster needs of one node's engine besides [`Sink`] and [`Source`].
+//! The operations that a cluster needs from one node's engine, in addition to [`Sink`] and [`Source`].
 
 use crate::{
     Appended, Batch, Deletion, Digest, Error, SealedBlocks, SeriesId, Shard, Sink, Source, TimeRange,
 };
 use std::sync::Arc;
 
-/// One node's copies of shards. Blocking, like [`Source`].
+/// One node's replicas of shards. Methods block, like those of [`Source`].
 pub trait Replica: Sink + Source {
-    /// The number of shards.
+    /// Returns the number of shards.
     fn shards(&self) -> u32;
 
-    /// [`Sink::append`] for rows that another node has let in: they are not measured by this node's clock, and all are kept. `deleted` is the last
-    /// deletion that had been made where they come from; [`Error::Busy`] if this replica has made a later one, which may be meant for them.
+    /// Like [`Sink::append`], for rows that another node has accepted. All are kept, regardless of this node's clock.
+    ///
+    /// `deleted` is the number of the last deletion applied at the rows' origin. Returns [`Error::Busy`] if this
+    /// replica has applied a later deletion, which might cover the rows.
     fn append_replicated(
         &self,
         batch: &Arc<Batch>,
@@ -19,31 +21,34 @@ pub trait Replica: Sink + Source {
         deleted: i64,
     ) -> Result<Appended, Error>;
 
-    /// The last deletion that it has made, durably.
+    /// Returns the number of the last deletion that was durably applied.
     fn deleted(&self) -> i64;
 
-    /// Makes those of these deletions that it has not made yet, and knows from then on of all up to number `upto`. It waits for the disk, and rows
-    /// wait for it.
+    /// Applies the `deletions` that are not applied yet, and marks all deletions up to number `upto` as applied. Waits
+    /// for the disk, and blocks appends meanwhile.
     fn delete(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<(), Error>;
 
-    /// Makes everything appended so far durable. (The owner's commit loop does it by itself; a simulation has none.)
+    /// Makes all appended rows durable. Normally the commit loop does this, but a simulation has none.
     fn commit(&self) -> Result<(), Error>;
 
-    /// Of everything that there is of `shard` in `range`, whether or not this node's clock calls it past the retention.
+    /// Returns the digest of all samples of `shard` in `range`, including those that are expired by this node's clock.
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error>;
 
-    /// Digests that are known without a look at samples, of pieces of `range` that the replica chooses: disjoint, in the order of time, finer
-    /// the newer they are. They may reach beyond `range`; what lies in none of them is not known.
+    /// Returns digests that are available without reading samples, for subranges that the replica chooses. These are
+    /// disjoint, in time order, and finer for newer data. They may extend beyond `range` and need not cover it.
     fn summary(&self, shard: Shard, range: TimeRange) -> Vec<(TimeRange, Digest)>;
 
-    /// [`Replica::digest`] of each of these ranges, where it is known without a look at samples. All as of one moment.
+    /// Returns [`Replica::digest`] for each range for which it is available without reading samples. All results come
+    /// from one consistent snapshot.
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>>;
 
-    /// The same as [`Replica::digest`] by series, sorted by id, without series that have nothing there. Their sum is that digest.
+    /// Returns per-series digests that sum to [`Replica::digest`], sorted by id. Omits series without samples in
+    /// `range`.
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error>;
 
-    /// Appends to `into` what is there of those of `series` (sorted by id) that have samples in `range`, with their labels and
-    /// `checked`, in the order of ids, until `into` has about `bytes_max` bytes. Gives the first id that is still to be exported.
+    /// Appends the samples in `range` of `series`, which must be sorted by id, to `into`, with their labels marked as
+    /// `checked`. Skips series without such samples, and stops when `into` has about `bytes_max` bytes. Returns the
+    /// first id that remains to be exported.
     fn export(
         &self,
         shard: Shard,
@@ -53,47 +58,46 @@ pub trait Replica: Sink + Source {
         into: &mut Batch,
     ) -> Result<Option<SeriesId>, Error>;
 
-    /// Appends the canonical labels of a series to `into`; whether it is known in memory.
+    /// Appends the canonical labels of a series to `into`. Returns `false` if the series is not in memory.
     fn labels_of(&self, id: SeriesId, into: &mut Vec<u8>) -> bool;
 
-    /// Places where samples may be missing because bytes were damaged. Reads leave the damaged bytes out.
+    /// Returns the ranges in which samples may be missing because of corruption. Reads skip the damaged bytes.
     fn damage(&self) -> Vec<Damage>;
 
-    /// Whether it takes no writes at the moment: its disk is nearly full, or has failed.
+    /// Returns whether the replica currently rejects writes because its disk is nearly full or has failed.
     fn is_read_only(&self) -> bool {
         false
     }
 
-    /// Everything that was damaged there has been brought from other copies, and is durable: `damage` forgets it.
+    /// Clears the damage record `number`. Call this once its range has been durably refetched from other replicas.
     fn mended(&self, number: u64) -> Result<(), Error>;
 
-    /// Takes everything that is there of a shard out of sight: of it, nothing is read any more. It does not wait for the disk, which gets rid of it
-    /// later; so a restart may bring back some of it. [`Error::Busy`]: not now. The caller makes sure that no data of the shard is still wanted, and
-    /// that no wanted data arrives meanwhile.
+    /// Drops all data of a shard, which immediately becomes invisible to reads. It is removed from disk later, so a
+    /// restart may bring some of it back. [`Error::Busy`] means that the call should be retried.
+    ///
+    /// The caller must ensure that none of the shard's data is still needed, and that no needed data arrives meanwhile.
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error>;
 
-    /// Its sealed blocks as files. `None`: it has no files.
+    /// Returns file-level access to the sealed blocks, or `None` if the replica has no files.
     fn sealed(&self) -> Option<&dyn SealedBlocks>;
 }
 
-/// What [`Replica::forget`] found.
+/// The amount of data that [`Replica::forget`] dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Forgotten {
-    /// Series in memory.
+    /// Number of in-memory series.
     pub series: u64,
-    /// Blocks.
+    /// Number of blocks.
     pub blocks: u64,
 }
 
-/// A place where samples may be missing.
+/// A time range of a shard in which samples may be missing because of corruption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// For [`Replica::mended`]. The same after a restart.
+    /// Identifies the record for [`Replica::mended`]. Stable across restarts.
     pub number: u64,
-    /// The shard.
     pub shard: Shard,
-    /// The time.
     pub range: TimeRange,
-    /// File, offset, what was expected and what was found.
+    /// Description with the file, the offset, and the expected and actual data.
     pub what: String,
 }

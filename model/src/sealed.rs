@@ -1,66 +1,67 @@
-//! Sealed blocks as files: how a copy of a shard is filled by bytes instead of rows.
+//! Transfer of sealed blocks as files, which fills a new replica by copying bytes instead of rows.
 
 use crate::{Digest, Error, Shard, TimeRange};
 use std::ops::Range;
 
-/// Blocks are divided into pages of so many bytes. A piece of a block begins at a multiple of it, and ends at one or where the tail begins.
+/// Page size of a block in bytes. A transferred piece starts at a page boundary, and ends at one or at the tail.
 pub const BLOCK_PAGE: u64 = 32 << 10;
 
 /// A sealed block: an immutable file of one shard's samples.
 ///
 /// ```text
 /// pages │ pages │ …                         │ tail
-///                                            what every page must be, and what the block is
+///                                            page checksums and block metadata
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedBlock {
-    /// Tells it from every other block. A copy of the file has the same.
+    /// Unique id of the block. Copies of the file have the same id.
     pub id: u128,
-    /// The window of time that it covers.
+    /// The time window that the block covers.
     pub range: TimeRange,
-    /// From its first sample to its last.
+    /// The range from the first to the last sample.
     pub span: TimeRange,
-    /// How many samples.
+    /// Number of samples.
     pub samples: u64,
     /// Length of the file.
     pub bytes: u64,
-    /// How many of them are the tail: without it, no other byte can be checked.
+    /// Length of the tail, which is needed to verify the rest of the file.
     pub tail_bytes: u64,
-    /// Checksums of the tail. Where id, length and seal are the same, all bytes are.
+    /// Checksums of the tail. Blocks with equal id, length and seal are byte-identical.
     pub seal: u64,
-    /// Of all samples; old files do not say.
+    /// Digest of all samples. `None` for older files, which do not store it.
     pub digest: Option<Digest>,
 }
 
 impl SealedBlock {
-    /// Where the tail begins.
+    /// Returns the byte offset of the tail.
     pub fn tail_at(&self) -> u64 {
         self.bytes.saturating_sub(self.tail_bytes)
     }
 }
 
-/// An import that has begun.
+/// The state of a block import after [`SealedBlocks::begin_import`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Import {
-    /// The block is here already.
+    /// The replica already has the block.
     Here,
-    /// These bytes are still to come, in whole pages, ascending. None: it can be finished.
+    /// The byte ranges still needed, as whole pages in ascending order. If empty, the import can be finished.
     Missing(Vec<Range<u64>>),
 }
 
-/// A replica whose sealed blocks can be copied as files, from it and to it. Blocking.
+/// Exports and imports a replica's sealed blocks as files. Methods block, but never wait for another node.
 ///
-/// Nothing becomes visible that is not a complete block with every page verified, and no call waits for another node.
+/// An imported block becomes visible only when it is complete and every page is verified.
 pub trait SealedBlocks: Send + Sync {
-    /// The blocks of a shard that reads see now, none that is known to be damaged.
+    /// Returns the shard's blocks that are currently visible to reads, except those known to be damaged.
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error>;
 
-    /// Fills `into` with a block's bytes from `at` on, read from the disk. Whole pages and the tail are verified. `false`: there is no such block
-    /// (any more), or it ends before.
+    /// Fills `into` from disk with the block's bytes at offset `at`, verifying whole pages and the tail. Returns
+    /// `false` if the block does not exist or is too short.
     fn read(&self, shard: Shard, id: u128, at: u64, into: &mut [u8]) -> Result<bool, Error>;
 
-    /// Begins to import a block, or goes on after a restart: what is on the disk is read again and verified. A tail that is none, of another
-    /// block or of another shard, is [`Error::Corrupt`]. `deleted` as in [`crate::Replica::append_replicated`].
+    /// Starts importing a block, or resumes after a restart by verifying the pages already on disk. Returns
+    /// [`Error::Corrupt`] if `tail` is invalid or belongs to another block or shard. For `deleted`, see
+    /// [`crate::Replica::append_replicated`].
     fn begin_import(
         &self,
         shard: Shard,
@@ -69,13 +70,13 @@ pub trait SealedBlocks: Send + Sync {
         deleted: i64,
     ) -> Result<Import, Error>;
 
-    /// Takes a piece of a block whose import has begun. Pieces may come in any order, and twice; other bytes than the block's are
-    /// [`Error::Corrupt`] and change nothing.
+    /// Writes a piece of a block that is being imported. Pieces may arrive in any order and more than once. A piece
+    /// that fails verification returns [`Error::Corrupt`] and changes nothing.
     fn import(&self, shard: Shard, id: u128, at: u64, piece: &[u8]) -> Result<(), Error>;
 
-    /// Makes a block durable of which everything has come, then visible.
+    /// Makes a completely received block durable, and then visible.
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error>;
 
-    /// Gives up one import that is not finished, or all of a shard, those of earlier runs too.
+    /// Discards the unfinished import `only`, or all unfinished imports of the shard, including those of earlier runs.
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error>;
 }

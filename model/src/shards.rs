@@ -2,17 +2,17 @@
 
 use crate::Shard;
 
-/// Some of a cluster's shards, as bits.
+/// A set of shards, stored as a bitmap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ShardSet(Vec<u64>);
 
 impl ShardSet {
-    /// Every shard below `shards`.
+    /// Returns the set of all shards below `shards`.
     pub fn all(shards: u32) -> ShardSet {
         (0..shards).map(|shard| Shard(shard as u16)).collect()
     }
 
-    /// Adds a shard; whether it is new.
+    /// Adds a shard. Returns whether it was newly inserted.
     pub fn insert(&mut self, shard: Shard) -> bool {
         let (word, bit) = (usize::from(shard.0) / 64, 1 << (shard.0 % 64));
         if self.0.len() <= word {
@@ -23,23 +23,20 @@ impl ShardSet {
         new
     }
 
-    /// Whether a shard is in it.
     #[inline]
     pub fn contains(&self, shard: Shard) -> bool {
         self.0.get(usize::from(shard.0) / 64).is_some_and(|word| word >> (shard.0 % 64) & 1 == 1)
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The shards in order.
+    /// Iterates over the shards in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Shard> + '_ {
         let bits = |(at, &word): (usize, &u64)| {
             (0..64).filter(move |bit| word >> bit & 1 == 1).map(move |bit| Shard((at * 64 + bit) as u16))

@@ -1,86 +1,83 @@
-//! Where batches go.
+//! The write interface.
 
 use crate::{Batch, Error, Exemplar, Metadata, SeriesKey};
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Resolves when what was appended is as durable as was promised (fsynced on a majority, or on the one node there is).
-/// An error means *unknown*: it may or may not have been kept, and sending again is safe.
+/// Resolves when appended rows are durable as promised: fsynced on a majority of replicas, or on the only node.
+/// After an error the outcome is *unknown*: the rows may or may not be stored, and retrying is safe.
 pub type Durable = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
-/// Takes batches of samples.
+/// Accepts batches of samples.
 ///
-/// Labels travel only for series that the sink does not know. A writer first sends all rows with `checked = false`;
-/// what the sink cannot place comes back in [`Appended::unknown`], the writer checks those labels (canonicalising them
-/// if need be, which changes the id) and sends these series once more with `checked = true`.
+/// Labels are validated only for series that the sink does not know. A writer first appends all series with
+/// `checked = false`, and the sink returns the unknown ones in [`Appended::unknown`]. The writer validates their
+/// labels, canonicalises them if needed (which changes the id), and appends those series again with `checked = true`.
 pub trait Sink: Send + Sync {
-    /// The key with which label bytes become series ids.
+    /// Returns the key that hashes label bytes to series ids.
     fn key(&self) -> SeriesKey;
 
-    /// Appends the series of `batch` whose indices are in `only`, or all of them. Rows are visible to reads when this
-    /// returns; they may be acknowledged when [`Appended::durable`] has resolved. A row that is already there, with any
-    /// value, is not an error: the conflict rule settles it. A sink that sends rows on keeps the batch until [`Appended::durable`]
-    /// has resolved.
+    /// Appends the series of `batch` whose indices are in `only`, or all series.
+    ///
+    /// Rows are visible to reads on return, and may be acknowledged once [`Appended::durable`] resolves. A duplicate
+    /// timestamp is not an error, even with a different value: the conflict rule decides. A sink that forwards rows
+    /// holds on to the batch until [`Appended::durable`] resolves.
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error>;
 
-    /// Keeps what is known about metric families; the last word wins.
+    /// Stores the metadata of metric families. The last write wins.
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error>;
 
-    /// Keeps exemplars, as far as there is room for them; how many of these it has now. A sink that keeps none has nothing to do.
+    /// Stores exemplars as far as space allows, and returns how many of them are now stored. The default stores none.
     fn exemplify(&self, _exemplars: &[Exemplar]) -> Result<u64, Error> {
         Ok(0)
     }
 }
 
-/// What became of one [`Sink::append`].
+/// The result of [`Sink::append`].
 pub struct Appended {
-    /// When the rows may be acknowledged.
+    /// Resolves when the rows may be acknowledged.
     pub durable: Durable,
-    /// What was taken.
     pub written: Written,
-    /// Indices into [`Batch::series`] that the sink has no series for and whose labels were not `checked`.
+    /// Indices into [`Batch::series`] of the series that the sink does not know and whose labels were not `checked`.
     pub unknown: Vec<u32>,
-    /// Rows that will never be accepted.
+    /// Permanently rejected rows.
     pub rejected: Vec<Rejection>,
 }
 
-/// Rows taken.
+/// Numbers of accepted samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Float samples.
     pub floats: u64,
-    /// Native histograms.
     pub histograms: u64,
 }
 
-/// Rows of one series that will never be accepted, and why.
+/// Permanently rejected rows of one series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rejection {
     /// Index into [`Batch::series`].
     pub series: u32,
-    /// The timestamp of the first such row, in milliseconds.
+    /// Timestamp of the first rejected row, in milliseconds.
     pub timestamp: i64,
-    /// How many rows of this series.
+    /// Number of rejected rows.
     pub rows: u32,
-    /// Why.
     pub reason: RejectReason,
 }
 
-/// Why rows are refused for good.
+/// The reason why rows are permanently rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RejectReason {
     /// Older than the retention.
     TooOld,
     /// Further in the future than is allowed.
     TooFarInFuture,
-    /// The node or tenant may not have more series.
+    /// The node or tenant has reached its series limit.
     SeriesLimit,
     /// Another series has the same 128-bit id.
     IdCollision,
 }
 
 impl RejectReason {
-    /// For metrics and for people; the first two are Prometheus's own words.
+    /// Returns the text for metrics and messages. The first two use Prometheus's wording.
     pub fn as_str(self) -> &'static str {
         match self {
             RejectReason::TooOld => "out of bounds: timestamp is older than the retention",

@@ -1,116 +1,113 @@
-//! Where data is read from.
+//! The read interface.
 
 use crate::{Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
 use std::sync::Arc;
 
-/// Gives series and their samples. Blocking; called from threads that may wait.
+/// Provides series and their samples. Methods block, so they must be called from threads that may block.
 pub trait Source: Send + Sync {
-    /// The series that match and have, or may have, samples in the range. In no particular order, each label set once.
+    /// Returns the matching series that may have samples in the range, without duplicates and in no particular order.
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error>;
 
-    /// [`Source::select`] for every selector of a query, so that a source that is far away is asked for all of them at once.
+    /// Runs [`Source::select`] for all selectors of a query, so that a remote source can request them together.
     fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
         selections.iter().map(|selection| self.select(selection)).collect()
     }
 
-    /// The label sets that [`LabelQuery`] asks for, sorted.
+    /// Returns the label sets of the matching series, sorted.
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error>;
 
-    /// The names of all labels of the series asked for, sorted.
+    /// Returns the label names of the matching series, sorted.
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error>;
 
-    /// All values of the label `name` among the series asked for, sorted.
+    /// Returns the values of the label `name` in the matching series, sorted.
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error>;
 
-    /// What is known of one metric family or of all, sorted by name.
+    /// Returns the metadata of one metric family, or of all families, sorted by name.
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error>;
 
-    /// The exemplars in `range` of the series that satisfy one of these lists of matchers, in their order, each once. A source that has none has
-    /// nothing to do.
+    /// Returns the exemplars in `range` of the series that match any selector, sorted and without duplicates. The
+    /// default returns none.
     fn exemplars(&self, _selectors: &[Vec<Matcher>], _range: TimeRange) -> Result<Limited<Exemplar>, Error> {
         Ok(Limited::default())
     }
 }
 
-/// What one selector of a query needs.
+/// The data requested by one selector of a query.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// All must hold. A missing label counts as the empty string.
+    /// A series must satisfy all matchers. A missing label counts as the empty string.
     pub matchers: Vec<Matcher>,
-    /// The samples that are wanted; both ends included.
+    /// Time range of the requested samples, inclusive at both ends.
     pub range: TimeRange,
-    /// Most series to give before answering [`Error::Limit`].
+    /// Maximum number of series. Exceeding it fails with [`Error::Limit`].
     pub series_max: usize,
-    /// Only series of these shards; `None` for all.
+    /// Restricts the selection to these shards. `None` selects all shards.
     pub shards: Option<ShardSet>,
 }
 
-/// What a lookup of labels or series asks for.
+/// The parameters of a label or series lookup.
 #[derive(Clone, Debug)]
 pub struct LabelQuery {
-    /// A series counts if it satisfies one of these lists of matchers. None at all means every series.
+    /// A series matches if it satisfies all matchers of any selector. An empty list matches every series.
     pub selectors: Vec<Vec<Matcher>>,
-    /// A series counts if it may have samples in here.
+    /// Only series that may have samples in this range match.
     pub range: TimeRange,
-    /// Most items to give; the answer says whether it was cut.
+    /// Maximum number of items. [`Limited::truncated`] reports whether there were more.
     pub limit: Option<usize>,
-    /// Only series of these shards; `None` for all.
+    /// Restricts the lookup to these shards. `None` selects all shards.
     pub shards: Option<ShardSet>,
 }
 
-/// A list that may have been cut at a limit.
+/// A result list that may have been truncated at a limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limited<T> {
-    /// The items.
     pub items: Vec<T>,
-    /// Whether there were more.
+    /// Whether items were omitted because of the limit.
     pub truncated: bool,
-    /// What the reader should be told: copies that did not answer.
+    /// Warnings for the client, such as replicas that did not respond.
     pub warnings: Vec<String>,
 }
 
-/// The series that a selector matched. Samples are decoded when asked for, on the caller's thread, into the caller's
+/// The series that a selector matched. Samples are decoded on demand, on the caller's thread and into the caller's
 /// buffers, so that many threads can read one set.
 pub trait SeriesSet: Send + Sync {
-    /// How many series there are.
+    /// Returns the number of series.
     fn len(&self) -> usize;
 
-    /// Whether there are none.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The id of series `index`.
     fn id(&self, index: usize) -> SeriesId;
 
-    /// The labels of series `index`.
     fn labels(&self, index: usize) -> Labels;
 
     /// Replaces the content of `into` with the samples of series `index` in `range`: sorted by timestamp, one per
     /// timestamp, stale markers included.
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error>;
 
-    /// What the reader should be told: copies that did not answer.
+    /// Returns warnings for the client, such as replicas that did not respond.
     fn warnings(&self) -> &[String] {
         &[]
     }
 }
 
-/// Samples of one series, in columns; floats and histograms apart, each sorted by time, no timestamp in both.
+/// The samples of one series, in columns. Floats and histograms are stored separately, each sorted by time, and no
+/// timestamp occurs in both.
 #[derive(Clone, Debug, Default)]
 pub struct Samples {
-    /// Milliseconds.
+    /// Timestamps of the float samples, in milliseconds.
     pub timestamps: Vec<i64>,
-    /// As many as timestamps; raw bits are kept, stale markers too.
+    /// One value per timestamp. Bit patterns are preserved, including stale markers.
     pub values: Vec<f64>,
-    /// Start timestamps in milliseconds, 0 for unset; empty when no sample has one.
+    /// Start timestamps in milliseconds, or 0 if unset. Empty if no sample has one.
     pub starts: Vec<i64>,
-    /// Native histograms with timestamp and start timestamp.
+    /// Native histograms as `(timestamp, start timestamp, histogram)`.
     pub histograms: Vec<(i64, i64, Arc<Histogram>)>,
 }
 
 impl Samples {
-    /// Empties the columns and keeps their memory.
+    /// Empties the columns and keeps their allocations.
     pub fn clear(&mut self) {
         self.timestamps.clear();
         self.values.clear();
@@ -118,12 +115,11 @@ impl Samples {
         self.histograms.clear();
     }
 
-    /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty() && self.histograms.is_empty()
     }
 
-    /// Drops what lies outside `range`.
+    /// Removes the samples outside `range`.
     pub fn restrict(&mut self, range: TimeRange) {
         let from = self.timestamps.partition_point(|&t| t < range.min.0);
         let to = self.timestamps.partition_point(|&t| t <= range.max.0).max(from);
@@ -138,7 +134,8 @@ impl Samples {
         self.histograms.retain(|h| range.contains(h.0));
     }
 
-    /// Drops what lies inside `range` of the floats and the histograms from these places on, which are sorted.
+    /// Removes the samples inside `range`, considering only floats from index `floats` and histograms from index
+    /// `histograms` onward. Those samples must be sorted.
     pub fn cut_out(&mut self, floats: usize, histograms: usize, range: TimeRange) {
         let behind = self.timestamps.get(floats..).unwrap_or(&[]);
         let from = floats + behind.partition_point(|&t| t < range.min.0);

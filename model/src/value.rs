@@ -4,43 +4,42 @@ use crate::Histogram;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The bits of the NaN that marks the end of a series. Every other NaN is an ordinary value; bits are never changed.
+/// The stale marker: the NaN that marks the end of a series. Other NaNs are ordinary values and keep their exact bits.
 pub const STALE_NAN_BITS: u64 = 0x7ff0_0000_0000_0002;
 
-/// Whether a float is the stale marker.
+/// Returns whether a float is the stale marker.
 #[inline]
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN_BITS
 }
 
-/// The stale marker.
+/// Returns the stale marker.
 #[inline]
 pub fn stale() -> f64 {
     f64::from_bits(STALE_NAN_BITS)
 }
 
-/// What a series has at one timestamp.
+/// The value of a sample.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// A float, raw bits kept.
+    /// A float, whose bit pattern is preserved.
     Float(f64),
-    /// A native histogram.
     Histogram(Arc<Histogram>),
 }
 
-/// The order that settles which of two floats at one (series, timestamp) wins: the greater one.
+/// Compares two floats with the same series and timestamp under the conflict rule. The greater one wins.
 ///
-/// Stale marker, then every other float by IEEE total order (so all bit patterns are told apart and the rule is total).
+/// The stale marker is least. All other floats follow in IEEE total order, which distinguishes every bit pattern.
 #[inline]
 pub fn cmp_floats(a: f64, b: f64) -> Ordering {
     (!is_stale(a)).cmp(&!is_stale(b)).then_with(|| a.total_cmp(&b))
 }
 
 impl Value {
-    /// The conflict rule: stale marker < float < histogram, then by value. The greater one wins.
+    /// Compares under the conflict rule: float stale marker < float < histogram, then by value. The greater one wins.
     ///
-    /// A total order, so the merge (`max`) is commutative, associative and idempotent: replays, repair and compaction
-    /// may apply in any order, any number of times.
+    /// This is a total order, so merging (`max`) is commutative, associative and idempotent. Replay, repair and
+    /// compaction can therefore run in any order and any number of times.
     pub fn cmp_conflict(&self, other: &Value) -> Ordering {
         match (self, other) {
             (Value::Float(a), Value::Float(b)) => cmp_floats(*a, *b),

@@ -1,6 +1,6 @@
 //! Protobuf's variable-length integers, shared by label sets, the log and the block format.
 
-/// Appends `value`, seven bits a byte, lowest first.
+/// Appends `value` at seven bits per byte, least significant first.
 #[inline]
 pub fn put(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -10,7 +10,7 @@ pub fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads one integer from the front of `bytes` and returns it with the rest. `None` when cut off or over 64 bits.
+/// Decodes the first integer in `bytes` and returns it with the rest. Returns `None` if truncated or over 64 bits.
 #[inline]
 pub fn take(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
@@ -35,7 +35,7 @@ fn take_long(bytes: &[u8]) -> Option<(u64, &[u8])> {
     None
 }
 
-/// Maps small negative and positive numbers to small unsigned ones.
+/// Maps signed integers to unsigned ones, so that small magnitudes give small values.
 #[inline]
 pub fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64

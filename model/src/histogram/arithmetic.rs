@@ -1,4 +1,4 @@
-//! Sums, differences and resets of native histograms.
+//! Arithmetic and counter reset detection for native histograms.
 
 use super::ResetHint;
 use super::buckets::Amount;
@@ -7,17 +7,17 @@ use super::layout::Layout;
 use std::borrow::Cow;
 use std::ops::AddAssign;
 
-/// One histogram has exponential buckets and the other custom ones, so they have no sum.
+/// Error for combining a histogram that has exponential buckets with one that has custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("histograms with exponential and with custom buckets do not add up")]
 pub struct Incompatible;
 
-/// What was noticed while two histograms were put together.
+/// Mismatches found while combining two histograms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Combined {
-    /// One had custom bounds that the other lacks; the result has what they share.
+    /// The custom bounds differed. The result has only the bounds common to both.
     pub bounds_differ: bool,
-    /// One says that its counter was reset and the other that it was not.
+    /// One histogram had the hint `Reset` and the other `NoReset`.
     pub resets_conflict: bool,
 }
 
@@ -29,7 +29,7 @@ impl AddAssign for Combined {
 }
 
 impl ResetHint {
-    /// What is known of a sum, and whether its parts contradict each other.
+    /// Returns the hint for the sum of two histograms, and whether the two hints conflict.
     fn with(self, other: ResetHint) -> (ResetHint, bool) {
         use ResetHint::{Gauge, NoReset, Reset, Unknown};
         match (self, other) {
@@ -42,7 +42,6 @@ impl ResetHint {
 }
 
 impl<N: Amount> FloatHistogram<N> {
-    /// Adds a histogram of floats.
     pub fn add(&mut self, other: &FloatHistogram) -> Result<Combined, Incompatible>
     where
         N: AddAssign<f64>,
@@ -50,7 +49,7 @@ impl<N: Amount> FloatHistogram<N> {
         self.add_scaled(other, 1.0)
     }
 
-    /// Adds a histogram of floats, each count of it multiplied.
+    /// Adds `other` multiplied by `factor`.
     pub fn add_scaled(&mut self, other: &FloatHistogram, factor: f64) -> Result<Combined, Incompatible>
     where
         N: AddAssign<f64>,
@@ -58,7 +57,7 @@ impl<N: Amount> FloatHistogram<N> {
         self.combine(other, |mine, theirs| *mine += theirs * factor)
     }
 
-    /// Adds what another of the same kind gathered.
+    /// Adds another accumulator that has the same count type.
     pub fn merge(&mut self, other: &FloatHistogram<N>) -> Result<Combined, Incompatible> {
         self.combine(other, |mine, theirs| *mine += theirs)
     }
@@ -85,12 +84,11 @@ impl<N: Amount> FloatHistogram<N> {
 }
 
 impl FloatHistogram {
-    /// Takes another one away.
     pub fn subtract(&mut self, other: &FloatHistogram) -> Result<Combined, Incompatible> {
         self.combine(other, |mine, theirs| *mine -= theirs)
     }
 
-    /// Multiplies all counts. What is negative is no counter.
+    /// Multiplies all counts and the sum. A negative factor makes the histogram a gauge.
     pub fn scale(&mut self, factor: f64) {
         self.each(|count| *count *= factor);
         if factor < 0.0 {
@@ -98,7 +96,7 @@ impl FloatHistogram {
         }
     }
 
-    /// Divides all counts. By zero, only the totals remain.
+    /// Divides all counts and the sum. Division by zero drops the positive and negative buckets.
     pub fn divide(&mut self, by: f64) {
         self.each(|count| *count /= by);
         if by == 0.0 {
@@ -115,14 +113,15 @@ impl FloatHistogram {
         self.negative.each(|_, count| f(count));
     }
 
-    /// Whether a counter was reset between `before` and this: something fell, or could not have come to be otherwise.
+    /// Returns whether the counter was reset since `before`: the hint says so, a count decreased, or the layout changed
+    /// in a way that requires a reset.
     pub fn was_reset_since(&self, before: &FloatHistogram) -> bool {
         if self.reset_hint == ResetHint::Reset || self.count < before.count {
             return true;
         }
         let (now, before) = match (&self.layout, &before.layout) {
             (Layout::Exponential(schema), Layout::Exponential(old)) => {
-                // A running counter only gets coarser.
+                // Without a reset, the resolution can only decrease and the zero bucket can only grow.
                 if schema > old || self.zero_threshold < before.zero_threshold {
                     return true;
                 }
@@ -142,7 +141,7 @@ impl FloatHistogram {
     }
 }
 
-/// The smallest width of the zero bucket that both can have.
+/// Returns the smallest zero threshold that both histograms can be converted to.
 fn common_zero<N: Amount, M: Amount>(a: &FloatHistogram<N>, b: &FloatHistogram<M>) -> f64 {
     let mut width = a.zero_threshold.max(b.zero_threshold);
     if a.zero_threshold == b.zero_threshold {

@@ -1,12 +1,11 @@
-//! Counts by bucket.
+//! Sparse bucket counts.
 
 use super::Span;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-/// What a bucket counts in: a float, or a running sum or mean of floats.
+/// The type of a bucket count: a float, or an accumulator for a sum or mean of floats.
 pub trait Amount: Copy + Default + AddAssign {
-    /// Whether nothing was counted.
     fn is_zero(&self) -> bool;
 }
 
@@ -16,32 +15,30 @@ impl Amount for f64 {
     }
 }
 
-/// The buckets on one side of zero, by index. The samples of a series mostly have the same ones, and then share the list of them.
+/// The buckets on one side of zero. Samples of a series usually have the same bucket indexes and share one list.
 #[derive(Clone, Debug, Default)]
 pub struct Buckets<N = f64> {
-    /// Ascending.
+    /// Bucket indexes in ascending order.
     indexes: Arc<[i32]>,
-    /// As many.
+    /// One count per index.
     counts: Vec<N>,
 }
 
 impl<N> Buckets<N> {
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.counts.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }
 
-    /// The same buckets with other counts.
+    /// Returns the same buckets with `f` applied to each count.
     pub fn map<M>(&self, f: impl Fn(&N) -> M) -> Buckets<M> {
         Buckets { indexes: self.indexes.clone(), counts: self.counts.iter().map(f).collect() }
     }
 
-    /// Changes every count, given its index.
+    /// Calls `f` with the index and the mutable count of each bucket.
     pub fn each(&mut self, mut f: impl FnMut(i32, &mut N)) {
         self.indexes.iter().zip(&mut self.counts).for_each(|(index, count)| f(*index, count));
     }
@@ -52,7 +49,7 @@ impl<N> Buckets<N> {
 }
 
 impl Buckets {
-    /// The buckets that spans describe; `like` lends its list if it is the same.
+    /// Builds buckets from spans and counts. Shares the index list of `like` if it is equal.
     pub fn from_spans(spans: &[Span], counts: Vec<f64>, like: Option<&Buckets>) -> Buckets {
         let mut next = 0i32;
         let indexes = spans.iter().flat_map(move |span| {
@@ -67,14 +64,14 @@ impl Buckets {
             }
             _ => {
                 let indexes: Arc<[i32]> = indexes.collect();
-                // Spans that promise less than there is were refused when the histogram was written.
+                // Histograms with more counts than their spans cover are already rejected on write.
                 let counts = counts.into_iter().take(indexes.len()).collect();
                 Buckets { indexes, counts }
             }
         }
     }
 
-    /// Spans for the buckets that counted something, and their counts.
+    /// Returns the spans and counts of the non-empty buckets.
     pub fn to_spans(&self) -> (Vec<Span>, Vec<f64>) {
         let (mut spans, mut counts): (Vec<Span>, Vec<f64>) = Default::default();
         let mut next = 0;
@@ -89,13 +86,13 @@ impl Buckets {
         (spans, counts)
     }
 
-    /// Whether both have the same counts to the last bit; buckets without observations may be missing.
+    /// Returns whether the counts are bitwise equal, treating empty and missing buckets alike.
     pub fn has_same_counts(&self, other: &Buckets) -> bool {
         let bits = |(index, count): (i32, f64)| (index, count.to_bits());
         self.iter().map(bits).eq(other.iter().map(bits))
     }
 
-    /// Whether a bucket has less than in `before`.
+    /// Returns whether any bucket has a lower count than in `before`.
     pub fn fell_since(&self, before: &Buckets) -> bool {
         if self.has_same_indexes(before) {
             return self.counts.iter().zip(&before.counts).any(|(now, before)| now < before);
@@ -110,12 +107,12 @@ impl Buckets {
 }
 
 impl<N: Amount> Buckets<N> {
-    /// Those that counted something, ascending.
+    /// Iterates over the non-empty buckets in ascending index order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (i32, N)> + Clone {
         self.indexes.iter().copied().zip(self.counts.iter().copied()).filter(|(_, count)| !count.is_zero())
     }
 
-    /// Moves each bucket to where `to` says, which keeps their order, and puts together those that meet.
+    /// Maps each index with `to`, which must preserve order, and merges buckets that get the same index.
     pub fn rearrange(&mut self, to: impl Fn(i32) -> i32) {
         let mut indexes: Vec<i32> = Vec::with_capacity(self.len());
         let mut kept = 0;
@@ -133,7 +130,7 @@ impl<N: Amount> Buckets<N> {
         self.indexes = indexes.into();
     }
 
-    /// Takes out the first buckets, as long as `is_wanted` holds, and gives back what they counted.
+    /// Removes the leading buckets that satisfy `is_wanted` and returns their total count.
     pub fn take_first(&mut self, is_wanted: impl Fn(i32) -> bool) -> N {
         let end = self.indexes.partition_point(|index| is_wanted(*index));
         let mut sum = N::default();
@@ -144,7 +141,7 @@ impl<N: Amount> Buckets<N> {
         sum
     }
 
-    /// Puts each bucket of `other` to the one with its index.
+    /// Combines each bucket of `other` into the bucket with the same index, using `add`.
     pub fn combine<M: Amount>(&mut self, other: &Buckets<M>, add: impl Fn(&mut N, M)) {
         if !self.has_same_indexes(other) {
             self.make_room(&other.indexes);
@@ -162,7 +159,7 @@ impl<N: Amount> Buckets<N> {
         }
     }
 
-    /// Adds empty buckets, so that there is one for each of `indexes`.
+    /// Inserts an empty bucket for each of `indexes` that is missing.
     fn make_room(&mut self, indexes: &Arc<[i32]>) {
         let (mut all, mut counts) = (Vec::with_capacity(self.len() + indexes.len()), Vec::new());
         let mut mine = self.indexes.iter().copied().zip(self.counts.iter().copied()).peekable();
@@ -181,7 +178,7 @@ impl<N: Amount> Buckets<N> {
         }
         all.extend(mine.clone().map(|(index, _)| index));
         counts.extend(mine.map(|(_, count)| count));
-        // The list that came is kept where it has all, since the next one to come will probably be the same.
+        // Share the incoming list if it is complete, because the next histogram probably uses it too.
         self.indexes = if all.len() == indexes.len() { indexes.clone() } else { all.into() };
         self.counts = counts;
     }
@@ -208,7 +205,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against maps from index to count.
+        /// Uses a map from index to count as the reference model.
         #[test]
         fn buckets_add_up_compare_and_move_by_their_index(a in map(), b in map(), by in 0u32..3) {
             let mut sum = buckets(&a);

@@ -1,16 +1,16 @@
-//! The canonical bytes of a histogram, as the log and the blocks have them.
+//! The canonical binary encoding of a histogram, used in the log and in blocks.
 
 use super::{Counts, Histogram, ResetHint, Span};
 use crate::varint;
 
 impl Histogram {
-    /// Appends the canonical bytes: what the log and the blocks hold.
+    /// Appends the canonical encoding to `out`.
     ///
     /// ```text
     /// flags: u8 (bit 0 float, bits 1-2 reset hint) | schema: zigzag varint | zero_threshold: f64 LE | sum: f64 LE
     /// count, zero: varint or f64 LE
     /// positive spans, negative spans: varint n, n x (zigzag varint offset, varint length)
-    /// positive, negative: varint n, then n x (zigzag varint of the difference to the one before | f64 LE)
+    /// positive, negative: varint n, then n x (zigzag varint delta from the previous count | f64 LE)
     /// custom values: varint n, n x f64 LE
     /// ```
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -63,8 +63,8 @@ impl Histogram {
         put_floats(out, &self.custom_values);
     }
 
-    /// Reads one histogram from the front of `bytes` and returns it with the rest; `None` when malformed.
-    /// Never allocates more than a small multiple of the bytes given.
+    /// Decodes one histogram from the start of `bytes` and returns it with the remaining bytes, or `None` if it is
+    /// malformed. Allocates at most a small multiple of the input size.
     pub fn decode(bytes: &[u8]) -> Option<(Histogram, &[u8])> {
         let mut input = Input(bytes);
         let flags = input.byte()?;
@@ -144,7 +144,7 @@ impl Input<'_> {
 
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let len = usize::try_from(self.varint()?).ok()?;
-        // Every item takes at least a byte, so a count beyond what is left is a lie.
+        // Every item takes at least one byte, so a larger count is invalid. Check this before allocating.
         if len > self.0.len() {
             return None;
         }

@@ -1,21 +1,22 @@
-//! What a native histogram says of its observations, and parts of it.
+//! Estimates from native histograms: quantiles, fractions, variance and trimming.
 //!
-//! Inside a bucket, observations are taken to lie evenly: on a logarithmic scale where bounds are exponential, on a linear one in
-//! custom buckets and in the zero bucket. A zero bucket with buckets on one side only is taken to lie on that side.
+//! Observations are assumed to be uniformly distributed within a bucket: on a logarithmic scale in exponential buckets,
+//! and on a linear scale in custom buckets and the zero bucket. If all other buckets are on one side of zero, the
+//! observations in the zero bucket are assumed to be on that side too.
 
 use super::float::{Bucket, FloatHistogram, Scale};
 
-/// Which part of a histogram is kept.
+/// The side of a value that [`FloatHistogram::part`] keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptSide {
-    /// What lies at or below a value.
+    /// Observations less than or equal to the value.
     Below,
-    /// What lies above it.
+    /// Observations greater than the value.
     Above,
 }
 
 impl Bucket {
-    /// The share of the observations that are at most `value`, which is above the lower bound.
+    /// Returns the fraction of the bucket's observations at or below `value`, which must exceed the lower bound.
     fn share_below(&self, value: f64) -> f64 {
         if value >= self.upper {
             return 1.0;
@@ -27,16 +28,17 @@ impl Bucket {
         if self.lower.is_finite() {
             return (value - self.lower) / (self.upper - self.lower);
         }
-        // From minus infinity. Where it reaches above zero, nothing below zero is expected; elsewhere nothing is known.
+        // The lower bound is -Inf. With a positive upper bound, assume that the bucket starts at zero. Otherwise the
+        // distribution is unknown, and the whole bucket counts as below.
         if self.upper <= 0.0 { 1.0 } else { value.max(0.0) / self.upper }
     }
 
-    /// Whether it begins at minus infinity, and nothing says how much of it lies above a value inside.
+    /// Returns whether the bucket starts at -Inf and the fraction above `value` cannot be estimated.
     fn cannot_tell_above(&self, value: f64) -> bool {
         self.lower == f64::NEG_INFINITY && value > self.lower && (value < 0.0 || self.upper == f64::INFINITY)
     }
 
-    /// The value that this share of the observations does not exceed.
+    /// Returns the value at or below which the fraction `share` of the bucket's observations lies.
     fn value_at(&self, share: f64) -> f64 {
         if self.scale == Scale::Logarithmic {
             let (lower, upper) = (self.lower.abs().log2(), self.upper.abs().log2());
@@ -50,7 +52,7 @@ impl Bucket {
         }
     }
 
-    /// The value that stands for all observations between two that lie in the bucket.
+    /// Returns a representative value for the observations between `lower` and `upper` within this bucket.
     fn middle(&self, lower: f64, upper: f64) -> f64 {
         if self.scale == Scale::Logarithmic {
             return (lower * upper).sqrt().copysign(upper);
@@ -65,7 +67,7 @@ impl Bucket {
 }
 
 impl FloatHistogram {
-    /// The zero bucket, on the side where all others are.
+    /// Returns the zero bucket, restricted to one side of zero if all other buckets are on that side.
     fn likely_zero(&self) -> Bucket {
         let mut bucket = self.zero_bucket();
         match (self.negative.is_empty(), self.positive.is_empty()) {
@@ -76,12 +78,12 @@ impl FloatHistogram {
         bucket
     }
 
-    /// [`FloatHistogram::buckets`] with that zero bucket.
+    /// Like [`FloatHistogram::buckets`], but with the zero bucket from `likely_zero`.
     fn likely_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
         self.buckets().map(|bucket| if bucket == self.zero_bucket() { self.likely_zero() } else { bucket })
     }
 
-    /// The `q`-quantile. Observations of NaN are counted and lie above all buckets.
+    /// Estimates the `q`-quantile. NaN observations are included in the count and rank above all buckets.
     pub fn quantile(&self, q: f64) -> f64 {
         if q < 0.0 {
             return f64::NEG_INFINITY;
@@ -92,7 +94,8 @@ impl FloatHistogram {
         if self.count == 0.0 || q.is_nan() {
             return f64::NAN;
         }
-        // From the nearer end, where sums are smaller. With NaN among them, only the lower end is where it seems to be.
+        // Search from the nearer end to keep the running sum small. With NaN observations, ranks are only correct when
+        // counted from below.
         let from_below = self.sum.is_nan() || q < 0.5;
         let rank = if from_below { q * self.count } else { (1.0 - q) * self.count };
         let (mut reached, mut found) = (0.0, None);
@@ -107,7 +110,7 @@ impl FloatHistogram {
             self.likely_buckets().rev().any(&mut search);
         }
         let Some(bucket) = found else { return f64::NAN };
-        // Rounding may count more than there is.
+        // Rounding errors can push the running sum above the total count.
         let reached = reached.min(self.count);
         if reached < rank && self.sum.is_nan() {
             return f64::NAN;
@@ -116,7 +119,7 @@ impl FloatHistogram {
         bucket.value_at((inside / bucket.count).min(1.0))
     }
 
-    /// The share of all observations that lie above `lower` and at most at `upper`.
+    /// Estimates the fraction of observations in `(lower, upper]`.
     pub fn fraction(&self, lower: f64, upper: f64) -> f64 {
         if self.count == 0.0 || lower.is_nan() || upper.is_nan() {
             return f64::NAN;
@@ -132,7 +135,7 @@ impl FloatHistogram {
         (below(upper) - below(lower)) / self.count
     }
 
-    /// The variance of the observations, as far as the buckets tell.
+    /// Estimates the variance of the observations from the buckets.
     pub fn variance(&self) -> f64 {
         let mean = self.sum / self.count;
         let square = |bucket: Bucket| {
@@ -145,14 +148,15 @@ impl FloatHistogram {
         self.buckets().map(square).sum::<f64>() / self.count
     }
 
-    /// Only the observations on one side of a value. If some are left out, the sum is estimated from the buckets.
+    /// Returns a histogram of the observations on one side of `value`. If any are dropped, the sum is estimated from
+    /// the buckets.
     pub fn part(&self, part: KeptSide, value: f64) -> FloatHistogram {
         let (mut count, mut sum, mut is_whole) = (0.0, 0.0, true);
         let mut keep = |bucket: Bucket| {
             let below = if bucket.lower < value { bucket.share_below(value) } else { 0.0 };
             let (share, lower, upper) = match part {
                 KeptSide::Below => (below, bucket.lower, bucket.upper.min(value)),
-                // As in Prometheus, such observations are on neither side.
+                // As in Prometheus, observations that cannot be located do not count as above.
                 KeptSide::Above if bucket.cannot_tell_above(value) => (0.0, value, value),
                 KeptSide::Above => (1.0 - below, bucket.lower.max(value), bucket.upper),
             };

@@ -1,70 +1,63 @@
-//! Native histograms to compute with.
+//! The histogram representation used for computation.
 
 use super::buckets::{Amount, Buckets};
 use super::layout::Layout;
 use super::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint};
 use std::sync::Arc;
 
-/// A native histogram to compute with: its buckets by index, all counts in one type.
+/// A native histogram for computation, with buckets stored by index and all counts of type `N`.
 ///
-/// That type is a float, or a running sum or mean while many histograms are put together.
+/// `N` is a float, or an accumulator for a sum or mean while histograms are aggregated.
 #[derive(Clone, Debug)]
 pub struct FloatHistogram<N = f64> {
-    /// What is known of counter resets.
     pub reset_hint: ResetHint,
-    /// Which buckets there are.
     pub layout: Layout,
-    /// Width of the zero bucket, to either side.
+    /// The zero bucket covers `-zero_threshold..=zero_threshold`.
     pub zero_threshold: f64,
-    /// Observations in the zero bucket.
+    /// Number of observations in the zero bucket.
     pub zero: N,
-    /// All observations.
+    /// Total number of observations.
     pub count: N,
-    /// Their sum.
+    /// Sum of all observations.
     pub sum: N,
-    /// The buckets above zero; all of them in a custom layout.
+    /// The buckets above zero, or all buckets in a custom layout.
     pub positive: Buckets<N>,
-    /// The buckets below zero, by the index of the one that mirrors them.
+    /// The buckets below zero. Each has the index of the positive bucket that mirrors it.
     pub negative: Buckets<N>,
 }
 
 /// A bucket with its bounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
-    /// Lower bound.
     pub lower: f64,
-    /// Upper bound.
     pub upper: f64,
-    /// Which of the two lie inside.
+    /// The inclusive bounds.
     pub ends: Ends,
-    /// How observations are taken to lie in it.
+    /// The assumed distribution of observations within the bucket.
     pub scale: Scale,
-    /// Observations.
+    /// Number of observations.
     pub count: f64,
 }
 
-/// On which scale observations are spread evenly.
+/// The scale on which a bucket's observations are assumed to be uniformly distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// In custom buckets and in the zero bucket.
+    /// For custom buckets and the zero bucket.
     Linear,
-    /// In exponential buckets.
+    /// For exponential buckets.
     Logarithmic,
 }
 
-/// Which bounds of a bucket lie inside, numbered as in the HTTP API.
+/// The inclusive bounds of a bucket, numbered as in the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ends {
-    /// The upper one.
     Upper = 0,
-    /// The lower one.
     Lower = 1,
-    /// Both.
     Both = 3,
 }
 
 impl FloatHistogram {
-    /// From a sample. `like` is one of the same series, if there is one, and lends what both have in common.
+    /// Converts a stored sample. Pass another histogram of the series as `like` to share its bounds and index lists.
     pub fn new(sample: &Histogram, like: Option<&FloatHistogram>) -> FloatHistogram {
         let floats = |counts: &[i64]| counts.iter().map(|count| *count as f64).collect();
         let (count, zero, positive, negative) = match &sample.counts {
@@ -94,7 +87,7 @@ impl FloatHistogram {
         }
     }
 
-    /// As a sample.
+    /// Converts to the stored representation, with float counts.
     pub fn to_sample(&self) -> Histogram {
         let (positive_spans, positive) = self.positive.to_spans();
         let (negative_spans, negative) = self.negative.to_spans();
@@ -114,7 +107,7 @@ impl FloatHistogram {
         }
     }
 
-    /// Only what was counted and summed up, without buckets.
+    /// Returns a copy with the count and sum, but no buckets.
     pub fn totals(&self) -> FloatHistogram {
         FloatHistogram {
             layout: self.layout.clone(),
@@ -125,7 +118,7 @@ impl FloatHistogram {
         }
     }
 
-    /// The buckets that counted something, from the lowest to the highest.
+    /// Iterates over the non-empty buckets, from lowest to highest.
     pub fn buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
         let negative = self.negative.iter().rev().map(|(index, count)| self.bucket_below(index, count));
         let zero = (self.zero != 0.0).then(|| self.zero_bucket());
@@ -133,7 +126,7 @@ impl FloatHistogram {
         negative.chain(zero).chain(positive)
     }
 
-    /// Bucket `index` above zero.
+    /// Returns the positive bucket `index`.
     pub(super) fn bucket_above(&self, index: i32, count: f64) -> Bucket {
         let (lower, upper) = (self.layout.lower(index), self.layout.upper(index));
         let scale = if self.layout.is_custom() { Scale::Linear } else { Scale::Logarithmic };
@@ -141,19 +134,18 @@ impl FloatHistogram {
         Bucket { lower, upper, ends, scale, count }
     }
 
-    /// Bucket `index` below zero.
+    /// Returns the negative bucket `index`.
     pub(super) fn bucket_below(&self, index: i32, count: f64) -> Bucket {
         let (lower, upper) = (-self.layout.upper(index), -self.layout.lower(index));
         Bucket { lower, upper, ends: Ends::Lower, scale: Scale::Logarithmic, count }
     }
 
-    /// The bucket around zero.
     pub(super) fn zero_bucket(&self) -> Bucket {
         let width = self.zero_threshold;
         Bucket { lower: -width, upper: width, ends: Ends::Both, scale: Scale::Linear, count: self.zero }
     }
 
-    /// Whether all that was counted is the same to the last bit. Hints do not count.
+    /// Returns whether the layouts are equal and all counts and the sum are bitwise equal. Ignores reset hints.
     pub fn is_same(&self, other: &FloatHistogram) -> bool {
         self.layout == other.layout
             && self.zero_threshold == other.zero_threshold
@@ -165,7 +157,7 @@ impl FloatHistogram {
 }
 
 impl<N> FloatHistogram<N> {
-    /// The same with other counts.
+    /// Returns a histogram with `f` applied to every count and to the sum.
     pub fn map<M>(&self, f: impl Fn(&N) -> M) -> FloatHistogram<M> {
         FloatHistogram {
             reset_hint: self.reset_hint,
@@ -179,7 +171,7 @@ impl<N> FloatHistogram<N> {
         }
     }
 
-    /// What it takes in memory, in float samples of 16 bytes.
+    /// Returns the memory use in units of one float sample (16 bytes).
     pub fn size(&self) -> usize {
         let bytes = size_of::<Self>() + (self.positive.len() + self.negative.len()) * size_of::<N>();
         bytes / 16
@@ -187,7 +179,7 @@ impl<N> FloatHistogram<N> {
 }
 
 impl<N: Amount> FloatHistogram<N> {
-    /// The smallest width of the zero bucket from `width` on that cuts through no bucket with observations.
+    /// Returns the smallest zero threshold of at least `width` that does not split a non-empty bucket.
     pub(super) fn wider_zero(&self, width: f64) -> f64 {
         if width == self.zero_threshold {
             return width;
@@ -203,7 +195,7 @@ impl<N: Amount> FloatHistogram<N> {
         }
     }
 
-    /// Brings it to a layout and a width of the zero bucket that [`Layout::common`] and [`Self::wider_zero`] gave.
+    /// Converts to a layout from [`Layout::common`] and a zero threshold from [`Self::wider_zero`].
     pub(super) fn fit(&mut self, layout: &Layout, zero_threshold: f64) {
         if zero_threshold != self.zero_threshold {
             let own = &self.layout;

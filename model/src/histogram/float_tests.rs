@@ -1,4 +1,4 @@
-//! What holds for histograms that are computed with.
+//! Tests of histogram arithmetic and estimates.
 
 use super::float::FloatHistogram;
 use super::*;
@@ -33,7 +33,7 @@ fn any_histogram() -> impl Strategy<Value = FloatHistogram> {
     )
 }
 
-/// How many observations are in the buckets.
+/// Returns the total count of all buckets.
 fn found(histogram: &FloatHistogram) -> f64 {
     histogram.buckets().map(|bucket| bucket.count).sum()
 }
@@ -97,7 +97,7 @@ proptest! {
         prop_assume!(h.count > 0.0 && h.buckets().all(is_apart));
         let value = h.quantile(q);
         let below = h.fraction(f64::NEG_INFINITY, value);
-        // Where buckets are empty, all values between have the same share.
+        // Compare fractions rather than values: all values in a run of empty buckets have the same fraction.
         prop_assert!((below - q).abs() < 1e-9, "{} has {} below it", value, below);
     }
 

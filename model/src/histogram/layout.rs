@@ -1,18 +1,18 @@
-//! Where buckets begin and end.
+//! Bucket boundaries.
 
 use std::sync::Arc;
 
-/// Which buckets a histogram has. Each holds what is greater than its lower bound and at most its upper one.
+/// The bucket boundaries of a histogram. A bucket excludes its lower bound and includes its upper bound.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Layout {
-    /// Bucket `i` ends at 2^(i / 2^schema), so that each schema more halves the buckets.
+    /// Bucket `i` has the upper bound 2^(i / 2^schema), so incrementing the schema splits every bucket in two.
     Exponential(i32),
-    /// Bucket `i` ends at bound `i`, the last one at infinity.
+    /// Bucket `i` has the upper bound `bounds[i]`. One more bucket extends to +Inf.
     Custom(Arc<[f64]>),
 }
 
 impl Layout {
-    /// Where bucket `index` ends.
+    /// Returns the upper bound of bucket `index`.
     pub fn upper(&self, index: i32) -> f64 {
         match self {
             Layout::Exponential(schema) => exponential(i64::from(index), *schema),
@@ -23,17 +23,17 @@ impl Layout {
         }
     }
 
-    /// Where bucket `index` begins.
+    /// Returns the lower bound of bucket `index`.
     pub fn lower(&self, index: i32) -> f64 {
         self.upper(index.saturating_sub(1))
     }
 
-    /// Whether bounds are given one by one.
     pub fn is_custom(&self) -> bool {
         matches!(self, Layout::Custom(_))
     }
 
-    /// The finest layout whose buckets are made of whole buckets of both; none of the two kinds together.
+    /// Returns the finest layout that both can be converted to by merging buckets. Returns `None` if one is exponential
+    /// and the other custom.
     pub fn common(&self, other: &Layout) -> Option<Layout> {
         match (self, other) {
             (Layout::Exponential(a), Layout::Exponential(b)) => Some(Layout::Exponential(*a.min(b))),
@@ -45,7 +45,7 @@ impl Layout {
         }
     }
 
-    /// The bucket of the coarser layout `to` in which bucket `index` lies.
+    /// Returns the index of the bucket in the coarser layout `to` that contains bucket `index`.
     pub(super) fn bucket_in(&self, index: i32, to: &Layout) -> i32 {
         match (self, to) {
             (Layout::Exponential(from), Layout::Exponential(to)) => {
@@ -61,7 +61,7 @@ impl Layout {
     }
 }
 
-/// The whole powers of two are split off, so that they stay exact.
+/// Computes 2^(index / 2^schema). The integer part of the exponent is split off, so that powers of two are exact.
 fn exponential(index: i64, schema: i32) -> f64 {
     let (whole, part) = if schema <= 0 {
         (index << -schema.max(-20), 0.0)
@@ -70,7 +70,7 @@ fn exponential(index: i64, schema: i32) -> f64 {
         (index.div_euclid(per_power), index.rem_euclid(per_power) as f64 / per_power as f64)
     };
     if whole == 1024 && part == 0.0 {
-        // The bucket of the greatest numbers; the one above it is for infinity.
+        // This is the last finite bucket. The next bucket holds infinity.
         return f64::MAX;
     }
     part.exp2() * (whole.clamp(-1100, 1100) as f64).exp2()

@@ -1,7 +1,7 @@
 //! Native histograms: exponential (schema -4 to 8) or with custom bounds (schema -53).
 //!
-//! The same type holds integer and float histograms; integers are kept exactly, as `f64` holds them up to 2^53 and
-//! [`Counts::Integer`] beyond.
+//! [`Histogram`] holds both integer and float histograms. [`Counts::Integer`] keeps integer counts exact, which `f64`
+//! could do only up to 2^53.
 
 mod arithmetic;
 mod buckets;
@@ -33,25 +33,23 @@ pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 /// The schemas of histograms with exponential bucket bounds.
 pub const EXPONENTIAL_SCHEMAS: RangeInclusive<i32> = -4..=8;
 
-/// Schemas that are set aside for exponential buckets. Those above [`EXPONENTIAL_SCHEMAS`] can be brought down to it.
+/// Schemas reserved for exponential buckets. Those above [`EXPONENTIAL_SCHEMAS`] can be reduced into that range.
 pub const RESERVED_SCHEMAS: RangeInclusive<i32> = -9..=52;
 
 /// One native histogram sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Histogram {
-    /// Whether the sender says that a counter was reset just before.
     pub reset_hint: ResetHint,
     /// -4 to 8, or [`CUSTOM_BUCKETS_SCHEMA`].
     pub schema: i32,
-    /// Width of the zero bucket, to either side.
+    /// The zero bucket covers `-zero_threshold..=zero_threshold`.
     pub zero_threshold: f64,
-    /// Sum of observations; the stale marker's bits make the whole histogram a stale marker.
+    /// Sum of observations. If it is the stale NaN, the whole histogram is a stale marker.
     pub sum: f64,
-    /// All counts.
     pub counts: Counts,
-    /// Which buckets above zero are there.
+    /// Indexes of the buckets above zero.
     pub positive_spans: Vec<Span>,
-    /// Which buckets below zero are there.
+    /// Indexes of the buckets below zero.
     pub negative_spans: Vec<Span>,
     /// Upper bounds, for [`CUSTOM_BUCKETS_SCHEMA`] only.
     pub custom_values: Vec<f64>,
@@ -60,55 +58,53 @@ pub struct Histogram {
 /// A run of adjacent buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// Gap to the previous span; index of the first bucket for the first span.
+    /// Gap after the previous span. For the first span, the index of its first bucket.
     pub offset: i32,
-    /// How many buckets.
+    /// Number of buckets.
     pub length: u32,
 }
 
-/// Counts of a histogram: absolute, never deltas.
+/// The counts of a histogram. Bucket counts are absolute, not deltas.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Counts {
-    /// As counted.
     Integer {
-        /// All observations.
+        /// Total number of observations.
         count: u64,
-        /// Those in the zero bucket.
+        /// Number of observations in the zero bucket.
         zero: u64,
-        /// Per bucket of the positive spans.
+        /// One count per bucket in the positive spans.
         positive: Vec<i64>,
-        /// Per bucket of the negative spans.
+        /// One count per bucket in the negative spans.
         negative: Vec<i64>,
     },
-    /// As computed.
     Float {
-        /// All observations.
+        /// Total number of observations.
         count: f64,
-        /// Those in the zero bucket.
+        /// Number of observations in the zero bucket.
         zero: f64,
-        /// Per bucket of the positive spans.
+        /// One count per bucket in the positive spans.
         positive: Vec<f64>,
-        /// Per bucket of the negative spans.
+        /// One count per bucket in the negative spans.
         negative: Vec<f64>,
     },
 }
 
-/// What the sender knows about counter resets, numbered as on the wire.
+/// The sender's hint about counter resets, numbered as in remote write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResetHint {
-    /// Nothing; compare with the sample before.
+    /// A reset must be detected by comparing with the previous sample.
     #[default]
     Unknown = 0,
     /// This is the first sample after a reset.
     Reset = 1,
     /// There was no reset.
     NoReset = 2,
-    /// Not a counter.
+    /// The histogram is a gauge, so resets do not apply.
     Gauge = 3,
 }
 
 impl ResetHint {
-    /// From the number on the wire.
+    /// Converts the remote write number. Undefined numbers become `Unknown`.
     pub fn from_wire(number: u64) -> ResetHint {
         match number {
             1 => ResetHint::Reset,
@@ -120,12 +116,12 @@ impl ResetHint {
 }
 
 impl Histogram {
-    /// Whether this is a stale marker.
+    /// Returns whether this is a stale marker.
     pub fn is_stale(&self) -> bool {
         crate::value::is_stale(self.sum)
     }
 
-    /// Number of observations, as a float.
+    /// Returns the number of observations as a float.
     pub fn count(&self) -> f64 {
         match &self.counts {
             Counts::Integer { count, .. } => *count as f64,
@@ -133,7 +129,7 @@ impl Histogram {
         }
     }
 
-    /// What it takes in memory, roughly.
+    /// Returns the approximate memory use in bytes.
     pub fn memory(&self) -> usize {
         let buckets = match &self.counts {
             Counts::Integer { positive, negative, .. } => positive.len() + negative.len(),
@@ -143,7 +139,7 @@ impl Histogram {
         size_of::<Histogram>() + 40 + 8 * (buckets + spans + self.custom_values.len())
     }
 
-    /// The conflict order among histograms: count, then sum, then canonical bytes. Stale markers come first.
+    /// Orders histograms for the conflict rule: stale markers first, then by count, sum and canonical bytes.
     pub fn cmp_conflict(&self, other: &Histogram) -> Ordering {
         let bytes = |h: &Histogram| {
             let mut out = Vec::with_capacity(h.memory());

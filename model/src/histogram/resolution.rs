@@ -1,10 +1,10 @@
-//! Fewer and wider buckets.
+//! Reduces the resolution of exponential histograms.
 
 use super::{Counts, Histogram, Span};
 
 impl Histogram {
-    /// Merges the buckets of a valid exponential histogram down to `schema`. Each schema less halves the resolution.
-    /// Nothing happens if it is as coarse already.
+    /// Merges the buckets of a valid exponential histogram down to `schema`. Each step down halves the resolution.
+    /// Does nothing if the histogram's schema is already `schema` or lower.
     pub fn reduce_resolution(&mut self, schema: i32) {
         if self.schema <= schema {
             return;
@@ -28,7 +28,7 @@ impl Histogram {
     }
 }
 
-/// The bucket with index `i` of schema `s` lies within that with index `((i - 1) >> by) + 1` of schema `s - by`.
+/// Lowers the schema by `by`, merging bucket `i` into bucket `((i - 1) >> by) + 1`.
 fn merge_buckets<T: Copy>(
     spans: &[Span],
     buckets: &[T],
@@ -52,7 +52,7 @@ fn merge_buckets<T: Copy>(
                 }
                 (Some(last), _, Some(span)) if last + 1 == target => span.length += 1,
                 _ => {
-                    // Indices only shrink, so the gaps still fit.
+                    // Gaps can only shrink, so the offset fits in an `i32`.
                     let offset = (target - last.map_or(0, |last: i64| last + 1)) as i32;
                     merged_spans.push(Span { offset, length: 1 });
                 }

@@ -1,4 +1,4 @@
-//! What holds for histograms as they are stored.
+//! Tests of histogram validation, encoding and resolution reduction.
 
 use super::valid::Invalid;
 use super::*;
@@ -121,7 +121,7 @@ proptest! {
         prop_assert_eq!(rest, &[7]);
     }
 
-    /// Against the plain definition: bucket by bucket into a map.
+    /// Compares with a reference that moves each bucket individually into a map.
     #[test]
     fn reducing_moves_every_bucket_into_the_one_it_lies_in(
         runs in prop::collection::vec((0i32..9, prop::collection::vec(0i64..99, 1..6)), 0..5),
@@ -151,7 +151,7 @@ proptest! {
         prop_assert_eq!(coarse.schema, 8 - by);
         let mut expected = std::collections::BTreeMap::new();
         for (index, count) in indexed(&fine) {
-            // Index i holds (base^(i-1), base^i], so its upper bound decides.
+            // Bucket i covers (base^(i-1), base^i], so its upper bound determines the target.
             let target = (f64::from(index) / f64::from(1 << by)).ceil() as i32;
             *expected.entry(target).or_insert(0) += count;
         }

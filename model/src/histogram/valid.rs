@@ -1,132 +1,122 @@
-//! Whether a histogram agrees with itself.
+//! Histogram validation.
 
 use super::{CUSTOM_BUCKETS_SCHEMA, Counts, EXPONENTIAL_SCHEMAS, Histogram, RESERVED_SCHEMAS, Span};
 
-/// Why a histogram contradicts itself. The texts are those that Prometheus's receiver answers with.
+/// The reason why a histogram is invalid. The messages match those of Prometheus's remote write receiver.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Invalid {
-    /// An undefined schema.
+    /// The schema is outside the reserved range.
     #[error(
         "histogram has an unknown schema, which must be between -9 and 52 for exponential buckets, or -53 for custom buckets, got schema {0}"
     )]
     UnknownSchema(i32),
-    /// A schema below the supported ones.
+    /// The schema is reserved, but below the supported range.
     #[error(
         "histogram has an invalid schema, which must be between -4 and 8 for exponential buckets, or -53 for custom buckets, got schema {0}"
     )]
     InvalidSchema(i32),
-    /// Exponential buckets with custom bounds.
     #[error("histogram with exponential schema must not have custom bounds")]
     ExponentialWithBounds,
-    /// A gap backwards.
     #[error(
         "{side}: span number {number} with offset {offset}: histogram has a span whose offset is negative"
     )]
     NegativeOffset {
         /// `positive side`, `negative side` or `custom buckets`.
         side: &'static str,
-        /// Counted from 1.
+        /// Span number, starting at 1.
         number: usize,
-        /// As given.
         offset: i32,
     },
-    /// Spans that do not cover the buckets.
+    /// The spans cover a different number of buckets than there are counts.
     #[error(
         "{side}: spans need {need} buckets, have {have} buckets: histogram spans specify different number of buckets than provided"
     )]
     SpansMismatch {
         /// `positive side`, `negative side` or `custom buckets`.
         side: &'static str,
-        /// Buckets that the spans cover.
+        /// Number of buckets that the spans cover.
         need: u64,
-        /// Buckets that are there.
+        /// Number of bucket counts provided.
         have: usize,
     },
-    /// Fewer than nothing in a bucket.
     #[error(
         "{side}: bucket number {number} has observation count of {count}: histogram has a bucket whose observation count is negative"
     )]
     NegativeBucket {
         /// `positive side` or `negative side`.
         side: &'static str,
-        /// Counted from 1.
+        /// Bucket number, starting at 1.
         number: usize,
-        /// As given.
         count: f64,
     },
-    /// Fewer than nothing in the zero bucket.
+    /// The zero bucket has a negative count.
     #[error(
         "zero bucket has observation count of {0}: histogram has a bucket whose observation count is negative"
     )]
     NegativeZero(f64),
-    /// Fewer than no observations.
+    /// The total count is negative.
     #[error("observation count is {0}: histogram's observation count is negative")]
     NegativeCount(f64),
-    /// Buckets hold more than was counted, where NaN observations may be in none.
+    /// The buckets exceed the total count. Applies if the sum is NaN, because NaN observations are in no bucket.
     #[error(
         "{found} observations found in buckets, but the Count field is {count}: histogram's observation count should be at least the number of observations found in the buckets"
     )]
     CountTooSmall {
-        /// In the buckets.
+        /// Sum of the bucket counts.
         found: u128,
-        /// As given.
         count: u64,
     },
-    /// Buckets hold another number than was counted.
+    /// The bucket counts do not add up to the total count.
     #[error(
         "{found} observations found in buckets, but the Count field is {count}: histogram's observation count should equal the number of observations found in the buckets (in absence of NaN)"
     )]
     CountMismatch {
-        /// In the buckets.
+        /// Sum of the bucket counts.
         found: u128,
-        /// As given.
         count: u64,
     },
-    /// Buckets beyond the last bound.
+    /// The spans extend beyond the last custom bucket.
     #[error(
         "custom buckets: only {bounds} custom bounds defined which is insufficient to cover total span length of {need}: histogram custom bounds are too few"
     )]
     TooFewBounds {
-        /// As given.
         bounds: usize,
-        /// What the spans cover, gaps included.
+        /// Number of buckets that the spans cover, including gaps.
         need: u64,
     },
-    /// Bounds out of order.
+    /// The custom bounds are not strictly increasing.
     #[error(
         "custom buckets: previous bound is {previous} and current is {current}: histogram custom bounds must be in strictly increasing order"
     )]
     BoundsOrder {
-        /// The bound before.
         previous: f64,
-        /// The bound that is not greater.
+        /// The first bound that is not greater than its predecessor.
         current: f64,
     },
-    /// The last bucket's bound is implied.
+    /// The last bound is +Inf, which must be left implicit.
     #[error(
         "custom buckets: last +Inf bound must not be explicitly defined: histogram custom bounds must be finite"
     )]
     InfiniteBound,
-    /// A bound that is no number.
     #[error("custom buckets: histogram custom bounds must not be NaN")]
     NanBound,
-    /// Custom buckets have no zero bucket.
+    /// A custom layout has no zero bucket, so its count must be 0.
     #[error("custom buckets: must have zero count of 0")]
     CustomWithZeroCount,
-    /// Custom buckets have no zero bucket.
+    /// A custom layout has no zero bucket, so its threshold must be 0.
     #[error("custom buckets: must have zero threshold of 0")]
     CustomWithZeroThreshold,
-    /// Custom buckets start at minus infinity by themselves.
+    /// A custom layout starts at -Inf on the positive side, so it has no negative spans.
     #[error("custom buckets: must not have negative spans")]
     CustomWithNegativeSpans,
-    /// Custom buckets start at minus infinity by themselves.
+    /// A custom layout starts at -Inf on the positive side, so it has no negative buckets.
     #[error("custom buckets: must not have negative buckets")]
     CustomWithNegativeBuckets,
 }
 
 impl Histogram {
-    /// Whether spans, buckets, bounds and counts agree. Schemas up to 52 pass; [`Histogram::reduce_resolution`] makes
-    /// them fit to be stored.
+    /// Checks that spans, buckets, bounds and counts are consistent. Accepts schemas up to 52, which
+    /// [`Histogram::reduce_resolution`] must lower before the histogram is stored.
     pub fn validate(&self) -> Result<(), Invalid> {
         let (positive, negative) = match &self.counts {
             Counts::Integer { positive, negative, .. } => (positive.len(), negative.len()),
@@ -164,7 +154,7 @@ impl Histogram {
                     sum("negative side", negative)? + sum("positive side", positive)? + u128::from(*zero);
                 let count = *count;
                 if self.sum.is_nan() {
-                    // An observation of NaN is counted and falls into no bucket.
+                    // NaN observations are included in the count, but are in no bucket.
                     if found > u128::from(count) {
                         return Err(Invalid::CountTooSmall { found, count });
                     }
@@ -172,7 +162,7 @@ impl Histogram {
                     return Err(Invalid::CountMismatch { found, count });
                 }
             }
-            // Sums of floats need not agree to the last bit, so they are not compared.
+            // Float totals are subject to rounding, so they are not compared with the buckets.
             Counts::Float { count, zero, positive, negative } => {
                 positive_or("negative side", negative)?;
                 positive_or("positive side", positive)?;
@@ -191,7 +181,7 @@ impl Histogram {
         if self.custom_values.iter().any(|bound| bound.is_nan()) {
             return Err(Invalid::NanBound);
         }
-        // The first one may be -Inf: its bucket holds observations of just that.
+        // The first bound may be -Inf. Its bucket then holds only observations of -Inf.
         if let Some([previous, current]) = self.custom_values.array_windows().find(|[a, b]| b <= a) {
             return Err(Invalid::BoundsOrder { previous: *previous, current: *current });
         }
@@ -228,7 +218,7 @@ impl Histogram {
 }
 
 fn validate_spans(side: &'static str, spans: &[Span], have: usize) -> Result<(), Invalid> {
-    // The first offset is an index and may be negative, the others are gaps.
+    // The first offset is an index and may be negative. The others are gaps and must not be.
     if let Some(i) = spans.iter().skip(1).position(|s| s.offset < 0) {
         return Err(Invalid::NegativeOffset { side, number: i + 2, offset: spans[i + 1].offset });
     }

@@ -1,30 +1,30 @@
-//! A smaller alphabet for expressions with large sets of characters.
+//! Alphabet reduction for expressions with large character classes.
 //!
-//! Automata read bytes. For them `\pL` is a program that knows the encodings of 650 ranges of characters, and `\pL{1000}` has it a
-//! thousand times, in 15 MB. But the expression only ever asks whether a character is a letter. So all characters above ASCII
-//! that no part of an expression tells apart are replaced by one of them, both in the expression and in the text. Two
-//! are left of Unicode then: one for the letters and one for the rest.
+//! Automata read bytes, so `\pL` compiles to a program for the UTF-8 encodings of 650 character ranges, and `\pL{1000}`
+//! repeats that program a thousand times, taking 15 MB. Yet the expression only tests whether a character is a letter.
+//! Non-ASCII characters that the expression never distinguishes are therefore replaced by a single stand-in, both in
+//! the expression and in the input. In this example two stand-ins remain: one for letters and one for everything else.
 
 use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Repetition};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// Ranges above ASCII, each as often as it is repeated, from which on an alphabet is worth it. Few expressions have as many as ten.
+/// Minimum number of non-ASCII ranges, counting repetitions, that justifies a reduction. Few expressions have ten.
 const RANGES_MIN: u64 = 1000;
 
-/// Most steps to make an alphabet. With more an expression stays as it is.
+/// Maximum number of steps for building an alphabet. An expression that needs more is left unchanged.
 const STEPS_MAX: usize = 1 << 24;
 
 const FIRST: char = '\u{80}';
 
-/// Stand-ins for the characters above ASCII.
+/// A mapping from non-ASCII characters to their stand-ins.
 pub struct Alphabet {
-    /// The first character of every run of characters with the same stand-in, ascending, and that stand-in.
+    /// The first character and the stand-in of each run of equivalent characters, in ascending order.
     runs: Vec<(char, char)>,
 }
 
 impl Alphabet {
-    /// The expression in an alphabet of its own; `None` if it does well without.
+    /// Returns a reduced alphabet and the expression rewritten for it, or `None` if that is unnecessary or too costly.
     pub fn shrink(hir: &Hir) -> Option<(Alphabet, Hir)> {
         if ranges(hir) < RANGES_MIN {
             return None;
@@ -44,7 +44,7 @@ impl Alphabet {
             return None;
         }
 
-        // Every set splits the classes that it has only a part of.
+        // Partition refinement: each set splits the equivalence classes that it covers only partly.
         let mut classes = vec![0; starts.len()];
         let mut count = 1;
         for set in &sets {
@@ -88,7 +88,7 @@ impl Alphabet {
         Some((Alphabet { runs }, hir))
     }
 
-    /// The text as the expression reads it: a character for each character.
+    /// Replaces each non-ASCII character with its stand-in. The number of characters is unchanged.
     pub fn translate<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if text.is_ascii() {
             return text.into();
@@ -101,12 +101,12 @@ impl Alphabet {
     }
 }
 
-/// The character after this one.
+/// Returns the next character, skipping surrogates.
 fn after(c: char) -> Option<char> {
     (c..=char::MAX).nth(1)
 }
 
-/// The runs that a set has; it has each whole or not at all.
+/// Returns the indexes of the runs in `set`. A run is never partly in a set.
 fn runs_of<'a>(set: &'a ClassUnicode, starts: &'a [char]) -> impl Iterator<Item = usize> + 'a {
     set.iter().flat_map(|range| {
         let from = starts.partition_point(|&start| start < range.start());
@@ -129,7 +129,7 @@ fn ranges(hir: &Hir) -> u64 {
     }
 }
 
-/// Every set; a character of literal text is one, too.
+/// Collects all character classes. Each non-ASCII literal character counts as a class of its own.
 fn collect(hir: &Hir, sets: &mut Vec<ClassUnicode>) {
     match hir.kind() {
         HirKind::Class(Class::Unicode(set)) => sets.push(set.clone()),
@@ -146,7 +146,7 @@ fn collect(hir: &Hir, sets: &mut Vec<ClassUnicode>) {
     }
 }
 
-/// The expression with other sets.
+/// Returns the expression with every character class mapped through `set`.
 fn rebuild(hir: &Hir, set: &dyn Fn(&ClassUnicode) -> ClassUnicode) -> Hir {
     let all = |parts: &[Hir]| parts.iter().map(|part| rebuild(part, set)).collect();
     match hir.kind() {

@@ -1,4 +1,4 @@
-//! Matching the whole of a string.
+//! Whole-string matching.
 
 use super::Error;
 use super::automaton::Automaton;
@@ -12,29 +12,28 @@ use std::sync::OnceLock;
 pub struct Anchored(Kind);
 
 enum Kind {
-    /// All strings that match, sorted. No automaton is faster than a search among them.
+    /// All matching strings, sorted. Searching this list is faster than any automaton.
     Words(Vec<String>),
     Automaton {
         automaton: Box<Automaton>,
-        /// Built when an index first asks for it.
+        /// Built on first use by an index.
         table: OnceLock<Option<Box<Table>>>,
     },
 }
 
-/// A table of states.
+/// A fully built DFA transition table.
 pub type Table = dense::DFA<Vec<u32>>;
 
-/// Size above which an expression has no table of states. Most have a few kilobytes; what explodes is matched value by
-/// value instead.
+/// Maximum size of a DFA table. Most take a few kilobytes. An expression that exceeds the limit is matched against each
+/// value individually instead.
 const TABLE_BYTES_MAX: usize = 1 << 20;
 
 impl Anchored {
-    /// Compiles `expression`.
     pub fn new(expression: &str) -> Result<Anchored, Error> {
         Anchored::of(parse(expression, &|_, _| false)?.hir, expression)
     }
 
-    /// Compiles what a former release has stored: it took some expressions that Go refuses, such as `a**`.
+    /// Compiles an expression read from disk. Earlier releases accepted some that Go rejects, such as `a**`.
     pub fn stored(expression: &str) -> Result<Anchored, Error> {
         Anchored::new(expression).or_else(|error| {
             let mut parser = regex_syntax::ParserBuilder::new().dot_matches_new_line(true).build();
@@ -52,7 +51,7 @@ impl Anchored {
         }))
     }
 
-    /// Whether the whole of `value` matches.
+    /// Returns whether all of `value` matches.
     pub fn is_match(&self, value: &str) -> bool {
         match &self.0 {
             Kind::Words(words) if words.len() <= 8 => words.iter().any(|word| word == value),
@@ -64,7 +63,7 @@ impl Anchored {
         }
     }
 
-    /// Every string that matches, sorted, when the expression is only another way to write them down.
+    /// Returns all matching strings in sorted order, if the expression is equivalent to a list of strings.
     pub fn words(&self) -> Option<&[String]> {
         match &self.0 {
             Kind::Words(words) => Some(words),
@@ -72,8 +71,8 @@ impl Anchored {
         }
     }
 
-    /// The expression as a table of states, for walking it over an index; `None` if it has [words](Self::words) or the table would
-    /// be too large. A string matches if the end-of-input transition of its last state leads to a match state.
+    /// Returns the DFA for traversing an index, or `None` if the expression has [words](Self::words) or is too large.
+    /// A string matches if the end-of-input transition from its last state leads to a match state.
     pub fn table(&self) -> Option<&Table> {
         let Kind::Automaton { automaton, table } = &self.0 else { return None };
         table.get_or_init(|| build_table(automaton).map(Box::new)).as_deref()
@@ -81,7 +80,7 @@ impl Anchored {
 }
 
 fn build_table(automaton: &Automaton) -> Option<Table> {
-    // An index has strings as they are.
+    // An index stores untranslated strings, so it cannot be traversed with a reduced alphabet.
     if automaton.alphabet.is_some() || automaton.program().memory_usage() > TABLE_BYTES_MAX {
         return None;
     }

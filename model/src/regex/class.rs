@@ -1,19 +1,19 @@
-//! Characters and sets of characters, as Go writes them.
+//! Parses character classes and escapes in Go's syntax.
 //!
-//! Unicode's tables are those of `regex_syntax`, asked through its own syntax.
+//! The Unicode tables come from `regex_syntax`, and are looked up by parsing `\p{…}` with it.
 
 use super::Error;
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
 use std::sync::LazyLock;
 
-/// Takes a set in brackets: `[a-z\d[:punct:]]`. With `fold`, letters stand for both cases. `tail` is how many bytes there are
-/// behind the expression's last `:]`: a search for one at every `[:` could take time with the square of the length.
+/// Parses a bracketed class such as `[a-z\d[:punct:]]`, case-insensitively if `fold` is set. `tail` is the number of
+/// bytes after the expression's last `:]`. Searching for `:]` at every `[:` instead could take quadratic time.
 pub fn brackets(rest: &mut &str, tail: usize, fold: bool) -> Result<ClassUnicode, Error> {
     let whole = *rest;
     let mut text = &whole[1..];
     let negated = take(&mut text, "^");
     let mut ranges = Vec::new();
-    // A `]` in front is a member.
+    // A leading `]` is a literal.
     let mut first = true;
     while first || !text.starts_with(']') {
         first = false;
@@ -26,7 +26,7 @@ pub fn brackets(rest: &mut &str, tail: usize, fold: bool) -> Result<ClassUnicode
             let from = text;
             let low = member(&mut text, whole)?;
             let mut high = low;
-            // A `-` behind the last member is itself one.
+            // A trailing `-` is a literal.
             if text.len() >= 2 && text.starts_with('-') && !text.starts_with("-]") {
                 text = &text[1..];
                 high = member(&mut text, whole)?;
@@ -41,7 +41,7 @@ pub fn brackets(rest: &mut &str, tail: usize, fold: bool) -> Result<ClassUnicode
     Ok(set(ranges, fold, negated))
 }
 
-/// Takes a set that is written as an escape: `\d`, `\pL`, `\P{Greek}`. `None` if there is something else.
+/// Parses a class escape such as `\d`, `\pL` or `\P{Greek}`. Returns `None` if `rest` does not start with one.
 pub fn escaped(rest: &mut &str, fold: bool) -> Result<Option<ClassUnicode>, Error> {
     let mut chars = rest.chars();
     if chars.next() != Some('\\') {
@@ -59,7 +59,8 @@ pub fn escaped(rest: &mut &str, fold: bool) -> Result<Option<ClassUnicode>, Erro
     Ok(Some(set(members.iter().map(|&(low, high)| ClassUnicodeRange::new(low, high)), fold, letter < 'a')))
 }
 
-/// Takes one character that is written as an escape: `\n`, `\.`, `\x{2603}`, `\101`. A surrogate is no [`char`], but Go takes it.
+/// Parses a character escape such as `\n`, `\.`, `\x{2603}` or `\101`. Returns a code point, because Go accepts
+/// surrogates and [`char`] does not.
 pub fn character(rest: &mut &str) -> Result<u32, Error> {
     let whole = *rest;
     let mut text = &whole[1..];
@@ -68,7 +69,7 @@ pub fn character(rest: &mut &str) -> Result<u32, Error> {
         return Err(Error::new("trailing backslash at end of expression", ""));
     };
     let code = match letter {
-        // A digit alone would be a reference to a group, which there are none of.
+        // A single digit would be a backreference, which Go does not support.
         '1'..='7' if !text.starts_with(OCTAL) => return invalid(text),
         '0'..='7' => {
             let digits = 1 + text.bytes().take(2).take_while(|b| OCTAL.contains(&char::from(*b))).count();
@@ -107,7 +108,7 @@ pub fn character(rest: &mut &str) -> Result<u32, Error> {
     Ok(code)
 }
 
-/// The character and those that differ from it in nothing but case; `None` if there are no others.
+/// Returns the class of all case variants of `c`, including `c`, or `None` if it has no other variants.
 pub fn cases(c: char) -> Option<ClassUnicode> {
     let others = others(c, c);
     let all = others.iter().map(|&(_, other)| other).chain([c]);
@@ -118,14 +119,14 @@ const OCTAL: [char; 8] = ['0', '1', '2', '3', '4', '5', '6', '7'];
 const DIGITS: &[(char, char)] = &[('0', '9')];
 const WORD: &[(char, char)] = &[('0', '9'), ('A', 'Z'), ('_', '_'), ('a', 'z')];
 
-/// Takes `text` from the front if it is there.
+/// Consumes `text` if `rest` starts with it, and returns whether it did.
 fn take(rest: &mut &str, text: &str) -> bool {
     let after = rest.strip_prefix(text);
     *rest = after.unwrap_or(rest);
     after.is_some()
 }
 
-/// Takes a character from the front.
+/// Consumes and returns the next character.
 pub fn next(rest: &mut &str) -> Option<char> {
     let mut chars = rest.chars();
     let c = chars.next();
@@ -133,12 +134,12 @@ pub fn next(rest: &mut &str) -> Option<char> {
     c
 }
 
-/// What has been read when `rest` is left of `whole`.
+/// Returns the consumed part of `whole`, given its unconsumed suffix `rest`.
 pub fn read<'t>(whole: &'t str, rest: &str) -> &'t str {
     &whole[..whole.len() - rest.len()]
 }
 
-/// Takes a single member of a set in brackets.
+/// Parses one literal or escaped character inside brackets.
 fn member(rest: &mut &str, whole: &str) -> Result<u32, Error> {
     if rest.starts_with('\\') {
         return character(rest);
@@ -146,14 +147,14 @@ fn member(rest: &mut &str, whole: &str) -> Result<u32, Error> {
     next(rest).map(u32::from).ok_or_else(|| Error::new("missing closing ]", whole))
 }
 
-/// The characters from `low` to `high`; surrogates are none.
+/// Returns the range from `low` to `high`, excluding surrogates.
 fn range(low: u32, high: u32) -> Option<ClassUnicodeRange> {
     let low = char::from_u32(low).unwrap_or('\u{e000}');
     let high = char::from_u32(high).unwrap_or('\u{d7ff}');
     (low <= high).then(|| ClassUnicodeRange::new(low, high))
 }
 
-/// The set of these characters, in both cases if `fold` says so, or of all others.
+/// Builds a class from `ranges`, adding case variants if `fold` is set, and then negating it if `negated` is set.
 fn set(ranges: impl IntoIterator<Item = ClassUnicodeRange>, fold: bool, negated: bool) -> ClassUnicode {
     let mut set = ClassUnicode::new(ranges);
     if fold {
@@ -167,11 +168,11 @@ fn set(ranges: impl IntoIterator<Item = ClassUnicodeRange>, fold: bool, negated:
     set
 }
 
-/// Pairs of characters that differ only in case, of which the first is one of these.
+/// Returns the `(character, case variant)` pairs for all characters in `low..=high`.
 fn others(low: char, high: char) -> &'static [(char, char)] {
     static PAIRS: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
         let mut pairs = Vec::new();
-        // Of characters that are the same but for case, all but one change when case is folded.
+        // In each group of case variants all but one change when case-folded, so this table reaches every group.
         for range in table("Changes_When_Casefolded").iter().flat_map(ClassUnicode::iter) {
             for c in range.start()..=range.end() {
                 let mut same = ClassUnicode::new([ClassUnicodeRange::new(c, c)]);
@@ -190,7 +191,7 @@ fn others(low: char, high: char) -> &'static [(char, char)] {
     &PAIRS[from..from + len]
 }
 
-/// Takes `[:alpha:]` or `[:^alpha:]`, which stand inside brackets.
+/// Parses a POSIX class inside brackets, such as `[:alpha:]` or `[:^alpha:]`.
 fn posix(rest: &mut &str, fold: bool) -> Result<ClassUnicode, Error> {
     let end = rest[2..].find(":]").map_or(rest.len(), |len| 2 + len + 2);
     let (whole, after) = rest.split_at(end);
@@ -217,7 +218,7 @@ fn posix(rest: &mut &str, fold: bool) -> Result<ClassUnicode, Error> {
     Ok(set(members.iter().map(|&(low, high)| ClassUnicodeRange::new(low, high)), fold, negated))
 }
 
-/// Takes `\pL`, `\p{Greek}` or `\P{^Greek}`.
+/// Parses a Unicode class such as `\pL`, `\p{Greek}` or `\P{^Greek}`.
 fn property(rest: &mut &str, fold: bool) -> Result<ClassUnicode, Error> {
     let whole = *rest;
     let mut text = &whole[2..];
@@ -240,19 +241,19 @@ fn property(rest: &mut &str, fold: bool) -> Result<ClassUnicode, Error> {
     Ok(set(members.iter().copied(), fold, negated != whole.starts_with("\\P")))
 }
 
-/// Scripts whose names have four letters. Other names of four letters are ISO's codes of scripts, which Go does not know.
+/// Scripts with four-letter names. Other four-letter names are ISO script codes, which Go does not accept.
 const SCRIPTS_OF_FOUR: [&str; 6] = ["cham", "kawi", "lisu", "newa", "thai", "toto"];
 
-/// `L`, `Letter`, `Greek`. Case, spaces, `-` and `_` do not count, as since Go 1.25.
+/// Looks up a name such as `L`, `Letter` or `Greek`. Ignores case, spaces, `-` and `_`, as Go does since 1.25.
 fn category_or_script(name: &str) -> Option<ClassUnicode> {
     let plain: String =
         name.chars().filter(|c| !" -_".contains(*c)).map(|c| c.to_ascii_lowercase()).collect();
-    // The tables would take `isGreek` as well.
+    // `regex_syntax` would also accept `isGreek`, which Go does not.
     if !plain.bytes().all(|b| b.is_ascii_lowercase()) || plain.starts_with("is") {
         return None;
     }
     match plain.as_str() {
-        // Surrogates, which are no characters.
+        // A `char` is never a surrogate, so this class is empty.
         "cs" | "surrogate" => Some(ClassUnicode::empty()),
         _ => table(&format!("gc={plain}")).or_else(|| {
             let is_script = plain.len() != 4 || SCRIPTS_OF_FOUR.contains(&plain.as_str());
@@ -261,11 +262,11 @@ fn category_or_script(name: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// One of Unicode's tables, by `regex_syntax`'s name for it.
+/// Returns the Unicode table with this `regex_syntax` name.
 fn table(name: &str) -> Option<ClassUnicode> {
     match regex_syntax::parse(&format!("\\p{{{name}}}")).ok()?.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(class),
-        // A table of one character.
+        // A single-character class is parsed as a literal.
         HirKind::Literal(one) => {
             let one = std::str::from_utf8(&one.0).ok()?.chars();
             Some(ClassUnicode::new(one.map(|c| ClassUnicodeRange::new(c, c))))
@@ -274,7 +275,7 @@ fn table(name: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// Whether a template takes this character for a part of a group's name.
+/// Returns whether `c` can be part of a group name in a template: a letter, a digit or `_`.
 pub fn is_letter_or_digit(c: char) -> bool {
     static OTHERS: LazyLock<ClassUnicode> = LazyLock::new(|| {
         let tables = ["gc=L", "gc=Nd"].into_iter().filter_map(table);

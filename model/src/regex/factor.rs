@@ -1,18 +1,18 @@
-//! Alternatives that share what they begin with.
+//! Factors common prefixes out of alternations.
 //!
-//! `host-1:.*|host-2:.*|…` of 20,000 hosts would make an automaton compare a value with all of them at once, which takes 16 ms a
-//! value. As `host-(?:1:.*|2:.*|…)` it has only a few ways to go on at every character.
+//! For `host-1:.*|host-2:.*|…` with 20,000 hosts, an automaton tracks all branches at once, which takes 16 ms per
+//! value. Rewritten as `host-(?:1:.*|2:.*|…)`, the expression has only a few active branches at each character.
 
 use regex_syntax::hir::{Hir, HirKind, Literal};
 
-/// Fewer alternatives stay as they are.
+/// Minimum number of branches for an alternation to be factored.
 const BRANCHES_MIN: usize = 16;
-/// Deeper than this, alternatives are not looked at: [`Hir`] is walked by recursion.
+/// Maximum factoring depth. It is limited because [`Hir`] is traversed recursively.
 const DEPTH_MAX: usize = 32;
 
-/// An alternation of these branches, which are tried in this order.
+/// Returns an alternation of `branches` that preserves their priority order.
 pub fn alternation(branches: Vec<Hir>) -> Hir {
-    // Plain words are searched as a list, or in a tree that the automaton makes itself.
+    // Pure literals need no factoring: they are searched as a list, or the compiler builds a trie for them.
     let are_words = || branches.iter().all(|branch| matches!(branch.kind(), HirKind::Literal(_)));
     if branches.len() < BRANCHES_MIN || are_words() {
         return Hir::alternation(branches);
@@ -43,7 +43,7 @@ fn factor(branches: Vec<Hir>, depth: usize) -> Hir {
     Hir::alternation(factored)
 }
 
-/// The literal text that a branch begins with.
+/// Returns the literal prefix of a branch.
 fn text(branch: &Hir) -> &str {
     let first = match branch.kind() {
         HirKind::Concat(parts) => parts.first().map(Hir::kind),
@@ -55,12 +55,12 @@ fn text(branch: &Hir) -> &str {
     }
 }
 
-/// How many bytes of whole characters two texts have in common at their start.
+/// Returns the length in bytes of the common prefix of `a` and `b`, counting only whole characters.
 fn common(a: &str, b: &str) -> usize {
     a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(c, _)| c.len_utf8()).sum()
 }
 
-/// What is left of a branch behind the first `len` bytes of its text.
+/// Removes the first `len` bytes of a branch's literal prefix.
 fn without(branch: Hir, len: usize) -> Hir {
     match branch.into_kind() {
         HirKind::Literal(Literal(text)) => Hir::literal(&text[len..]),

@@ -1,5 +1,5 @@
-//! Regular expressions with the syntax and the meaning of Go's package `regexp`, as Prometheus uses it: anchored at both ends,
-//! and dot matches a newline.
+//! Regular expressions with the syntax and semantics of Go's `regexp` package, as Prometheus uses it: anchored at both
+//! ends, with `.` matching newlines.
 
 mod alphabet;
 mod anchored;
@@ -15,7 +15,7 @@ mod words;
 pub use anchored::{Anchored, Table};
 pub use rewrite::Rewrite;
 
-/// An expression is refused, in Go's words.
+/// An invalid expression. The message matches Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {what}: `{text}`")]
 pub struct Error {

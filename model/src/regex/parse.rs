@@ -1,34 +1,35 @@
-//! The syntax of Go's package `regexp`, read into `regex_syntax`'s high-level form.
+//! Parses the syntax of Go's `regexp` package into the HIR of `regex_syntax`.
 //!
-//! An expression means here what it means in Go, and one that Go refuses is refused with the same words. The grammar is that of
-//! `syntax.Perl` in Go 1.25. Text is never rewritten for another parser: `\<b\>` and `[a&&b]` would come out as something else.
+//! Expressions have the same meaning as in Go, and invalid ones produce the same error messages. The grammar is
+//! `syntax.Perl` of Go 1.25. The text is never translated for another parser, which would interpret `\<b\>` and
+//! `[a&&b]` differently.
 //!
-//! The parser does not recurse, so only [`HEIGHT_MAX`] bounds how deep an expression nests.
+//! The parser is not recursive, so only [`HEIGHT_MAX`] limits the nesting depth.
 
 use super::{Error, class, factor};
 use regex_syntax::hir::{Capture, Class, ClassUnicode, Dot, Hir, Look, Repetition};
 
-/// An expression without anchors around it.
+/// A parsed expression, not yet anchored.
 pub struct Parsed<'e> {
-    /// Its groups have their places in `groups` as numbers, and no names, which several may share.
+    /// Capture groups are numbered by their index in `groups`. They are unnamed, because Go allows duplicate names.
     pub hir: Hir,
-    /// The groups that were asked for: Go's number, and the name. The first is the whole match.
+    /// Go's number and the name of each requested group. The first entry is the whole match.
     pub groups: Vec<(usize, &'e str)>,
 }
 
-/// Whether a group with this number and name is asked for. Others are only parentheses: each group takes room in every step.
+/// Decides from its number and name whether a group must capture. Each capturing group costs memory in every NFA state.
 pub type Asked<'a> = dyn Fn(usize, &str) -> bool + 'a;
 
-/// Most repetitions, also of what is repeated itself: `(x{10}){100}`.
+/// Maximum repeat count. It also limits the product of nested counts, as in `(x{10}){100}`.
 const REPEAT_MAX: u32 = 1000;
-/// Most levels of operators: Go's thousand, less one for the anchors. What is made from an expression walks it by recursion.
+/// Maximum nesting depth: Go's 1,000, minus one for the anchors. Later stages traverse the expression recursively.
 const HEIGHT_MAX: u32 = 999;
-/// Most steps of the program that Go would make: 128 MiB of 40 bytes.
+/// Maximum number of instructions in the program that Go would compile: 128 MiB at 40 bytes each.
 const SIZE_MAX: u64 = (128 << 20) / 40;
-/// Most ranges of characters in all sets together: 16 MiB. Go takes eight times as many.
+/// Maximum total number of ranges in all character classes (16 MiB). Go allows eight times as many.
 const RANGES_MAX: usize = 2 << 20;
 
-/// Reads an expression. Dot matches a newline, `^` and `$` only the ends of the text.
+/// Parses an expression. By default, `.` matches newlines, and `^` and `$` match only at the ends of the text.
 pub fn parse<'e>(expression: &'e str, asked: &Asked<'_>) -> Result<Parsed<'e>, Error> {
     let flags = Flags { fold: false, lines: false, dot_all: true, lazy: false };
     let mut parser = Parser {
@@ -43,7 +44,7 @@ pub fn parse<'e>(expression: &'e str, asked: &Asked<'_>) -> Result<Parsed<'e>, E
         tail: expression.rfind(":]").map_or(expression.len(), |at| expression.len() - at - 2),
     };
     parser.read()?;
-    // The outermost group is closed by the end.
+    // The end of the input closes the outermost group.
     match parser.groups.pop() {
         Some(group) if parser.groups.is_empty() => {
             Ok(Parsed { hir: parser.checked(group.finish())?.hir, groups: parser.captures })
@@ -52,27 +53,27 @@ pub fn parse<'e>(expression: &'e str, asked: &Asked<'_>) -> Result<Parsed<'e>, E
     }
 }
 
-/// `(?imsU)`.
+/// The flags set by `(?imsU)`.
 #[derive(Clone, Copy)]
 struct Flags {
-    /// `i`: letters match both cases.
+    /// `i`: case-insensitive.
     fold: bool,
     /// `m`: `^` and `$` match at every line.
     lines: bool,
     /// `s`: dot matches a newline.
     dot_all: bool,
-    /// `U`: `x*` takes as little as it can and `x*?` as much.
+    /// `U`: swaps greediness, so `x*` is lazy and `x*?` is greedy.
     lazy: bool,
 }
 
-/// A part of an expression with what limits apply to.
+/// A subexpression, with the measures that the limits apply to.
 struct Piece {
     hir: Hir,
-    /// Levels of operators.
+    /// Nesting depth.
     height: u32,
-    /// How often the innermost part of it is repeated at most.
+    /// Largest product of nested repeat counts.
     copies: u32,
-    /// Steps of Go's program.
+    /// Number of instructions in Go's program.
     size: u64,
 }
 
@@ -81,7 +82,7 @@ impl Piece {
         Piece { hir, height: 1, copies: 1, size: 1 }
     }
 
-    /// Several pieces as one.
+    /// Combines pieces into one with `join`, which builds a concatenation or an alternation.
     fn join(mut parts: Vec<Piece>, join: impl FnOnce(Vec<Hir>) -> Hir) -> Piece {
         if parts.len() == 1 {
             return parts.remove(0);
@@ -101,22 +102,22 @@ impl Piece {
 enum Capturing {
     /// `(?:…)`.
     No,
-    /// A group that nothing asks for.
+    /// A capture group that the caller did not request.
     Unasked,
-    /// The place among those that are asked for.
+    /// A requested group, with its index in [`Parsed::groups`].
     As(usize),
 }
 
-/// What has been read of a group that is still open.
+/// The parsed contents of a group that is still open.
 struct Group {
-    /// The flags in front of it, which hold again behind it.
+    /// The flags in effect before the group, which are restored when it closes.
     outside: Flags,
     capture: Capturing,
-    /// The alternatives before the present one.
+    /// The completed alternatives.
     branches: Vec<Piece>,
-    /// The present alternative.
+    /// The pieces of the current alternative.
     pieces: Vec<Piece>,
-    /// Literal text behind these pieces.
+    /// Pending literal text that follows `pieces`.
     text: String,
 }
 
@@ -138,7 +139,7 @@ impl Group {
         }
     }
 
-    /// What a repetition that comes next applies to: one character or one piece.
+    /// Removes and returns the operand of a repetition operator: the last literal character or the last piece.
     fn last(&mut self) -> Option<Piece> {
         if let Some(c) = self.text.pop() {
             return Some(Piece::one(Hir::literal(c.to_string().into_bytes())));
@@ -171,20 +172,20 @@ struct Parser<'e, 'a> {
     rest: &'e str,
     flags: Flags,
     asked: &'a Asked<'a>,
-    /// How many groups have begun.
+    /// Number of capture groups opened so far.
     count: usize,
     captures: Vec<(usize, &'e str)>,
-    /// Open groups, from the outermost. There is always one.
+    /// Stack of open groups, outermost first. Never empty while parsing.
     groups: Vec<Group>,
-    /// Ranges of characters in all sets.
+    /// Total number of ranges in all character classes so far.
     ranges: usize,
-    /// Bytes behind the last `:]`.
+    /// Number of bytes after the last `:]` in the expression.
     tail: usize,
 }
 
 impl<'e> Parser<'e, '_> {
     fn read(&mut self) -> Result<(), Error> {
-        // From the operator on that stands right in front, if it is a repetition.
+        // If the previous token was a repetition operator, the input starting at that operator.
         let mut repetition = None;
         while let Some(c) = self.rest.chars().next() {
             let before = self.rest;
@@ -231,7 +232,7 @@ impl<'e> Parser<'e, '_> {
         self.groups.last_mut().expect("BUG: the outermost group is closed by the end only")
     }
 
-    /// A piece within the limits.
+    /// Returns `piece` if it is within the depth and size limits.
     fn checked(&self, piece: Piece) -> Result<Piece, Error> {
         match piece {
             Piece { height, .. } if height > HEIGHT_MAX => {
@@ -279,7 +280,7 @@ impl<'e> Parser<'e, '_> {
                 Some(set) => self.set(set)?,
                 None => match char::from_u32(class::character(&mut self.rest)?) {
                     Some(c) => self.literal(c),
-                    // No text has a surrogate.
+                    // A surrogate never matches UTF-8 text.
                     None => self.group().push(Piece::one(Hir::fail())),
                 },
             },
@@ -287,7 +288,7 @@ impl<'e> Parser<'e, '_> {
         Ok(())
     }
 
-    /// `(`, `(?P<name>`, `(?<name>`, `(?flags)` and `(?flags:`.
+    /// Parses `(`, `(?P<name>`, `(?<name>`, `(?flags)` or `(?flags:`.
     fn open(&mut self) -> Result<(), Error> {
         let whole = self.rest;
         let Some(inside) = whole.strip_prefix("(?") else {
@@ -295,7 +296,7 @@ impl<'e> Parser<'e, '_> {
             self.capture("");
             return Ok(());
         };
-        // Go reads a name only where one character follows at least.
+        // Go treats this as a named group only if at least one more character follows.
         let named =
             inside.strip_prefix("P<").or_else(|| inside.strip_prefix('<')).filter(|name| !name.is_empty());
         if let Some(named) = named {
@@ -312,7 +313,7 @@ impl<'e> Parser<'e, '_> {
 
         let outside = self.flags;
         let mut flags = outside;
-        // Whether flags are set or, behind a `-`, taken away; there has to be one then.
+        // `on` is false after a `-`, which must be followed by at least one flag. `any` tracks that.
         let (mut on, mut any) = (true, false);
         self.rest = inside;
         loop {
@@ -365,7 +366,8 @@ impl<'e> Parser<'e, '_> {
         Ok(())
     }
 
-    /// Takes `*`, `+`, `?`, `{3}`, `{3,}` or `{3,5}` and says how often that is. Anything else in braces is literal text.
+    /// Parses `*`, `+`, `?`, `{3}`, `{3,}` or `{3,5}` and returns the minimum and maximum count. Returns `None` for any
+    /// other text in braces, which is literal.
     fn bounds(&mut self, operator: char) -> Option<(u32, Option<u32>)> {
         let text = &self.rest[1..];
         let (bounds, rest) = match operator {
@@ -386,7 +388,8 @@ impl<'e> Parser<'e, '_> {
         Some(bounds)
     }
 
-    /// Repeats the last piece. The operator begins at `before`; `behind` is where the one begins that it stands right behind.
+    /// Applies a repetition to the last piece. `before` is the input starting at the operator. `behind` is the input
+    /// starting at a directly preceding repetition operator, which makes this one an error.
     fn repeat(
         &mut self,
         before: &str,
@@ -429,7 +432,7 @@ impl<'e> Parser<'e, '_> {
     }
 }
 
-/// A number without zeros in front, and what follows it. What is too large for a number is the greatest there is.
+/// Parses a decimal number without leading zeros, saturating at `u32::MAX`, and returns it with the remaining text.
 fn number(text: &str) -> Option<(u32, &str)> {
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
     let digits = class::read(text, rest);

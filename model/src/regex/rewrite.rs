@@ -1,4 +1,4 @@
-//! What `label_replace` does: a string made of the groups of a match.
+//! Template expansion from capture groups, for `label_replace`.
 
 use super::Error;
 use super::automaton::Automaton;
@@ -10,29 +10,29 @@ use regex_automata::{Anchored, Input};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// An expression and a template for the strings that match it, as for Go's `Regexp.ExpandString`: `$1`, `${1}`, `$name`,
-/// `${name}`, `$$`.
+/// An expression and a replacement template. The template syntax is that of Go's `Regexp.ExpandString`: `$1`, `${1}`,
+/// `$name`, `${name}`, `$$`.
 pub struct Rewrite<'t> {
-    /// Says if there is a match, which is faster than to find its groups.
+    /// Tests for a match first, which is faster than locating the groups.
     automaton: Automaton,
     finder: PikeVM,
     cache: Cache,
-    /// Where each group begins and ends.
+    /// Start and end offset of each group.
     slots: Vec<Option<NonMaxUsize>>,
     template: Vec<TemplateItem<'t>>,
 }
 
 enum TemplateItem<'t> {
     Text(&'t str),
-    /// The first of these groups that took part in the match. Any number of references may share a name that many groups have.
+    /// Expands to the first of these groups that matched. The list is shared, because many references can use a name
+    /// that many groups have.
     Groups(Arc<[usize]>),
 }
 
-/// Most memory for the places of groups, which every step of the program has.
+/// Maximum memory for capture offsets, which are stored for every NFA state.
 const SLOT_BYTES_MAX: usize = 64 << 20;
 
 impl<'t> Rewrite<'t> {
-    /// Compiles `expression`.
     pub fn new(expression: &str, template: &'t str) -> Result<Rewrite<'t>, Error> {
         let template = split(template);
         let asked: HashSet<&str> = template.iter().filter_map(|token| token.err()).collect();
@@ -42,7 +42,7 @@ impl<'t> Rewrite<'t> {
         let mut groups: HashMap<String, Vec<usize>> = HashMap::new();
         for (at, (number, name)) in parsed.groups.iter().enumerate() {
             groups.entry(number.to_string()).or_default().push(at);
-            // `$1` is the first group, whatever is named so.
+            // `$1` always refers to the first group, even if another group is named `1`.
             if name.parse::<usize>().is_err() || name.starts_with('0') {
                 groups.entry(name.to_string()).or_default().push(at);
             }
@@ -65,7 +65,7 @@ impl<'t> Rewrite<'t> {
         Ok(Rewrite { cache: finder.create_cache(), automaton, finder, slots, template })
     }
 
-    /// The pieces that the new string consists of; `None` if not the whole of `value` matches.
+    /// Returns the pieces of the expanded template, or `None` unless all of `value` matches.
     pub fn apply<'a>(&'a mut self, value: &'a str) -> Option<Vec<&'a str>> {
         let alphabet = self.automaton.alphabet.as_ref();
         let text = alphabet.map_or(value.into(), |alphabet| alphabet.translate(value));
@@ -81,7 +81,7 @@ impl<'t> Rewrite<'t> {
             if alphabet.is_none() {
                 return Some(at);
             }
-            // The translation has as many characters, but not as many bytes.
+            // Translation preserves character positions but not byte offsets.
             let chars = text[..at].chars().count();
             Some(value.char_indices().nth(chars).map_or(value.len(), |(at, _)| at))
         };
@@ -98,7 +98,7 @@ impl<'t> Rewrite<'t> {
     }
 }
 
-/// Takes a template apart into text, which is `Ok`, and references to groups.
+/// Splits a template into literal text (`Ok`) and group references (`Err`).
 fn split(template: &str) -> Vec<Result<&str, &str>> {
     let mut tokens = Vec::new();
     let mut rest = template;
@@ -113,7 +113,7 @@ fn split(template: &str) -> Vec<Result<&str, &str>> {
                 tokens.extend([Ok(text), Err(name)]);
                 rest = end;
             }
-            // No reference: `$$` is one `$`, and so is a `$` before anything else.
+            // Not a reference: both `$$` and a lone `$` produce one `$`.
             _ => {
                 tokens.push(Ok(&rest[..at + 1]));
                 rest = after.strip_prefix('$').unwrap_or(after);

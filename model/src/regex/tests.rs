@@ -1,4 +1,4 @@
-//! What Go does was asked of Go: of a Prometheus 2.42, and of a node exporter, whose expressions have no anchors around them.
+//! Go's behavior was taken from Prometheus 2.42 and, for unanchored expressions, from a node exporter.
 
 use super::{Anchored, Rewrite};
 
@@ -197,7 +197,7 @@ fn a_list_of_words_is_known_as_one() {
     are("(?i)ab", &["AB", "Ab", "aB", "ab"]);
     assert_eq!(words("a.*"), None);
     assert_eq!(words("[ab]{20}|[a-z][a-z][a-z]"), None);
-    // Twenty thousand words with as many bytes behind each.
+    // Expanding this would give 20,000 words of 60,000 bytes each.
     let many = format!("({}){}", "ab|cd|".repeat(10_000), "x".repeat(60_000));
     assert_eq!(words(&many), None);
 }
@@ -219,7 +219,7 @@ fn large_expressions_compile_and_match() {
     let mut rewrite = Rewrite::new(r"(\pL{500})ж([^ж\PL]{0,100})(?i:Ü.)", "$2").unwrap();
     let value = letters(500) + "жaéüж";
     assert_eq!(rewrite.apply(&value), Some(vec!["aé"]));
-    // Places of 10,000 groups in each of 20,000 steps would take gigabytes.
+    // Offsets for 10,000 groups in each of 20,000 NFA states would take gigabytes.
     let groups: String = (1..=10_000).map(|group| format!("${group}")).collect();
     assert!(Rewrite::new(&"(a)".repeat(10_000), &groups).is_err());
     check(&r"\pL{2}\b\B|".repeat(1000), &[""], &["a"]);
