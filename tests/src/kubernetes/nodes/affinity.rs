@@ -1,4 +1,4 @@
-//! Which labels a selector takes.
+//! Evaluates label selectors and node selectors.
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -6,18 +6,18 @@ use kube::ResourceExt;
 use kube::core::{Selector, SelectorExt};
 use std::collections::BTreeMap;
 
-/// Whether a selector takes these labels. One that is no selector takes nothing.
+/// Returns whether a selector matches these labels. An invalid selector matches nothing.
 pub fn selects(selector: &LabelSelector, labels: &BTreeMap<String, String>) -> bool {
     Selector::try_from(selector.clone()).is_ok_and(|selector| selector.matches(labels))
 }
 
-/// Whether a node is one that the terms allow: at least one term, every requirement of it.
+/// Returns whether a node meets all requirements of at least one of the selector's terms.
 pub fn allows(selector: &NodeSelector, node: &Node) -> bool {
     selector.node_selector_terms.iter().any(|term| {
         let labels = term.match_expressions.iter().flatten();
         let fields = term.match_fields.iter().flatten();
         let is_empty = labels.clone().next().is_none() && fields.clone().next().is_none();
-        // A term without requirements takes no node.
+        // A term without requirements matches no node.
         !is_empty
             && labels.into_iter().all(|wanted| is_met(wanted, node.labels().get(&wanted.key)))
             && fields.into_iter().all(|wanted| is_met(wanted, node.metadata.name.as_ref()))

@@ -1,4 +1,4 @@
-//! A whole cluster: API server, controllers, machines.
+//! Starts and stops a test cluster: API server, controllers and simulated machines.
 
 use super::controllers::Controller;
 use super::host::{Host, Kubelet};
@@ -25,27 +25,27 @@ use std::thread::JoinHandle;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// A storage class of folders on hosts, which go with their claims.
+/// Storage class of host-local directories that are deleted with their claims.
 pub const CLASS_LOCAL: &str = "local";
-/// The same, and the folders stay.
+/// Storage class of host-local directories that are retained when their claims are deleted.
 pub const CLASS_LOCAL_RETAIN: &str = "local-retain";
-/// A storage class of volumes that any host can attach, and that can grow.
+/// Storage class of expandable volumes that any host can attach.
 pub const CLASS_NETWORK: &str = "network";
 
-/// A Kubernetes cluster. It lives in namespaces of the test's own ([`crate::namespaces::inside`]); all of it ends when it is dropped.
+/// A Kubernetes cluster in the test's own Linux namespaces ([`crate::namespaces::inside`]). Dropping it stops the
+/// cluster and all its processes.
 pub struct Kubernetes {
-    /// Where all meet.
     pub control: ControlPlane,
     pub(super) shared: Arc<Shared>,
     client: kube::Client,
     handle: Handle,
-    /// Dropped to end the thread.
+    /// Dropped to stop the thread that runs the controllers and kubelets.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Kubernetes {
-    /// Starts everything, with what is on disk below `dir`, and returns when all nodes are ready.
+    /// Starts the cluster with its files under `dir`, and returns when all nodes are ready.
     pub fn start(dir: &Path, parameters: Parameters) -> Kubernetes {
         let network = Network::new();
         let control = ControlPlane::start(&dir.join("control"), GATEWAY, parameters.patience());
@@ -91,7 +91,7 @@ impl Kubernetes {
                 let _ = ready.send(());
                 let _ = stopped.await;
             });
-            // Aborts all loops, before the processes go.
+            // Abort all loops before the container processes are killed.
             drop(runtime);
         });
         let thread = Some(thread.expect("a thread can be started"));
@@ -110,33 +110,33 @@ impl Kubernetes {
         });
     }
 
-    /// A client of the API server, for use with [`Kubernetes::wait`].
+    /// Returns an API client for use with [`Kubernetes::wait`].
     pub fn client(&self) -> kube::Client {
         self.client.clone()
     }
 
-    /// Does what a test wants done with the client, and waits for it.
+    /// Blocks on a future, typically a request made with [`Kubernetes::client`].
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
-        // The other end of a client lives on the thread of the loops, so this thread may wait.
+        // The client's background task runs on the cluster's thread, so this thread may block.
         self.handle.block_on(future)
     }
 
-    /// Runs something beside the controllers, until it ends or the cluster does.
+    /// Runs a task alongside the controllers, until it finishes or the cluster stops.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.handle.spawn(future);
     }
 
-    /// The same for requests that do not fail.
+    /// Like [`Kubernetes::wait`], but panics if the request fails.
     pub fn must<T>(&self, future: impl Future<Output = kube::Result<T>>) -> T {
         self.wait(future).unwrap_or_else(|error| panic!("the API server: {error}"))
     }
 
-    /// What all loops have in common.
+    /// Returns the state shared by the controllers and kubelets.
     pub fn shared(&self) -> Arc<Shared> {
         self.shared.clone()
     }
 
-    /// The folder that everything is in.
+    /// Returns the directory that contains all of the cluster's files.
     pub fn dir(&self) -> &Path {
         &self.shared.dir
     }
@@ -205,7 +205,7 @@ fn hosts(dir: &Path, parameters: &Parameters) -> Vec<Host> {
     hosts
 }
 
-/// What every cluster has before anything runs in it.
+/// Creates the storage classes.
 async fn prepare(client: &kube::Client) -> Result<()> {
     let classes: Api<StorageClass> = Api::all(client.clone());
     let class = |name: &str, provisioner: &str, policy: &str, more: Value| {

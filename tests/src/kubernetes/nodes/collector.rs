@@ -1,18 +1,18 @@
-//! The garbage collector of pods: it removes those that no kubelet will ever end.
+//! The pod garbage collector, which removes pods that no kubelet will ever terminate.
 //!
-//! The real one looks every 20 s and distrusts for 40 s that a node is gone, and neither can be set.
+//! It is simulated because the real one runs every 20 s and waits 40 s for a missing node, and neither is configurable.
 
 use super::world::{OUT_OF_SERVICE, Snapshot, has_taint, node_of, readiness};
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Since when a node that pods name is gone.
+/// Tracks when each node that pods are still bound to was first found missing.
 #[derive(Debug, Default)]
 pub struct Collector(BTreeMap<String, Instant>);
 
 impl Collector {
-    /// The pods to remove now.
+    /// Returns the pods to remove now.
     pub fn step(&mut self, now: Instant, world: &Snapshot, quarantine: Duration) -> Vec<Pod> {
         let named: BTreeSet<&str> = world.pods.iter().filter_map(|pod| node_of(pod)).collect();
         self.0.retain(|name, _| named.contains(name.as_str()) && world.node(name).is_none());

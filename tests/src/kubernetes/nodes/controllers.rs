@@ -1,6 +1,6 @@
-//! The controllers' loops: they look at the world, have something decided, and do it.
+//! The controller loops. Each pass takes a snapshot of the cluster, computes actions, and executes them.
 //!
-//! What fails is decided anew in the next pass.
+//! Failed actions are not retried directly: the next pass decides again.
 
 use super::collector::Collector;
 use super::shared::Shared;
@@ -19,16 +19,14 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// One of the loops.
+/// The context of one controller loop.
 pub struct Controller {
-    /// Everything around it.
     pub shared: Arc<Shared>,
-    /// Its way to the API server.
     pub client: Client,
 }
 
 impl Controller {
-    /// Removes pods that no kubelet will end, for ever.
+    /// Runs the pod garbage collector forever.
     pub async fn collect(self) {
         let mut news = self.shared.world.news();
         let mut collector = Collector::default();
@@ -42,7 +40,7 @@ impl Controller {
     }
 
     async fn remove(&self, pod: &Pod) -> Result<()> {
-        // What was heard may be old, and this cannot be taken back.
+        // Deletion is irreversible and the cache may be stale, so fetch the node again.
         let nodes: Api<Node> = Api::all(self.client.clone());
         let there = nodes.get_opt(node_of(pod).unwrap_or_default()).await?;
         if there.as_ref().is_some_and(|node| !has_taint(node, OUT_OF_SERVICE)) {
@@ -58,7 +56,7 @@ impl Controller {
         Ok(())
     }
 
-    /// The collector says that a pod has failed before it removes it: its kubelet cannot.
+    /// Marks a pod as failed before it is removed, because its kubelet cannot.
     async fn fail(&self, pod: &Pod, is_orphan: bool) -> Result<()> {
         let mut status = json!({"phase": "Failed"});
         if is_orphan {
@@ -73,7 +71,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Makes, grows, attaches and removes volumes for ever.
+    /// Runs the volume controller forever, which provisions, expands, attaches, detaches and deletes volumes.
     pub async fn volumes(self) {
         let mut news = self.shared.world.news();
         let mut volumes = Volumes::default();
@@ -189,13 +187,13 @@ impl Controller {
         fs::create_dir_all(folder)?;
         let api: Api<PersistentVolume> = Api::all(self.client.clone());
         match api.create(&PostParams::default(), &serde_json::from_value(volume)?).await {
-            // What was heard does not know it yet.
+            // An earlier pass created the volume, but the cache does not have it yet.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             other => other.map(drop).map_err(Into::into),
         }
     }
 
-    /// Keeps names up to date for ever.
+    /// Keeps the shared hosts file up to date forever.
     pub async fn names(self) {
         let mut news = self.shared.world.news();
         let mut written = None;
@@ -212,7 +210,7 @@ impl Controller {
     }
 }
 
-/// Says what went wrong, unless it is what always happens: another client was faster, or the API server is away.
+/// Prints an error unless it is routine: a race with another client, or an unreachable API server.
 pub(super) fn report(who: &str, result: Result<()>) {
     let Err(error) = result else { return };
     match error.downcast_ref::<kube::Error>() {

@@ -1,4 +1,4 @@
-//! A machine's disk that can fail: a file system on a device, of which the kernel says that it cannot be written.
+//! A disk that can fail: an ext4 file system on a loop device, which can be made to return real I/O errors.
 
 use super::cluster::Kubernetes;
 use crate::namespaces::run;
@@ -6,19 +6,19 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What a device can hold. Only what is written takes room.
+/// Size of the device. Its image file is sparse.
 const BYTES: u64 = 4 << 30;
-/// What is left of it when it has failed: less than what any file system keeps at its beginning.
+/// Size of the device after it fails. A file system's leading metadata alone is larger.
 const BYTES_LEFT: u64 = 64 << 10;
 
-/// A device that is mounted, until this is dropped.
+/// A mounted loop device. Dropping it unmounts it.
 pub struct Device {
     image: PathBuf,
     mounted: PathBuf,
 }
 
 impl Kubernetes {
-    /// Puts a device under the volumes of a machine that has none yet.
+    /// Mounts a new device at a host's volume directory, which must be empty.
     pub fn device(&self, host: &str) -> Device {
         let mounted = self.host(host, |host, _| host.disk());
         assert!(
@@ -35,13 +35,13 @@ impl Kubernetes {
 }
 
 impl Device {
-    /// From now on each write, and each read of what is not in memory, is an input/output error.
+    /// Makes all further writes and uncached reads fail with an I/O error.
     pub fn fail(&self) {
         let output = Command::new("findmnt").args(["-n", "-o", "SOURCE"]).arg(&self.mounted).output();
         let source = output.expect("findmnt can be run").stdout;
         let file = File::options().write(true).open(&self.image).expect("the file is there");
         file.set_len(BYTES_LEFT).expect("a file can be cut");
-        // The kernel looks at the size of a device when it is told to.
+        // Make the kernel reread the size of the device.
         run(&format!("losetup -c {}", String::from_utf8_lossy(&source).trim()));
     }
 }

@@ -1,4 +1,4 @@
-//! Names of pods and services, as a hosts file that all containers share.
+//! DNS names of pods and services, implemented as a hosts file that all containers share.
 
 use super::affinity::selects;
 use super::world::{Snapshot, is_condition_true, is_over};
@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// The hosts file for everything that there is at the moment.
+/// Returns the contents of the hosts file for a snapshot of the cluster.
 pub fn hosts(world: &Snapshot) -> String {
     let mut lines = vec![("127.0.0.1", "localhost".to_string())];
     for service in &world.services {
@@ -22,7 +22,7 @@ pub fn hosts(world: &Snapshot) -> String {
                 continue;
             }
             lines.push((ip, format!("{name} {name}.cluster.local")));
-            // Only the service that a pod names as its subdomain gives it a name of its own.
+            // A pod gets its own DNS name only from the service named by its `subdomain`.
             let own =
                 pod.spec.as_ref().and_then(|spec| Some((spec.hostname.as_ref()?, spec.subdomain.as_ref()?)));
             if let Some((host, subdomain)) = own
@@ -50,10 +50,10 @@ fn ip_of(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref().filter(|ip| !ip.is_empty())
 }
 
-/// Writes the file in place: it is bound over another name in every container, and a rename would not be seen there.
+/// Overwrites the file in place. It is bind-mounted into every container, where a rename would not be visible.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
-    // Old lines go last, so that a reader in the middle finds too much rather than nothing.
+    // Truncate last, so that a concurrent reader sees leftover lines rather than an empty file.
     file.seek(SeekFrom::Start(0))?;
     file.write_all(text.as_bytes())?;
     file.set_len(text.len() as u64)

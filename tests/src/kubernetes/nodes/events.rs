@@ -1,4 +1,4 @@
-//! Events about pods, as a recorder of Kubernetes writes them: the same one again is the same object with a higher count.
+//! Records pod events. As in Kubernetes, a repeated event increments the count of the existing object.
 
 use super::shared::Shared;
 use super::status::second;
@@ -9,10 +9,10 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::{from_value, json};
 
-/// What makes two events the same: the pod's uid, the reason and the note.
+/// The deduplication key of an event: pod uid, reason and message.
 pub type Key = (String, String, String);
 
-/// An event that was written: its name, and how often it was said.
+/// The object name and occurrence count of a recorded event.
 #[derive(Clone, Debug)]
 pub struct Written {
     name: String,
@@ -20,7 +20,7 @@ pub struct Written {
 }
 
 impl Shared {
-    /// Writes a warning about a pod, or counts it when it was written before.
+    /// Records a warning event for a pod, or increments its count if it was recorded before.
     pub async fn warn(&self, client: &Client, component: &str, pod: &Pod, reason: &str, note: &str) {
         let key = (pod.uid().unwrap_or_default(), reason.to_string(), note.to_string());
         let now = Timestamp::now();
@@ -52,7 +52,7 @@ async fn write(
     if *count > 1 {
         let patch = json!({"count": count, "lastTimestamp": now});
         match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            // The first try did not reach the server, or the event was removed.
+            // The first write failed, or the event was deleted. Create it below.
             Err(kube::Error::Api(status)) if status.is_not_found() => {}
             other => return other.map(drop),
         }

@@ -1,4 +1,4 @@
-//! What happens to machines, disks and cables.
+//! Fault injection for machines, disks and the network.
 
 use super::cluster::Kubernetes;
 use super::host::{Host, Kubelet};
@@ -18,12 +18,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// What becomes of a disk.
+/// The fate of a lost machine's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
-    /// It is there when the machine is back.
+    /// The data is intact when the machine restarts.
     Kept,
-    /// It is empty then.
+    /// The disk is empty when the machine restarts.
     Gone,
 }
 
@@ -39,7 +39,7 @@ impl Kubernetes {
         act(host.unwrap_or_else(|| panic!("there is no host {name}")), network)
     }
 
-    /// The machine stops at once, all processes with it.
+    /// Powers a machine off abruptly, killing all its processes.
     pub fn lose(&self, host: &str, disk: Disk) {
         self.host(host, |host, network| {
             host.power_off(network, Timestamp::now());
@@ -51,8 +51,8 @@ impl Kubernetes {
         });
     }
 
-    /// The machine begins to shut down in order, as at an upgrade: its node is not ready, its pods end and stay there in phase `Failed`, and
-    /// new ones are refused. Then it is off, with its disk as it was.
+    /// Starts a graceful shutdown, as for an upgrade. The node becomes not ready, its pods terminate and remain in
+    /// phase `Failed`, and new pods are rejected. The machine then powers off and keeps its disk.
     pub fn shut_down(&self, host: &str) {
         let grace = self.shared.parameters.shutdown_grace;
         self.host(host, |host, _| {
@@ -61,7 +61,7 @@ impl Kubernetes {
         });
     }
 
-    /// Waits until a machine that shuts down is off.
+    /// Waits until a machine has finished shutting down.
     pub fn await_off(&self, host: &str) {
         crate::until::until(&format!("{host} to be off"), crate::process::BOUND, || {
             self.host(host, |host, _| match host.kubelet {
@@ -71,8 +71,8 @@ impl Kubernetes {
         });
     }
 
-    /// The machine runs out of memory, and its kubelet evicts this pod, which stays there in phase `Failed`. For a while
-    /// ([`Parameters::pressure`](super::Parameters::pressure)) the node takes no new pods.
+    /// Evicts a pod for memory pressure, leaving it in phase `Failed`. The node then reports memory pressure for
+    /// [`Parameters::pressure`](super::Parameters::pressure).
     pub fn evict_for_memory(&self, namespace: &str, pod: &str) {
         let (now, pressure) = (Instant::now(), self.shared.parameters.pressure);
         let mut machines = self.shared.machines.lock();
@@ -88,7 +88,8 @@ impl Kubernetes {
         assert!(found.is_some(), "no machine runs the pod {namespace}/{pod}");
     }
 
-    /// The machine is as it should be: it starts if it was off, its kubelet is heard, its cable is in. One that is on its way down is off first.
+    /// Returns a machine to normal: powered on, plugged in, and with a working kubelet. Waits for any shutdown in
+    /// progress to finish first.
     pub fn restore(&self, host: &str) {
         if self.host(host, |host, _| host.shutdown.is_some()) {
             self.await_off(host);
@@ -102,24 +103,24 @@ impl Kubernetes {
         });
     }
 
-    /// Another machine, with an empty disk, takes the name of this one.
+    /// Replaces a machine with a new one that has the same name and an empty disk.
     pub fn replace_machine(&self, host: &str) {
         self.lose(host, Disk::Gone);
         self.host(host, |host, _| host.machine_id = format!("{}-machine-{}", host.name, host.boot + 1));
         self.restore(host);
     }
 
-    /// The kubelet and the API server do not hear each other any more. Everything on the host goes on.
+    /// Cuts the kubelet off from the API server. The host's pods keep running.
     pub fn cut_kubelet(&self, host: &str) {
         self.host(host, |host, _| host.kubelet = Kubelet::Silent);
     }
 
-    /// The machine's cable is out: its pods are cut off in both directions, and its kubelet is silent. Everything on the host goes on.
+    /// Disconnects a machine from the network, including its pods and its kubelet. The pods keep running.
     pub fn unplug(&self, host: &str) {
         self.host(host, |host, _| plug(host, false));
     }
 
-    /// The power of a zone.
+    /// Powers all machines of a zone on or off. Their disks are kept.
     pub fn power(&self, zone: &str, is_on: bool) {
         let names: Vec<String> = {
             let machines = self.shared.machines.lock();
@@ -133,17 +134,17 @@ impl Kubernetes {
         }
     }
 
-    /// What an autoscaler does with a machine that is gone, and a person by mistake with one that is not.
+    /// Deletes the Node object, as an autoscaler does for a lost machine, or an administrator might by mistake.
     pub fn delete_node_object(&self, host: &str) {
         let nodes: Api<Node> = Api::all(self.client());
         self.must(async move { nodes.delete(host, &DeleteParams::default()).await });
     }
 
-    /// Puts a taint on a node.
+    /// Adds a taint to a node.
     pub fn taint(&self, host: &str, key: &str, effect: &str) {
         let nodes: Api<Node> = Api::all(self.client());
         let taint = json!({"key": key, "effect": effect});
-        // Controllers write taints at the same time. A write succeeds only if it is based on the latest list.
+        // Controllers update taints concurrently, so patch with a `resourceVersion` and retry on conflict.
         crate::until::until("a taint to be taken", crate::process::BOUND, || {
             let attempt = async {
                 let node = nodes.get(host).await?;
@@ -160,14 +161,14 @@ impl Kubernetes {
         });
     }
 
-    /// Marks a node as one that gets no new pods, or ends that.
+    /// Cordons or uncordons a node.
     pub fn cordon(&self, host: &str, is_cordoned: bool) {
         let nodes: Api<Node> = Api::all(self.client());
         let patch = json!({"spec": {"unschedulable": is_cordoned}});
         self.must(async move { nodes.patch(host, &PatchParams::default(), &Patch::Merge(patch)).await });
     }
 
-    /// The folder of a claim's volume, wherever it is.
+    /// Returns the directory of a claim's volume, whether it is local or a network volume.
     pub fn folder(&self, namespace: &str, claim: &str) -> PathBuf {
         let client = self.client();
         let world = self.wait(async move { Snapshot::live(&client).await }).expect("the API server answers");
@@ -177,12 +178,12 @@ impl Kubernetes {
         path.unwrap_or_else(|| panic!("the claim {claim} has no volume"))
     }
 
-    /// Everything in a claim's volume is gone, under the process that uses it.
+    /// Empties a claim's volume while its pod keeps running.
     pub fn wipe(&self, namespace: &str, claim: &str) {
         empty(&self.folder(namespace, claim));
     }
 
-    /// Kills the processes of a pod, and empties the volume of a claim before they can start again.
+    /// Kills a pod's processes and empties a claim's volume before they can restart.
     pub fn kill_and_wipe(&self, namespace: &str, pod: &str, claim: &str) {
         let folder = self.folder(namespace, claim);
         let mut machines = self.shared.machines.lock();
@@ -190,7 +191,8 @@ impl Kubernetes {
         empty(&folder);
     }
 
-    /// The folder of a claim's volume is gone from a machine that lives, as are the processes that used it. Kubelets start no new pod on it.
+    /// Kills the processes that use a claim's volume and removes its directory, while the machine stays up. New pods
+    /// cannot mount the volume.
     pub fn remove_folder(&self, namespace: &str, claim: &str) {
         let folder = self.folder(namespace, claim);
         let mut machines = self.shared.machines.lock();
@@ -203,7 +205,7 @@ impl Kubernetes {
         run(&format!("rm -r {}", folder.display()));
     }
 
-    /// Kills two pods, and exchanges what is in the volumes of their claims before they can start again.
+    /// Kills two pods and swaps the contents of their volumes before they can restart.
     pub fn swap(&self, namespace: &str, pods: [&str; 2], claims: [&str; 2]) {
         let folders = claims.map(|claim| self.folder(namespace, claim));
         let aside = folders[0].with_extension("aside");
@@ -214,12 +216,12 @@ impl Kubernetes {
         }
     }
 
-    /// Kills the processes of a pod (SIGKILL). Their kubelet starts them again.
+    /// Kills a pod's processes with SIGKILL. The kubelet restarts them.
     pub fn kill(&self, namespace: &str, pod: &str) {
         kill_all(&mut self.shared.machines.lock(), namespace, &[pod]);
     }
 
-    /// Stops the processes of a pod where they are, or lets them go on.
+    /// Suspends (SIGSTOP) or resumes (SIGCONT) a pod's processes.
     pub fn freeze(&self, namespace: &str, pod: &str, is_frozen: bool) {
         let signal = if is_frozen { "STOP" } else { "CONT" };
         for pid in self.pids(namespace, pod) {
@@ -227,7 +229,7 @@ impl Kubernetes {
         }
     }
 
-    /// The processes of a pod that live, whatever the API server knows of them.
+    /// Returns the ids of a pod's running processes, even if the API server no longer has the pod.
     pub fn pids(&self, namespace: &str, pod: &str) -> Vec<u32> {
         let machines = self.shared.machines.lock();
         let records = machines.hosts.iter().flat_map(|host| host.records.values());
@@ -238,12 +240,12 @@ impl Kubernetes {
             .collect()
     }
 
-    /// The address of a pod that its host still has, whatever the API server knows of it.
+    /// Returns a pod's IP address according to its host, even if the API server no longer has the pod.
     pub fn address(&self, namespace: &str, pod: &str) -> Option<String> {
         self.sandbox(namespace, pod).map(|sandbox| sandbox.ip)
     }
 
-    /// Lets no more than so many kilobits a second through to a pod, once it is on a machine.
+    /// Waits until a pod is on the network, then limits its inbound bandwidth to `kilobits` per second.
     pub fn slow(&self, namespace: &str, pod: &str, kilobits: u32) {
         crate::until::until("a pod to have a cable", crate::process::BOUND, || {
             self.sandbox(namespace, pod).ok_or("it has none")?.slow(kilobits)
@@ -257,7 +259,7 @@ impl Kubernetes {
         record.sandbox.clone()
     }
 
-    /// What the containers of a pod have printed, of all starts that are still on disk.
+    /// Returns the output of a pod's containers, from all runs whose logs are still on disk.
     pub fn output(&self, pod: &str) -> String {
         let mut folders = vec![];
         {
@@ -300,16 +302,16 @@ fn kill_all(machines: &mut Machines, namespace: &str, pods: &[&str]) {
 fn kill(record: &mut Record) {
     for process in record.containers.values_mut().filter_map(|container| container.process.as_mut()) {
         process.child.kill().expect("a child can be killed");
-        // The kubelet sees the status, too: it is kept for later calls.
+        // `Child` caches the exit status, so the kubelet still sees it.
         process.child.wait().expect("a child can be waited for");
     }
 }
 
-/// Removes everything in a folder, and not the folder.
+/// Removes the contents of a directory, but not the directory itself.
 fn empty(folder: &Path) {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     for entry in entries.flatten() {
-        // A process that lives may make and remove files at the same time.
+        // Ignore failures: a running process may be creating and removing files concurrently.
         let _ = attempt(&format!("rm -rf {}", entry.path().display()));
     }
 }

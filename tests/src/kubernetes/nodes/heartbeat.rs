@@ -1,4 +1,4 @@
-//! What a kubelet says about its node: the node object with its conditions, and the lease that is its sign of life.
+//! Kubelet heartbeats: registers the Node object, updates its conditions, and renews its lease.
 
 use super::host::{Host, Shutdown};
 use super::kubelet::Agent;
@@ -13,10 +13,10 @@ use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// Where leases of nodes are.
+/// The namespace of node leases.
 const LEASES: &str = "kube-node-lease";
 
-/// A condition of a node, without its times.
+/// A node condition without its timestamps.
 struct Condition {
     kind: &'static str,
     is_true: bool,
@@ -24,7 +24,7 @@ struct Condition {
     message: &'static str,
 }
 
-/// How a machine is, in the words of its kubelet.
+/// Returns a host's current conditions, with the real kubelet's reasons and messages.
 fn conditions(host: &Host, now: Instant) -> [Condition; 3] {
     let condition = |kind, is_true, reason, message| Condition { kind, is_true, reason, message };
     let (pressure, of_memory) = match host.is_pressed(now) {
@@ -47,7 +47,7 @@ impl Condition {
         if self.is_true { "True" } else { "False" }
     }
 
-    /// Since when the API server has it like this, if it does.
+    /// Returns the last transition time if `node` already has this condition with the same status.
     fn since(&self, node: Option<&Node>) -> Option<Timestamp> {
         let mut known = node?.status.as_ref()?.conditions.iter().flatten();
         let known = known.find(|known| known.type_ == self.kind && known.status == self.status())?;
@@ -56,7 +56,7 @@ impl Condition {
 }
 
 impl Agent {
-    /// Gives signs of life for ever.
+    /// Sends heartbeats forever.
     pub async fn heartbeat(self) {
         let mut interval = tokio::time::interval(self.shared.parameters.lease_interval);
         let mut registered = None;
@@ -70,11 +70,11 @@ impl Agent {
             if !is_in_touch {
                 continue;
             }
-            // A node that is deleted is registered again only when its machine starts again.
+            // A deleted Node object is registered again only after the machine reboots.
             if registered != Some(boot) && self.register().await.is_ok() {
                 registered = Some(boot);
             }
-            // The next beat tries again.
+            // The next heartbeat retries after a failure.
             let _ = self.beat().await;
         }
     }

@@ -1,7 +1,7 @@
-//! A machine: its disk, its network cable, and what its kubelet does with the pods that it knows.
+//! A simulated machine: its disk, its network link, and the kubelet logic that manages its pods.
 //!
-//! `step` looks at processes and clocks, starts and ends processes, and says what is to be asked or told. It makes no requests itself, so a kubelet
-//! that is cut off goes on like this.
+//! `step` checks processes and timers, starts and stops processes, and returns the requests to make as effects. It
+//! makes no requests itself, so it keeps working when the kubelet is cut off from the API server.
 
 use super::launch::{Facts, launch, termination_path};
 use super::network::Network;
@@ -23,138 +23,130 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between two attempts at what another component must do first.
+/// Delay before retrying an operation that depends on another component.
 const RETRY: Duration = Duration::from_secs(1);
-/// What a process has at least between SIGTERM and SIGKILL, however long the hook before took.
+/// Minimum time between SIGTERM and SIGKILL, even if the preStop hook used up the grace period.
 const TERM_MIN: Duration = Duration::from_secs(2);
-/// How much longer than its pods a machine that shuts down has, so that it can tell how they ended.
+/// Extra time after the pods' grace period for a machine that is shutting down to report their final status.
 const LAST_WORDS: Duration = Duration::from_secs(5);
 
-/// How a kubelet is.
+/// The state of a kubelet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kubelet {
-    /// As it should be.
     Working,
-    /// It does not reach the API server. What it runs goes on.
+    /// The kubelet cannot reach the API server. Its pods keep running.
     Silent,
     /// The machine is off.
     Off,
 }
 
-/// A machine that shuts down in order: its pods end first.
+/// A graceful shutdown in progress. The pods terminate before the machine powers off.
 #[derive(Debug)]
 pub struct Shutdown {
-    /// When its power goes at the latest.
+    /// Deadline for powering off.
     pub off_at: Instant,
-    /// Whether its node says that it is not ready.
+    /// Whether the node has been reported as not ready.
     pub is_told: bool,
 }
 
-/// A machine.
+/// A simulated machine.
 #[derive(Debug)]
 pub struct Host {
-    /// Its name, of the node and in the label.
+    /// The node name, which is also its hostname label.
     pub name: String,
-    /// Its zone.
     pub zone: String,
-    /// From 1; a part of its pods' addresses.
+    /// Host number, starting at 1. It is the third octet of its pods' IP addresses.
     pub number: usize,
-    /// Which machine it is, whatever its name.
+    /// Identifies the machine. It changes when the machine is replaced under the same name.
     pub machine_id: String,
-    /// Its disk and its kubelet's folder.
+    /// Directory for the host's local volumes and the kubelet's files.
     pub dir: PathBuf,
-    /// How its kubelet is.
     pub kubelet: Kubelet,
-    /// Whether its cable is in.
+    /// Whether the host is connected to the network.
     pub is_plugged: bool,
-    /// Counts starts of the machine. A node is registered once after each.
+    /// Number of boots. The node registers once per boot.
     pub boot: u64,
-    /// It is on its way down.
     pub shutdown: Option<Shutdown>,
-    /// It says until then that it lacks memory.
+    /// The node reports memory pressure until this time.
     pub pressure_until: Option<Instant>,
-    /// What it runs, by the pod's uid.
+    /// The host's pods, by uid.
     pub records: BTreeMap<String, Record>,
 }
 
-/// What a step needs to know besides.
+/// The external inputs of [`Host::step`].
 pub struct Surroundings<'a> {
-    /// Now.
+    /// Monotonic time.
     pub now: Instant,
-    /// The wall clock.
+    /// Wall clock time.
     pub clock: Timestamp,
-    /// Clocks and images.
     pub parameters: &'a Parameters,
-    /// Names.
+    /// Path of the shared hosts file.
     pub hosts: &'a Path,
 }
 
-/// What is to be asked or told.
+/// A request that the kubelet must make on behalf of [`Host::step`].
 #[derive(Debug)]
 pub enum Effect {
-    /// What does the pod need?
+    /// Fetch the pod's ConfigMaps and Secrets, and prepare its volumes.
     Resolve(Pod),
-    /// This is its status.
+    /// Update the pod's status.
     Report(Pod, Value),
-    /// It has ended; it can go.
+    /// Delete the object of a pod that has terminated.
     Remove(Pod),
-    /// An Event about the pod: reason and note.
+    /// Record an event for the pod, with this reason and message.
     Tell(Pod, &'static str, String),
-    /// How is the container?
+    /// Probe a container.
     Ask {
-        /// The pod.
+        /// The pod's uid.
         uid: String,
-        /// The container.
         container: String,
-        /// Which start of it.
+        /// The container's restart count, which identifies the process being probed.
         start: u32,
-        /// Which question.
         kind: Kind,
         /// `address:port`.
         address: String,
-        /// Of the request.
         path: String,
-        /// How long an answer may take.
+        /// Timeout for the request.
         bound: Duration,
     },
-    /// The pod's end is near.
+    /// Run the pod's preStop hooks.
     Hook {
-        /// The pod.
+        /// The pod's uid.
         uid: String,
         /// `address:port` and path of each request.
         requests: Vec<(String, String)>,
-        /// Until when the answer matters.
+        /// Timeout for each request.
         bound: Duration,
     },
 }
 
 impl Host {
-    /// The folder of its local volumes.
+    /// Returns the directory of the host's local volumes.
     pub fn disk(&self) -> PathBuf {
         self.dir.join("disk")
     }
 
-    /// The scratch folder of a pod.
+    /// Returns the scratch directory of a pod.
     pub fn scratch(&self, uid: &str) -> PathBuf {
         self.dir.join("pods").join(uid)
     }
 
-    /// The address that it says it has.
+    /// Returns the IP address that the host reports.
     pub fn ip(&self) -> String {
         format!("10.244.{}.1", self.number)
     }
 
-    /// Whether its kubelet and the API server hear each other.
+    /// Returns whether the kubelet can reach the API server.
     pub fn is_in_touch(&self) -> bool {
         self.kubelet == Kubelet::Working && self.is_plugged
     }
 
-    /// Whether it says that it lacks memory.
+    /// Returns whether the host reports memory pressure.
     pub fn is_pressed(&self, now: Instant) -> bool {
         self.pressure_until.is_some_and(|until| now < until)
     }
 
-    /// Why a pod that comes now is not taken.
+    /// Returns the reason for rejecting a new pod, or `None` to admit it.
     fn refusal(&self, pod: &Pod, now: Instant) -> Option<Termination> {
         let quality = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
         match &self.shutdown {
@@ -165,7 +157,7 @@ impl Host {
         }
     }
 
-    /// Hears which pods it is to run.
+    /// Updates the records from the API server's list of the pods bound to this host.
     pub fn hear(&mut self, pods: &[Arc<Pod>], now: Instant) {
         for record in self.records.values_mut() {
             record.is_gone = true;
@@ -187,7 +179,7 @@ impl Host {
         }
     }
 
-    /// One look at everything that it runs.
+    /// Reconciles all of the host's pods once, and returns the requests to make.
     pub fn step(&mut self, network: &mut Network, around: &Surroundings) -> Vec<Effect> {
         if self.kubelet == Kubelet::Off {
             return vec![];
@@ -218,7 +210,7 @@ impl Host {
                     eprintln!("{}: {failure}", self.name);
                 }
                 if record.is_gone {
-                    // What cannot be removed does no harm.
+                    // Leftover files are harmless.
                     let _ = fs::remove_dir_all(&scratch);
                     over.push(uid.clone());
                 } else if is_deleted
@@ -242,7 +234,7 @@ impl Host {
             } else if let Err(failure) = begin(record, self.number, is_plugged, &scratch, network, around) {
                 record.trouble = Some(("CreatePodSandboxError".into(), failure));
             }
-            // A machine without a cable still reaches its own pods; what it would learn cannot be told before the cable is back.
+            // Skip probes while unplugged. A real kubelet could still reach its pods, but could not report the results.
             if is_plugged {
                 effects.extend(ask(uid, record, around));
             }
@@ -267,7 +259,7 @@ impl Host {
         effects
     }
 
-    /// The machine begins to shut down: its pods get as much of this time as they want, and then it is off.
+    /// Starts a graceful shutdown. Pods get at most `grace` to terminate, and then the machine powers off.
     pub fn shut_down(&mut self, now: Instant, grace: Duration) {
         self.shutdown = Some(Shutdown { off_at: now + grace + LAST_WORDS, is_told: false });
         for record in self.records.values_mut().filter(|record| !record.is_over()) {
@@ -275,7 +267,7 @@ impl Host {
         }
     }
 
-    /// Whether a machine that shuts down has nothing left to end or to tell.
+    /// Returns whether a shutdown is complete: all pods have stopped and, if the API server is reachable, are reported.
     fn is_done(&self, shutdown: &Shutdown) -> bool {
         let is_ended = |record: &Record| {
             !record.is_running() && !record.ending.as_ref().is_some_and(|ending| ending.is_hooked)
@@ -285,7 +277,7 @@ impl Host {
             && (!self.is_in_touch() || shutdown.is_told && self.records.values().all(is_told))
     }
 
-    /// Takes an answer to a question about a container.
+    /// Handles a probe result. Results for an earlier process of the container are ignored.
     pub fn answered(&mut self, uid: &str, name: &str, start: u32, kind: Kind, is_good: bool, now: Instant) {
         let Some(record) = self.records.get_mut(uid) else { return };
         let (grace, specs) = (record.grace(), record.specs());
@@ -311,7 +303,7 @@ impl Host {
         }
     }
 
-    /// The machine stops at once. Its disk stays.
+    /// Stops the machine immediately. Its disk is kept.
     pub fn power_off(&mut self, network: &mut Network, clock: Timestamp) {
         self.kubelet = Kubelet::Off;
         (self.shutdown, self.pressure_until) = (None, None);
@@ -326,7 +318,7 @@ impl Host {
     }
 }
 
-/// Sees which processes have ended, and kills those whose time is over.
+/// Kills processes that are past their deadline, records exits, and schedules restarts.
 fn reap(record: &mut Record, around: &Surroundings) {
     let policy = record
         .pod
@@ -345,7 +337,7 @@ fn reap(record: &mut Record, around: &Surroundings) {
         let Some(container) = record.containers.get_mut(&spec.name) else { continue };
         let Some(process) = &mut container.process else { continue };
         if process.kill_at.is_some_and(|at| around.now >= at) {
-            // It may have ended meanwhile.
+            // The process may have exited already.
             let _ = process.child.kill();
         }
         let Ok(Some(exit)) = process.child.try_wait() else { continue };
@@ -377,12 +369,12 @@ fn reap(record: &mut Record, around: &Surroundings) {
 fn tell_to_end(process: &mut Process, deadline: Instant) {
     if process.kill_at.is_none() {
         process.kill_at = Some(deadline);
-        // It may have ended meanwhile. Until it is waited for, the number is its own.
+        // The process may have exited already, but its pid cannot be reused until it is reaped.
         let _ = attempt(&format!("kill -TERM {}", process.child.id()));
     }
 }
 
-/// Leads a pod to its end: hook, SIGTERM, SIGKILL.
+/// Advances a pod's termination: preStop hooks, then SIGTERM, then SIGKILL.
 fn end(record: &mut Record, around: &Surroundings) -> Vec<Effect> {
     let Some(ending) = &mut record.ending else {
         let grace = record.grace();
@@ -420,7 +412,7 @@ fn hooks(record: &Record) -> Vec<(String, String)> {
     hooks.collect()
 }
 
-/// Starts what should run and does not; ends what should be another image.
+/// Starts the containers that are due to run, and stops those whose image has changed.
 fn begin(
     record: &mut Record,
     host: usize,
@@ -518,7 +510,7 @@ fn start(
     Ok(())
 }
 
-/// The questions that are due.
+/// Returns the probes that are due.
 fn ask(uid: &str, record: &mut Record, around: &Surroundings) -> Vec<Effect> {
     let specs = record.specs();
     let Some(ip) = record.sandbox.as_ref().map(|sandbox| sandbox.ip.clone()) else { return vec![] };

@@ -1,4 +1,4 @@
-//! The kubelet of a host: tells the API server what the host's `step` wants told, and brings back the answers.
+//! The I/O side of a kubelet: executes the effects returned by the host's `step` and feeds back the results.
 
 use super::host::{Effect, Surroundings};
 use super::launch::{Facts, config_data, field_of, files, needs, projections, secret_data};
@@ -22,11 +22,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Why a pod does not have its volumes yet. Its containers say no more than `ContainerCreating`.
+/// The reason why a pod's volumes are not ready. Its containers only report `ContainerCreating`.
 enum Obstacle {
-    /// Others are at work on them.
+    /// A controller has yet to bind or attach a volume.
     Awaited,
-    /// Something is wrong: reason and note of the Event.
+    /// A failure, with the reason and message of the event to record.
     Failed(&'static str, String),
 }
 
@@ -36,21 +36,19 @@ impl From<String> for Obstacle {
     }
 }
 
-/// The kubelet of the host with this index.
+/// The kubelet of one host.
 #[derive(Clone)]
 pub struct Agent {
-    /// Everything around it.
     pub shared: Arc<Shared>,
-    /// Of its host.
+    /// Index of the host in `Machines::hosts`.
     pub index: usize,
-    /// Its host's name.
+    /// Name of the host.
     pub name: String,
-    /// Its own way to the API server.
     pub client: Client,
 }
 
 impl Agent {
-    /// Looks at the host's pods for ever.
+    /// Reconciles the host's pods forever.
     pub async fn run(self) {
         let mut news = self.shared.world.news();
         loop {
@@ -78,7 +76,7 @@ impl Agent {
         };
         for effect in effects {
             let agent = self.clone();
-            // An answer may take long; the processes are looked at meanwhile.
+            // Requests can be slow, so run them in the background while the loop keeps checking processes.
             tokio::spawn(async move { agent.perform(effect).await });
         }
     }
@@ -122,7 +120,7 @@ impl Agent {
                     preconditions: Some(preconditions),
                     ..DeleteParams::default()
                 };
-                // Tried again while the pod is there.
+                // `step` repeats this effect for as long as the pod exists.
                 let result = api.delete(&pod.name_any(), &params).await;
                 super::controllers::report("kubelet", result.map(drop).map_err(Into::into));
             }
@@ -137,7 +135,7 @@ impl Agent {
             }
             Effect::Hook { uid, requests, bound } => {
                 for (address, path) in requests {
-                    // A hook that fails does not keep a pod.
+                    // A failed hook does not block termination.
                     let _ = probe::get(&address, &path, bound).await;
                 }
                 let mut machines = self.shared.machines.lock();
@@ -157,7 +155,7 @@ impl Agent {
         }
     }
 
-    /// Whether what is to be said now still reaches the API server.
+    /// Returns whether the kubelet can currently reach the API server.
     pub(super) fn is_in_touch(&self) -> bool {
         self.shared.machines.lock().hosts[self.index].is_in_touch()
     }
@@ -165,17 +163,17 @@ impl Agent {
     async fn report(&self, pod: &Pod, status: &Value) -> Result<()> {
         anyhow::ensure!(self.is_in_touch(), "cut off");
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
-        // The uid says which pod is meant, should there be another of the name.
+        // The uid prevents updating a newer pod with the same name.
         let mut patch = json!({"metadata": {"uid": pod.uid()}, "status": status});
         if let Some(ips) = patch["status"]["podIPs"].as_array_mut() {
-            // By itself the list keeps the address that the pod had before.
+            // A strategic merge would otherwise keep the pod's previous address in the list.
             ips.insert(0, json!({"$patch": "replace"}));
         }
         api.patch_status(&pod.name_any(), &PatchParams::default(), &Patch::Strategic(patch)).await?;
         Ok(())
     }
 
-    /// Finds everything that a pod needs, and puts its files in place.
+    /// Fetches a pod's ConfigMaps and Secrets, and prepares its volumes.
     async fn resolve(&self, pod: &Pod) -> Result<Facts, Obstacle> {
         let host_ip = self.shared.machines.lock().hosts[self.index].ip();
         let mut facts = Facts { host_ip, api: self.shared.api.clone(), ..Facts::default() };
@@ -252,7 +250,7 @@ impl Agent {
         Ok(facts)
     }
 
-    /// A token with which the pod is its service account.
+    /// Requests a service account token bound to the pod.
     async fn token(&self, pod: &Pod, wanted: &ServiceAccountTokenProjection) -> Result<String, String> {
         let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
         let api: Api<ServiceAccount> =
@@ -268,7 +266,7 @@ impl Agent {
         Ok(answer.status.and_then(|status| status.token).unwrap_or_default())
     }
 
-    /// The volume of a claim, and its folder.
+    /// Returns the name and directory of a claim's volume, if this host can mount it.
     fn persistent(&self, pod: &Pod, claim: &str, world: &Snapshot) -> Result<(String, PathBuf), Obstacle> {
         let namespace = pod.namespace().unwrap_or_default();
         let volume =
@@ -304,7 +302,7 @@ impl Agent {
 }
 
 impl super::Kubernetes {
-    /// Writes the keys of a changed Secret to the pods that mount it, as kubelets do within a minute.
+    /// Writes a changed Secret to the pods that mount it, as real kubelets do within a minute.
     pub fn refresh(&self, secret: Secret) {
         let (name, content) = (secret.metadata.name.clone(), files(&secret_data(secret), None));
         for record in self.shared.machines.lock().hosts.iter().flat_map(|host| host.records.values()) {
@@ -318,11 +316,11 @@ impl super::Kubernetes {
     }
 }
 
-/// Makes a volume the group's, as a pod with `fsGroup` expects it.
+/// Gives `group` ownership of a volume, as `fsGroup` requires.
 fn give(folder: &Path, group: Option<i64>) -> Result<(), String> {
     let Some(group) = group.and_then(|group| u32::try_from(group).ok()) else { return Ok(()) };
     let metadata = fs::metadata(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    // Only where the root does not fit (OnRootMismatch): a large volume is not walked through at each start.
+    // As with `OnRootMismatch`, check only the root, so that a large volume is not traversed at every start.
     if metadata.gid() == group && metadata.mode() & 0o2070 == 0o2070 {
         return Ok(());
     }
@@ -331,7 +329,7 @@ fn give(folder: &Path, group: Option<i64>) -> Result<(), String> {
     attempt(&format!("chmod g+s {}", folder.display()))
 }
 
-/// Writes the files of a volume, for every container in the pod.
+/// Writes a volume's files into a directory that every container of the pod can access.
 fn put(folder: &Path, content: &[(String, Vec<u8>)]) -> std::io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o1777))?;

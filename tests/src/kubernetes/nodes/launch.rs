@@ -1,4 +1,4 @@
-//! From a pod's specification to what is started: environment, arguments, mounts.
+//! Translates a pod spec into a container's environment, arguments and mounts.
 
 use super::process::{Launch, Mount, inside};
 use super::world::node_of;
@@ -9,33 +9,31 @@ use kube::ResourceExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// What a kubelet has found out about a pod before it starts anything. With these it can restart a container without the API server.
+/// The data that a kubelet resolves before it starts a pod. It suffices to restart containers without the API server.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// Configuration by name.
+    /// ConfigMap data, by name and key.
     pub configs: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
-    /// Secrets by name.
+    /// Secret data, by name and key.
     pub secrets: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
-    /// The folder of each of the pod's volumes, on the host.
+    /// Host directory of each of the pod's volumes, by volume name.
     pub folders: BTreeMap<String, PathBuf>,
-    /// The persistent volumes among these.
+    /// Names of the PersistentVolumes that the pod mounts.
     pub mounted: BTreeSet<String>,
-    /// The pod's address.
     pub pod_ip: String,
-    /// The host's address.
     pub host_ip: String,
     /// Host and port of the API server.
     pub api: (String, u16),
 }
 
-/// Why a container cannot be started, as its status says it: reason and message.
+/// The reason and message with which a container's status explains a failure to start.
 pub type Trouble = (String, String);
 
 fn config_error(message: String) -> Trouble {
     ("CreateContainerConfigError".into(), message)
 }
 
-/// The configuration maps and secrets that a pod names, and whether it can do without.
+/// Returns the names of the ConfigMaps and of the Secrets that a pod references, and whether each is optional.
 pub fn needs(pod: &Pod) -> (BTreeMap<String, bool>, BTreeMap<String, bool>) {
     let (mut configs, mut secrets) = (BTreeMap::new(), BTreeMap::new());
     let Some(spec) = &pod.spec else { return (configs, secrets) };
@@ -65,24 +63,24 @@ pub fn needs(pod: &Pod) -> (BTreeMap<String, bool>, BTreeMap<String, bool>) {
     (configs, secrets)
 }
 
-/// What a volume is put together from, if it is such a one.
+/// Returns the sources of a projected volume. Other volumes have none.
 pub fn projections(volume: &Volume) -> impl Iterator<Item = &VolumeProjection> {
     volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten())
 }
 
-/// The bytes of a configuration map by key.
+/// Returns a ConfigMap's text and binary data by key.
 pub fn config_data(config: ConfigMap) -> BTreeMap<String, Vec<u8>> {
     let text = config.data.unwrap_or_default().into_iter().map(|(key, text)| (key, text.into_bytes()));
     text.chain(config.binary_data.unwrap_or_default().into_iter().map(|(key, bytes)| (key, bytes.0)))
         .collect()
 }
 
-/// The bytes of a secret by key.
+/// Returns a Secret's data by key.
 pub fn secret_data(secret: Secret) -> BTreeMap<String, Vec<u8>> {
     secret.data.unwrap_or_default().into_iter().map(|(key, bytes)| (key, bytes.0)).collect()
 }
 
-/// The files of a volume that is made of keys: all of them under their names, or those that are asked for.
+/// Returns the files of a ConfigMap or Secret volume: those listed in `items`, or otherwise one file per key.
 pub fn files(data: &BTreeMap<String, Vec<u8>>, items: Option<&[KeyToPath]>) -> Vec<(String, Vec<u8>)> {
     match items {
         None => data.iter().map(|(key, bytes)| (key.clone(), bytes.clone())).collect(),
@@ -92,7 +90,7 @@ pub fn files(data: &BTreeMap<String, Vec<u8>>, items: Option<&[KeyToPath]>) -> V
     }
 }
 
-/// What is started for a container.
+/// Builds the launch description of a container.
 pub fn launch(
     pod: &Pod,
     container: &Container,
@@ -170,7 +168,7 @@ fn environment(pod: &Pod, container: &Container, facts: &Facts) -> Result<Vec<(S
     Ok(environment)
 }
 
-/// The value of a variable that comes from elsewhere; `None` when it may be missing, and is.
+/// Resolves a variable's `valueFrom`. Returns `None` if the source is optional and missing.
 fn from(pod: &Pod, variable: &EnvVar, facts: &Facts) -> Result<Option<String>, Trouble> {
     let Some(from) = &variable.value_from else { return Ok(Some(String::new())) };
     if let Some(field) = &from.field_ref {
@@ -195,7 +193,7 @@ fn from(pod: &Pod, variable: &EnvVar, facts: &Facts) -> Result<Option<String>, T
     }
 }
 
-/// A field of the downward API.
+/// Returns the value of a downward API field, or `None` if the field is unsupported.
 pub fn field_of(pod: &Pod, path: &str, facts: &Facts) -> Option<String> {
     let keyed = |of: &BTreeMap<String, String>, prefix: &str| {
         let key = path.strip_prefix(prefix)?.strip_suffix("']")?;
@@ -214,7 +212,7 @@ pub fn field_of(pod: &Pod, path: &str, facts: &Facts) -> Option<String> {
     }
 }
 
-/// `$(NAME)` becomes the variable's value where there is one, and stays where there is none; `$$` is `$`.
+/// Replaces `$(NAME)` with the variable's value, and `$$` with `$`. References to undefined variables are kept.
 fn expanded(text: &str, environment: &[(String, String)]) -> String {
     let mut result = String::new();
     let mut rest = text;
@@ -242,7 +240,7 @@ fn expanded(text: &str, environment: &[(String, String)]) -> String {
     result + rest
 }
 
-/// Where the last words of a container's process are to be written, inside.
+/// Returns the path of the termination message file inside the container.
 pub fn termination_path(container: &Container) -> &Path {
     Path::new(container.termination_message_path.as_deref().unwrap_or("/dev/termination-log"))
 }

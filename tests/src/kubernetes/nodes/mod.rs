@@ -1,22 +1,23 @@
-//! Machines, and what runs on them or for them: with the real [control plane](super::control), a cluster of Kubernetes.
+//! Simulated machines and controllers. With the real [control plane](super::control), they form a Kubernetes cluster.
 //!
 //! ```text
-//!            world: what the API server says there is
+//!            world: cache of the API server's objects
 //!      ┌───────────┬────┴──────┐               ┌────────── each host ──────────┐
 //!  collector    volumes       dns              kubelet ── host ── record
-//!  pods that    provisioner,  names of pods    shell      step    pods, containers
-//!  never end    attaching                                   │
+//!  orphaned     provisioning, pod names        I/O        step    pods, containers
+//!  pods         attaching                                   │
 //!                                                         process: mounts, network namespace, chroot
 //! ```
 //!
-//! All are ordinary clients of the API, level-triggered: they look at everything, decide, and do; what fails is decided anew. `collector`,
-//! `volumes`, `status` and `launch` decide and do nothing else; `controllers` and `kubelet` do. Containers are real processes
-//! with a root, an address and a name of their own, so a database in them lives under what it lives under in a cluster: it is killed, its
-//! disk is wiped, its machine goes dark.
+//! All components are ordinary, level-triggered API clients: each pass reads the whole state, decides and acts, and the
+//! next pass makes up for any failure. `collector`, `volumes`, `status` and `launch` only decide; `controllers` and
+//! `kubelet` act. Containers are real processes with their own root, IP address and hostname, so a database in them
+//! faces the same faults as in a real cluster: killed processes, wiped disks and lost machines.
 //!
-//! The clocks of Kubernetes run for minutes; here they are [`Parameters`]. Left out are limits of memory, init containers and hooks other than by HTTP.
+//! Kubernetes timeouts that normally last minutes are set by [`Parameters`]. Memory limits, init containers and hooks
+//! other than HTTP are not simulated.
 //!
-//! Order of locks: `shared.machines` is the only one that is held while others may be wanted, and none is.
+//! Lock order: no other lock is taken while `shared.machines` is held.
 
 pub mod affinity;
 pub mod cluster;

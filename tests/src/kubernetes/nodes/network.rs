@@ -1,41 +1,40 @@
-//! The network of pods, inside of the namespaces of the test.
+//! The pod network, inside the test's Linux namespaces.
 //!
 //! ```text
 //!   pod 10.244.<host>.<n>  eth0 ─── v<host>-<n> ─ br0 10.244.0.1   the test, the operator, kubelets
 //! ```
 //!
-//! A host is unplugged by taking the outer ends of its pods down. An address is given to a second pod only when all others of its host
-//! have been used. So a client that still uses a dead pod's address reaches nothing, rather than another pod.
+//! Unplugging a host takes down the bridge side of its pods' veth pairs. Addresses are assigned round-robin per host,
+//! so a client that still uses a dead pod's address reaches nothing rather than another pod.
 
 use crate::namespaces::{attempt, prepare, run};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-/// Where pods find the test, and what it serves.
+/// The bridge address, at which pods reach the test process and its servers.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
-/// The last part of addresses, without the network and broadcast addresses.
+/// Highest last octet of a pod address, just below the broadcast address.
 const LAST_MAX: u8 = 254;
 
-/// A bridge, and what hangs on it.
+/// The bridge and the pod addresses allocated on it.
 #[derive(Debug)]
 pub struct Network {
     last: BTreeMap<usize, u8>,
     used: BTreeSet<(usize, u8)>,
 }
 
-/// Where a pod's containers are in the network.
+/// The network namespace and IP address that a pod's containers share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sandbox {
-    /// The network namespace.
+    /// Name of the network namespace.
     pub namespace: String,
-    /// The pod's address.
     pub ip: String,
     host: usize,
     number: u8,
 }
 
 impl Network {
-    /// Makes the bridge. Panics outside of namespaces of the test's own.
+    /// Creates the bridge. Panics outside the test's own Linux namespaces.
     pub fn new() -> Network {
         prepare();
         run("ip link add br0 type bridge");
@@ -44,7 +43,7 @@ impl Network {
         Network { last: BTreeMap::new(), used: BTreeSet::new() }
     }
 
-    /// An address and a namespace for a new pod on a host.
+    /// Allocates an address and creates a network namespace for a new pod on a host.
     pub fn attach(&mut self, host: usize, is_plugged: bool) -> Result<Sandbox, String> {
         let mut number = self.last.get(&host).copied().unwrap_or(1);
         loop {
@@ -76,10 +75,10 @@ impl Network {
         Ok(sandbox)
     }
 
-    /// The pod is gone.
+    /// Removes a pod's link and network namespace, and frees its address.
     pub fn detach(&mut self, sandbox: &Sandbox) -> Result<(), String> {
         self.used.remove(&(sandbox.host, sandbox.number));
-        // The link first: a namespace goes only when its last process has, and until then the address would answer.
+        // Delete the link first: the namespace lives until its last process exits, and would keep responding.
         let link = attempt(&format!("ip link del {}", sandbox.link()));
         attempt(&format!("ip netns del {}", sandbox.namespace))?;
         link
@@ -97,7 +96,7 @@ impl Sandbox {
         format!("v{}-{}", self.host, self.number)
     }
 
-    /// Lets no more than so many kilobits a second through to the pod.
+    /// Limits the pod's inbound bandwidth to `kilobits` per second.
     pub fn slow(&self, kilobits: u32) -> Result<(), String> {
         attempt(&format!(
             "tc qdisc replace dev {} root tbf rate {kilobits}kbit burst 16kb latency 2s",
@@ -105,7 +104,7 @@ impl Sandbox {
         ))
     }
 
-    /// Puts the pod's cable in, or takes it out.
+    /// Brings the pod's link up or down.
     pub fn plug(&self, is_plugged: bool) -> Result<(), String> {
         attempt(&format!("ip link set {} {}", self.link(), if is_plugged { "up" } else { "down" }))
     }

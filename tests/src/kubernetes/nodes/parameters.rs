@@ -1,45 +1,45 @@
-//! What a cluster of machines is made of, and its clocks.
+//! The size and timeouts of a test cluster.
 
 use crate::kubernetes::control::Patience;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Machines, images, and how patient the controllers are. The default is a small cluster in a hurry; the time that a real
-/// control plane takes stands beside each clock.
+/// Machines, images and controller timeouts. The default is a small cluster with short timeouts. The value in
+/// parentheses after each timeout is the one that a real cluster uses.
 #[derive(Clone, Debug)]
 pub struct Parameters {
-    /// Zones by name, with this many machines in each.
+    /// Name and machine count of each zone.
     pub zones: Vec<(String, usize)>,
-    /// Of every machine.
+    /// CPU capacity of each machine.
     pub cpu: String,
-    /// Of every machine.
+    /// Memory capacity of each machine.
     pub memory: String,
-    /// Which binary an image is. An image that is not here cannot be pulled.
+    /// The binary for each image name. Pulling any other image fails.
     pub images: BTreeMap<String, PathBuf>,
-    /// Between two passes of a loop that nothing has woken, and between two looks at processes.
+    /// Maximum interval between passes of a loop, and therefore between checks of the processes.
     pub tick: Duration,
-    /// Between two renewals of a machine's lease: 10 s.
+    /// Interval between node lease renewals (10 s).
     pub lease_interval: Duration,
-    /// Without a renewal for so long, a node's state is unknown: 50 s.
+    /// Time without a lease renewal after which a node's status becomes unknown (50 s).
     pub node_grace: Duration,
-    /// How long a pod stays on a node that is not ready, when it says nothing of it or the default: 300 s.
+    /// Default time for which a pod tolerates a node that is not ready (300 s).
     pub toleration: Duration,
-    /// How long the garbage collector of pods distrusts that a node is gone: 40 s.
+    /// Time for which a node must be missing before its pods are garbage collected (40 s).
     pub quarantine: Duration,
-    /// How long a volume stays attached to a node that does not answer, when no pod uses it there: 6 min.
+    /// Delay before an unused volume is forcibly detached from an unresponsive node (6 min).
     pub detach_wait: Duration,
-    /// How long the scheduler waits for a volume on the node that it chose: 10 min.
+    /// Time for which the scheduler waits for a volume on the selected node (10 min).
     pub bind_timeout: Duration,
-    /// How long a node says that it lacks memory after an eviction: 5 min.
+    /// Time for which a node reports memory pressure after an eviction (5 min).
     pub pressure: Duration,
-    /// What a machine that shuts down gives to its pods, if they want so much: 30 s, as clouds set it.
+    /// Maximum grace period of pods during a node shutdown (30 s, as cloud providers configure it).
     pub shutdown_grace: Duration,
-    /// Before the second restart of a container; doubled from one to the next: 10 s.
+    /// Delay before a container's second restart, doubled for each further restart (10 s).
     pub backoff: Duration,
-    /// The longest wait before a restart: 5 min.
+    /// Maximum delay before a container restart (5 min).
     pub backoff_max: Duration,
-    /// A container that has run for so long is restarted at once: 10 min.
+    /// Run time after which a container's restart backoff is reset (10 min).
     pub backoff_reset: Duration,
 }
 
@@ -67,7 +67,7 @@ impl Default for Parameters {
 }
 
 impl Parameters {
-    /// What of it is the control plane's.
+    /// Returns the timeouts that the real control plane enforces.
     pub(super) fn patience(&self) -> Patience {
         Patience { node: self.node_grace, toleration: self.toleration, volume: self.bind_timeout }
     }

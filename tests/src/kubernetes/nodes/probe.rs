@@ -1,4 +1,4 @@
-//! Asking a container how it is, by HTTP.
+//! HTTP probes of containers.
 
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -6,21 +6,20 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// What is asked.
+/// The kind of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Whether it has started; nothing else is asked before.
+    /// Checks that the container has started. The other probes wait until it succeeds.
     Startup,
-    /// Whether it takes requests.
+    /// Checks that the container can serve requests.
     Readiness,
-    /// Whether it should go on.
+    /// Checks that the container is healthy. Failure terminates it.
     Liveness,
 }
 
-/// Of every kind.
 pub const KINDS: [Kind; 3] = [Kind::Startup, Kind::Readiness, Kind::Liveness];
 
-/// What the answers have added up to.
+/// The consecutive successes and failures of a probe, and when it is next due.
 #[derive(Clone, Debug)]
 pub struct Tally {
     good: i32,
@@ -30,7 +29,7 @@ pub struct Tally {
 }
 
 impl Kind {
-    /// What a container wants to be asked.
+    /// Returns the container's probe of this kind, if it has one.
     pub fn of(self, container: &Container) -> Option<&Probe> {
         match self {
             Kind::Startup => container.startup_probe.as_ref(),
@@ -41,20 +40,20 @@ impl Kind {
 }
 
 impl Tally {
-    /// Of a container that starts now.
+    /// Creates the tally for a container that starts at `now`.
     pub fn new(probe: &Probe, now: Instant) -> Tally {
         let delay = seconds(probe.initial_delay_seconds, 0);
         Tally { good: 0, bad: 0, due: now + delay, is_asking: false }
     }
 
-    /// Whether to ask now; if so, it counts as asked.
+    /// Returns whether the probe is due, and if so marks it as in flight.
     pub fn ask(&mut self, now: Instant) -> bool {
         let is_due = !self.is_asking && now >= self.due;
         self.is_asking |= is_due;
         is_due
     }
 
-    /// Counts an answer. There is a verdict when there were enough of one kind in a row.
+    /// Records a result. Returns a verdict once the success or failure threshold is reached.
     pub fn answer(&mut self, is_good: bool, probe: &Probe, now: Instant) -> Option<bool> {
         self.is_asking = false;
         self.due = now + seconds(probe.period_seconds, 10);
@@ -66,7 +65,7 @@ impl Tally {
     }
 }
 
-/// How long an answer may take.
+/// Returns the probe's timeout, which defaults to one second.
 pub fn timeout(probe: &Probe) -> Duration {
     seconds(probe.timeout_seconds, 1)
 }
@@ -75,7 +74,7 @@ fn seconds(value: Option<i32>, default: u64) -> Duration {
     Duration::from_secs(value.map_or(default, |value| u64::try_from(value).unwrap_or(0)))
 }
 
-/// `address:port` and path of a request to a container, whose ports may have names.
+/// Returns the `address:port` and path of a request to a container, resolving named ports.
 pub fn target(get: &HTTPGetAction, container: &Container, ip: &str) -> Option<(String, String)> {
     let port = match &get.port {
         IntOrString::Int(port) => *port,
@@ -88,7 +87,7 @@ pub fn target(get: &HTTPGetAction, container: &Container, ip: &str) -> Option<(S
     Some((format!("{host}:{port}"), get.path.clone().unwrap_or_else(|| "/".into())))
 }
 
-/// The status of an answer to GET, within a bound. `Err` says why there was none.
+/// Sends a GET request and returns the status code, or an error message if no response completes within `bound`.
 pub async fn get(address: &str, path: &str, bound: Duration) -> Result<u16, String> {
     let ask = async {
         let mut stream = TcpStream::connect(address).await?;
@@ -99,7 +98,7 @@ pub async fn get(address: &str, path: &str, bound: Duration) -> Result<u16, Stri
         // `HTTP/1.1 200`
         let mut head = [0; 12];
         stream.read_exact(&mut head).await?;
-        // The rest is read to its end: a preStop hook has ended when its answer has.
+        // Read the whole response, because a preStop hook is finished only when its response ends.
         let mut rest = [0; 4096];
         while stream.read(&mut rest).await? > 0 {}
         Ok::<_, std::io::Error>(head)

@@ -1,10 +1,11 @@
-//! A container: a process in a file system, a network and a name of its own.
+//! Runs a container as a process with its own file system, network and hostname.
 //!
-//! The root is a tmpfs of the container's mount namespace with the host's programs and libraries read-only, a few devices, `/proc`, and
-//! the pod's volumes. Every command of the chain that sets it up becomes the next one (`exec`), so the child is the container's first
-//! process itself: signals reach it, and its exit status is its own. It is killed when the thread that started it ends.
+//! The root is a tmpfs in the container's mount namespace. It holds the host's programs and libraries (read-only), a
+//! few devices, `/proc` and the pod's volumes. Each setup command `exec`s the next, so the child is the container's
+//! main process: it receives signals directly and returns its own exit status. It is killed when the thread that
+//! started it exits.
 //!
-//! Left out: memory limits, process namespaces, capabilities.
+//! Memory limits, PID namespaces and capabilities are not simulated.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
@@ -12,56 +13,53 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Everything about a container that is to be started.
+/// The description of a container process to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Launch {
-    /// The binary that is the image.
+    /// The binary that stands in for the image.
     pub image: PathBuf,
     /// Program and arguments.
     pub words: Vec<String>,
-    /// Its whole environment.
+    /// The complete environment.
     pub environment: Vec<(String, String)>,
-    /// What is mounted.
     pub mounts: Vec<Mount>,
-    /// Whether the root cannot be written.
+    /// Whether the root file system is read-only.
     pub is_read_only: bool,
-    /// User, group, and a group more.
+    /// User id, group id and optional supplementary group id.
     pub user: (i64, i64, Option<i64>),
-    /// The name of the machine, as the process sees it.
     pub hostname: String,
 }
 
-/// A folder or file of the host, inside.
+/// A bind mount of a host directory or file into a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// On the host.
+    /// Path on the host.
     pub source: PathBuf,
-    /// Inside.
+    /// Path in the container.
     pub target: String,
-    /// Whether it cannot be written.
     pub is_read_only: bool,
 }
 
-/// Where a container's own files are on the host.
+/// Host paths of a container's own files.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// The mount point of its root.
+    /// Mount point of the container's root.
     pub root: PathBuf,
-    /// What it prints.
+    /// Receives stdout and stderr.
     pub log: PathBuf,
-    /// `/dev/termination-log` inside, or where the pod wants it.
+    /// Mounted at the termination message path, by default `/dev/termination-log`.
     pub termination: PathBuf,
-    /// How it is set up.
+    /// The shell script that sets up the container.
     pub script: PathBuf,
-    /// `/etc/hosts` inside.
+    /// Mounted at `/etc/hosts`.
     pub hosts: PathBuf,
 }
 
-/// The path that programs are looked for in, outside and inside.
+/// The program search path, both on the host and in the container.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 impl Launch {
-    /// Starts it in a network namespace.
+    /// Starts the container in the network namespace `namespace`.
     pub fn start(&self, namespace: &str, files: &Files, termination: &str) -> io::Result<Child> {
         fs::create_dir_all(&files.root)?;
         fs::write(&files.termination, "")?;
@@ -73,7 +71,7 @@ impl Launch {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
     }
 
-    /// What `sh` does before it becomes the process.
+    /// Returns the shell script that sets up the container and then `exec`s its process.
     fn script(&self, files: &Files, termination: &str) -> String {
         let root = quoted(&files.root.to_string_lossy());
         let mut script = format!(
@@ -102,7 +100,7 @@ impl Launch {
             file(&self.image, &inside(&self.image), true),
         ];
         mounts.extend(self.mounts.iter().cloned());
-        // Outer mount points before what lies in them.
+        // Mount parent directories before the mount points inside them.
         mounts[3..].sort_by(|a, b| a.target.cmp(&b.target));
         for Mount { source, target, is_read_only } in &mounts {
             let (source, target) = (quoted(&source.to_string_lossy()), quoted(&format!(".{target}")));
@@ -121,7 +119,7 @@ impl Launch {
         let (user, group, extra) = self.user;
         let groups = extra.map_or("--clear-groups".into(), |extra| format!("--groups {extra}"));
         let mut words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
-        // An image may have its one binary in any folder.
+        // A real image can have its binary in any directory, so match it by file name.
         if self.words.first().map(Path::new).and_then(Path::file_name) == self.image.file_name() {
             words[0] = quoted(&inside(&self.image));
         }
@@ -134,7 +132,7 @@ impl Launch {
     }
 }
 
-/// Where an image's binary is inside.
+/// Returns the path of an image's binary inside the container.
 pub fn inside(image: &Path) -> String {
     format!("/{}", image.file_name().unwrap_or_default().to_string_lossy())
 }

@@ -1,8 +1,8 @@
-//! Amounts as Kubernetes writes them: `250m`, `8Gi`, `1e3`.
+//! Parses Kubernetes quantities such as `250m`, `8Gi` and `1e3`.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// The amount in thousandths; `None` for what is no quantity.
+/// Returns the quantity in thousandths, or `None` if it is malformed.
 pub fn thousandths(quantity: &Quantity) -> Option<i128> {
     const UNITS: [(&str, f64); 14] = [
         ("Ki", 1024.0),
@@ -24,7 +24,7 @@ pub fn thousandths(quantity: &Quantity) -> Option<i128> {
     let unit = UNITS.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = unit.unwrap_or((text, 1.0));
     let number: f64 = number.parse().ok()?;
-    // Rounded up, as the real ones are.
+    // Round up, as Kubernetes does.
     Some((number * factor * 1000.0).ceil() as i128)
 }
 

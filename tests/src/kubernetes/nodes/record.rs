@@ -1,4 +1,4 @@
-//! What a kubelet knows of a pod that it runs, and of its containers. It lives on the host: no API server is needed for it.
+//! A kubelet's local state for a pod and its containers. It is kept on the host and does not need the API server.
 
 use super::launch::{Facts, Trouble};
 use super::network::Sandbox;
@@ -15,115 +15,107 @@ use std::path::PathBuf;
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-/// Of a log, as the last words of a process that left none.
+/// Maximum size of the log tail that is used when a process leaves no termination message.
 const MESSAGE_BYTES_MAX: usize = 2048;
 const MESSAGE_LINES_MAX: usize = 80;
 
-/// A pod on its host.
+/// The state of a pod on its host.
 #[derive(Debug)]
 pub struct Record {
-    /// The pod as it was last heard of.
+    /// The pod object as last received from the API server.
     pub pod: Pod,
-    /// What it needs, when that is known.
+    /// The pod's configuration and volumes, once resolved.
     pub facts: Option<Facts>,
-    /// Its place in the network.
     pub sandbox: Option<Sandbox>,
-    /// By name.
+    /// Containers by name.
     pub containers: BTreeMap<String, Container>,
-    /// Why it is not started.
+    /// The error that prevents the pod from starting.
     pub trouble: Option<Trouble>,
-    /// Set once its end is requested.
+    /// Set once the pod starts terminating.
     pub ending: Option<Ending>,
-    /// Why the kubelet has ended it for good.
+    /// Set if the kubelet itself has evicted, shut down or rejected the pod.
     pub termination: Option<Termination>,
-    /// The API server does not have it any more.
+    /// Whether the pod object has been removed from the API server.
     pub is_gone: bool,
     /// The status that was last sent.
     pub sent: Option<Value>,
-    /// Something about it is being asked or told.
+    /// Whether a resolve or status request for the pod is in flight.
     pub is_talking: bool,
-    /// When what it needs is looked for again.
+    /// Time of the next attempt to resolve `facts`.
     pub retry_at: Option<Instant>,
-    /// How long that waits after the next failure.
+    /// Current backoff between failed attempts to resolve `facts`.
     pub delay: Duration,
 }
 
-/// A container of it.
+/// The state of one container of a pod.
 #[derive(Debug, Default)]
 pub struct Container {
-    /// Its process, if it runs.
     pub process: Option<Process>,
-    /// How the last process ended.
+    /// The exit of the most recent process, reported as `state.terminated`.
     pub end: Option<End>,
-    /// How the one before this ended.
+    /// The previous exit, reported as `lastState`.
     pub last: Option<End>,
-    /// How often it was started again.
     pub restarts: u32,
-    /// Why it does not run.
+    /// The reason why the container is not running.
     pub waiting: Option<Trouble>,
-    /// When it may be started again.
+    /// Earliest time of the next start.
     pub not_before: Option<Instant>,
-    /// How long it waits after the next end.
+    /// Restart backoff to apply after the next exit.
     pub delay: Duration,
-    /// Its startup probe is content.
+    /// Whether the container is running and has passed its startup probe, if it has one.
     pub is_started: bool,
-    /// Its readiness probe is content.
+    /// Whether the container has started and passes its readiness probe, if it has one.
     pub is_ready: bool,
-    /// Answers.
     pub probes: BTreeMap<Kind, Tally>,
 }
 
-/// A process of a container.
+/// The running process of a container.
 #[derive(Debug)]
 pub struct Process {
-    /// The process itself.
     pub child: Child,
-    /// Of the wall clock, for the status.
+    /// Wall clock start time, for the pod status.
     pub started: Timestamp,
-    /// The same, for time to be measured from.
+    /// Monotonic start time, for measuring the run time.
     pub since: Instant,
-    /// What it prints.
+    /// File that receives stdout and stderr.
     pub log: PathBuf,
-    /// Its last words.
+    /// File that receives the termination message.
     pub termination: PathBuf,
-    /// The image that it is.
     pub image: String,
-    /// Whether it is this start of the container: answers about others do not count.
+    /// The container's restart count at this start. Used to discard probe results of earlier processes.
     pub start: u32,
-    /// It was told to end, and is killed at this moment.
+    /// Deadline for SIGKILL, set when SIGTERM is sent.
     pub kill_at: Option<Instant>,
 }
 
-/// How a process ended.
+/// The exit of a container process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
-    /// The exit code, 128 and the signal where that ended it.
+    /// The exit code, or 128 plus the number of the signal that killed the process.
     pub code: i32,
-    /// `Completed`, `Error`.
+    /// `Completed`, `Error`, or `Unknown` after a power loss.
     pub reason: String,
-    /// Its last words.
+    /// The termination message.
     pub message: String,
-    /// When it began.
     pub started: Timestamp,
-    /// When it ended.
     pub finished: Timestamp,
 }
 
-/// The end of a pod.
+/// The progress of a pod's termination.
 #[derive(Clone, Debug)]
 pub struct Ending {
-    /// When everything is killed.
+    /// End of the grace period, at which remaining processes are killed.
     pub deadline: Instant,
-    /// A preStop hook is under way.
+    /// Whether a preStop hook is running.
     pub is_hooked: bool,
-    /// SIGTERM was sent.
+    /// Whether SIGTERM has been sent.
     pub is_told: bool,
-    /// When the API server is asked (again) to remove the pod.
+    /// Time of the next attempt to delete the pod object.
     pub remove_at: Option<Instant>,
 }
 
 impl Record {
-    /// Of a pod that nothing has been done for.
+    /// Creates the record of a pod that has not been started.
     pub fn new(pod: Pod) -> Record {
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
         let containers = containers.map(|container| (container.name.clone(), Container::default())).collect();
@@ -143,36 +135,36 @@ impl Record {
         }
     }
 
-    /// The specifications of its containers.
+    /// Returns the specs of the pod's containers.
     pub fn specs(&self) -> Vec<Spec> {
         self.pod.spec.as_ref().map(|spec| spec.containers.clone()).unwrap_or_default()
     }
 
-    /// Whether any process is left.
+    /// Returns whether any container still has a process.
     pub fn is_running(&self) -> bool {
         self.containers.values().any(|container| container.process.is_some())
     }
 
-    /// How long it may take to end.
+    /// Returns the pod's effective termination grace period.
     pub fn grace(&self) -> Duration {
         let spec = self.pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
         let seconds = self.pod.metadata.deletion_grace_period_seconds.or(spec).unwrap_or(30);
-        // The real one leaves a second to a pod that was given none.
+        // Like the real kubelet, allow one second even if the grace period is zero.
         let own = Duration::from_secs(seconds.max(1).unsigned_abs());
         self.termination.as_ref().map_or(own, |termination| own.min(termination.grace))
     }
 
-    /// Whether nothing of it is to run any more, though it may be there for long.
+    /// Returns whether the pod must not run again. Its object may still exist for a long time.
     pub fn is_over(&self) -> bool {
         self.termination.is_some() || is_over(&self.pod)
     }
 
-    /// Whether the API server was told that it has failed.
+    /// Returns whether phase `Failed` has been reported to the API server.
     pub fn has_failed(&self) -> bool {
         self.sent.as_ref().is_some_and(|sent| sent["phase"] == "Failed")
     }
 
-    /// The kubelet ends it for good. One that was deleted before has no more time than this.
+    /// Terminates the pod permanently. If it is already terminating, caps its deadline at the new grace period.
     pub fn terminate(&mut self, termination: Termination, now: Instant) {
         if let Some(ending) = &mut self.ending {
             ending.deadline = ending.deadline.min(now + termination.grace);
@@ -183,15 +175,15 @@ impl Record {
         self.termination = Some(termination);
     }
 
-    /// The power is gone: all processes have ended, and the kubelet did not see it.
+    /// Simulates a power loss: kills all processes and records their exit reason as unknown.
     pub fn lose_power(&mut self, now: Timestamp) {
-        // What the API server knows to have failed is not started again.
+        // Restart the pod after the reboot, unless it was already reported as failed.
         if !self.has_failed() {
             (self.ending, self.termination, self.sent) = (None, None, None);
         }
         for container in self.containers.values_mut() {
             if let Some(mut process) = container.process.take() {
-                // It may have ended by itself a moment ago.
+                // The process may have exited already.
                 let _ = process.child.kill();
                 let _ = process.child.wait();
                 container.ended(End {
@@ -209,7 +201,7 @@ impl Record {
 }
 
 impl Container {
-    /// A process of it has started.
+    /// Records that the container's process has started.
     pub fn began(&mut self, process: Process, spec: &Spec, now: Instant) {
         self.last = self.end.take().or(self.last.take());
         self.waiting = None;
@@ -220,7 +212,7 @@ impl Container {
         self.process = Some(process);
     }
 
-    /// Its process has ended.
+    /// Records that the container's process has exited.
     pub fn ended(&mut self, end: End) {
         self.end = Some(end);
         self.is_ready = false;
@@ -230,7 +222,7 @@ impl Container {
 }
 
 impl End {
-    /// How a process of this container has ended, with what it left to be said.
+    /// Builds the exit record of a process, including its termination message.
     pub fn of(spec: &Spec, process: &Process, exit: ExitStatus, clock: Timestamp) -> End {
         let code = exit.code().unwrap_or_else(|| 128 + exit.signal().unwrap_or(0));
         let mut message = fs::read_to_string(&process.termination).unwrap_or_default();
@@ -243,7 +235,7 @@ impl End {
     }
 }
 
-/// The end of a log, not longer than a status may be.
+/// Returns the end of a log, within the size limits of a termination message.
 fn tail(log: &str) -> String {
     let lines: Vec<&str> = log.lines().rev().take(MESSAGE_LINES_MAX).collect();
     let text = lines.into_iter().rev().collect::<Vec<_>>().join("\n");

@@ -1,4 +1,4 @@
-//! What all loops and the faults have in common.
+//! State shared by the controllers, the kubelets and fault injection.
 
 use super::events::{Key, Written};
 use super::host::Host;
@@ -10,44 +10,42 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::sync::watch;
 
-/// The state of a cluster of machines.
+/// The state of a test cluster.
 pub struct Shared {
-    /// What was heard from the API server.
+    /// Cache of the API server's objects.
     pub world: World,
-    /// The machines. Held for as long as it takes to look at processes, never across a request.
+    /// Locked while processes are checked, but never across a request.
     pub machines: Mutex<Machines>,
-    /// Clocks and sizes.
     pub parameters: Parameters,
     /// Host and port of the API server, as pods reach it.
     pub api: (String, u16),
-    /// Where everything is.
+    /// Directory that contains all of the cluster's files.
     pub dir: PathBuf,
-    /// The events about pods.
+    /// The pod events recorded so far, for deduplication.
     pub told: Mutex<BTreeMap<Key, Written>>,
 }
 
-/// The machines and what connects them.
+/// The hosts and their pod network.
 pub struct Machines {
-    /// In the order of zones.
+    /// Ordered by zone.
     pub hosts: Vec<Host>,
-    /// Of their pods.
     pub network: Network,
 }
 
 impl Shared {
-    /// The hosts file of all containers.
+    /// Returns the path of the hosts file that all containers share.
     pub fn hosts_file(&self) -> PathBuf {
         self.dir.join("hosts.txt")
     }
 
-    /// The folder of volumes that every host can attach.
+    /// Returns the directory of the network volumes.
     pub fn network_disk(&self) -> PathBuf {
         self.dir.join("network")
     }
 
-    /// Waits for news, but not for ever: processes and clocks give no notice.
+    /// Waits for a change in the cache, but at most one tick, because processes and timers must be polled.
     pub async fn wait(&self, news: &mut watch::Receiver<()>) {
-        // An error is a timeout, or the end of the world; the caller looks again either way.
+        // After a timeout or a closed channel, the caller simply runs another pass.
         let _ = tokio::time::timeout(self.parameters.tick, news.changed()).await;
     }
 }

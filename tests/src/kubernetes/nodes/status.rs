@@ -6,17 +6,17 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// The kinds of conditions that a kubelet writes; all others belong to other components.
+/// The condition types that the kubelet owns. Other components own all other types.
 const OWN: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
 
-/// What to send, or nothing when the API server knows it.
+/// Returns the status to send, or `None` if the API server is up to date.
 pub fn report(record: &Record, host_ip: &str, clock: Timestamp) -> Option<Value> {
     let status = status(record, host_ip, clock);
     let is_sent = record.sent.as_ref() == Some(&status);
     (!is_sent || !is_known(&record.pod, &status)).then_some(status)
 }
 
-/// Whether the conditions of the pod are those of the status: a controller may have changed them in between.
+/// Returns whether the pod has all conditions of `status`. A controller may have changed them since the last report.
 fn is_known(pod: &Pod, status: &Value) -> bool {
     status["conditions"].as_array().into_iter().flatten().all(|wanted| {
         condition(pod, wanted["type"].as_str().unwrap_or_default())
@@ -83,7 +83,7 @@ fn status(record: &Record, host_ip: &str, clock: Timestamp) -> Value {
         .map(|(kind, (is_true, reason, message))| {
             let status = if is_true { "True" } else { "False" };
             let mut value = json!({"type": kind, "status": status, "lastTransitionTime": since(record, kind, status, clock)});
-            // Null, and not left out: what stood there before is to go.
+            // Send null rather than omitting the field, so that the patch clears the old value.
             value["reason"] = if reason.is_empty() { Value::Null } else { json!(reason) };
             value["message"] = if message.is_empty() { Value::Null } else { json!(message) };
             value
@@ -105,7 +105,7 @@ fn status(record: &Record, host_ip: &str, clock: Timestamp) -> Value {
 }
 
 fn phase(record: &Record) -> &'static str {
-    // A phase that is an end is the last one, and as long as a process lives there is no end.
+    // Terminal phases never change, and a pod does not enter one while a process is still running.
     match world::phase(&record.pod) {
         "Succeeded" => return "Succeeded",
         "Failed" => return "Failed",
@@ -150,7 +150,7 @@ fn terminated(end: &End) -> Value {
     value
 }
 
-/// Why a readiness gate keeps the pod from being ready.
+/// Returns the message for the first readiness gate that is not satisfied, if any.
 fn closed_gate(pod: &Pod) -> Option<String> {
     let gates = pod.spec.as_ref()?.readiness_gates.as_deref()?;
     gates.iter().find_map(|gate| {
@@ -166,7 +166,8 @@ fn closed_gate(pod: &Pod) -> Option<String> {
     })
 }
 
-/// Since when a condition has this status: as it was sent, or as the API server has it.
+/// Returns a condition's `lastTransitionTime`: from the last report or the pod object if the status is unchanged, and
+/// otherwise the current time.
 fn since(record: &Record, kind: &str, status: &str, clock: Timestamp) -> String {
     let sent = record.sent.as_ref().and_then(|sent| {
         sent["conditions"].as_array()?.iter().find(|known| known["type"] == kind && known["status"] == status)
@@ -179,7 +180,7 @@ fn since(record: &Record, kind: &str, status: &str, clock: Timestamp) -> String 
     sent.or_else(known).unwrap_or_else(|| second(clock))
 }
 
-/// A time as Kubernetes writes it: without parts of a second.
+/// Formats a time as Kubernetes does, truncated to whole seconds.
 pub fn second(time: Timestamp) -> String {
     Timestamp::from_second(time.as_second()).unwrap_or(time).to_string()
 }

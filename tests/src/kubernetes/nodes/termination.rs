@@ -1,31 +1,31 @@
-//! Why a kubelet ends a pod for good, or does not take it. The pod object stays, in phase `Failed`, until it is deleted.
+//! Reasons for a kubelet to terminate or reject a pod. The pod object remains in phase `Failed` until it is deleted.
 
 use super::quantity::thousandths;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::time::Duration;
 
-/// What the node may run out of before its kubelet evicts: `--eviction-hard=memory.available<100Mi`.
+/// Part of the eviction message, for the threshold `--eviction-hard=memory.available<100Mi`.
 const THRESHOLD: &str = "Threshold quantity: 100Mi, available: 68412Ki. ";
-/// What a container uses beyond its request when it is evicted.
+/// Memory use above its request that an eviction message reports for each container.
 const EXCESS_KIBIBYTES: i128 = 262_144;
-/// Of a pod that must go at once.
+/// Grace period of an evicted pod.
 const GRACE_OF_EVICTION: Duration = Duration::from_secs(1);
 
-/// In the words of Kubernetes 1.36.
+/// A termination or rejection by the kubelet, with the messages of Kubernetes 1.36.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Termination {
-    /// Of the pod's status.
+    /// The pod's `status.reason`.
     pub reason: &'static str,
-    /// Of the pod's status.
+    /// The pod's `status.message`.
     pub message: String,
-    /// How long its processes may take to end. The pod may want less.
+    /// Maximum grace period. The pod's own grace period applies if it is shorter.
     pub grace: Duration,
-    /// Nothing of the pod has run here.
+    /// Whether the pod was rejected at admission and never ran.
     pub is_refusal: bool,
 }
 
 impl Termination {
-    /// The machine has too little memory left.
+    /// Returns an eviction for memory pressure.
     pub fn evicted(pod: &Pod) -> Termination {
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers).map(excess);
         let message =
@@ -33,18 +33,18 @@ impl Termination {
         Termination { reason: "Evicted", message, grace: GRACE_OF_EVICTION, is_refusal: false }
     }
 
-    /// The machine shuts down.
+    /// Returns a termination for a node shutdown.
     pub fn shut_down(grace: Duration) -> Termination {
         let message = "Pod was terminated in response to imminent node shutdown.".into();
         Termination { reason: "Terminated", message, grace, is_refusal: false }
     }
 
-    /// The pod came while the machine shuts down.
+    /// Returns the rejection of a pod that arrives during a node shutdown.
     pub fn refused_by_shutdown() -> Termination {
         Termination::refused("NodeShutdown", "Pod was rejected as the node is shutting down.")
     }
 
-    /// The pod asks for nothing, and came while the machine has too little memory.
+    /// Returns the rejection of a `BestEffort` pod that arrives during memory pressure.
     pub fn refused_by_pressure() -> Termination {
         Termination::refused("Evicted", "The node had condition: [MemoryPressure]. ")
     }
@@ -54,7 +54,7 @@ impl Termination {
         Termination { reason, message, grace: Duration::ZERO, is_refusal: true }
     }
 
-    /// The note of the Event about it, if the kubelet writes one.
+    /// Returns the message of the event to record, or `None` if the kubelet records no event.
     pub fn note(&self) -> Option<&str> {
         match self.reason {
             "Terminated" => None,

@@ -1,12 +1,12 @@
-//! What storage vendors do for claims and volumes: a provisioner of folders on hosts, one of a network, growing and attaching.
+//! Simulated storage drivers, which provision, expand and attach host-local and network volumes.
 //!
 //! ```text
-//! claim, no volume ── scheduler annotates the node ── provisioner there: folder, PV(claimRef)
-//! PV Released      ── policy Delete: folder and PV go, if the host lives
+//! claim, no volume ── scheduler annotates the node ── that node's provisioner creates directory and PV(claimRef)
+//! PV Released      ── policy Delete: directory and PV are deleted, if the host is up
 //! ```
 //!
-//! A folder on a host is pinned to it by node affinity. A volume of the network is reachable from every host, but attached to one at a time. Binding
-//! and protecting is the real control plane's.
+//! A local volume is pinned to its host by node affinity. A network volume is reachable from every host, but attached
+//! to one at a time. The real control plane handles binding and deletion protection.
 
 use super::affinity;
 use super::parameters::Parameters;
@@ -23,49 +23,49 @@ use std::time::Instant;
 pub const SELECTED: &str = "volume.kubernetes.io/selected-node";
 /// The annotation that names a volume's provisioner.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// Makes folders on hosts.
+/// The provisioner of host-local volumes.
 pub const LOCAL: &str = "local.nodes.test";
-/// Makes volumes that any host can attach.
+/// The provisioner of network volumes, which any host can attach.
 pub const NETWORK: &str = "network.nodes.test";
 
-/// One thing to do.
+/// An action for the volume controller to execute.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "there are a few at a time, and each is done at once")]
 pub enum Action {
-    /// A folder on the host, or of the network, and a volume for the claim.
+    /// Create a directory and a volume for the claim, on the selected node if there is one.
     Provision(PersistentVolumeClaim, Option<String>),
-    /// The node that was chosen did not give a volume.
+    /// Clear the claim's selected node, which did not provision a volume in time.
     Unselect(PersistentVolumeClaim),
-    /// The folder, and the volume.
+    /// Delete the volume and its directory.
     Reclaim(PersistentVolume),
-    /// The volume becomes as large as its claim wants it.
+    /// Expand the volume to the size that its claim requests.
     Grow(PersistentVolumeClaim, PersistentVolume),
-    /// To a node.
+    /// Attach the volume to the named node.
     Attach(PersistentVolume, String),
-    /// From where it is.
+    /// Delete the attachment.
     Detach(VolumeAttachment),
 }
 
-/// What hosts know, whatever the API server says.
+/// The actual state of the hosts, which may differ from the API server's view.
 #[derive(Clone, Debug, Default)]
 pub struct Hosts {
-    /// Those whose provisioner can act: on, and in touch with the API server.
+    /// Hosts that can provision volumes: powered on and connected to the API server.
     pub living: BTreeSet<String>,
-    /// Volumes that a host has mounted.
+    /// The `(host, volume)` pairs that are currently mounted.
     pub mounted: BTreeSet<(String, String)>,
 }
 
-/// What the controllers remember.
+/// The timers of the volume controller.
 #[derive(Debug, Default)]
 pub struct Volumes {
-    /// Since when an attachment is of no use.
+    /// Time at which each attachment became unused, by name.
     unused: BTreeMap<String, Instant>,
-    /// Since when a claim waits for the node that was chosen.
+    /// Time at which each claim started waiting for its selected node, by uid.
     waiting: BTreeMap<String, Instant>,
 }
 
 impl Volumes {
-    /// One look at everything.
+    /// Returns the actions for one reconciliation pass.
     pub fn step(
         &mut self,
         now: Instant,
@@ -122,7 +122,7 @@ impl Volumes {
                 let Some(node) = claim.annotations().get(SELECTED) else {
                     return is_immediate.then(|| Action::Provision(claim.clone(), None));
                 };
-                // The provisioner of folders runs on the host itself.
+                // The local provisioner runs on the host itself, so that host must be up.
                 if class.provisioner == NETWORK || hosts.living.contains(node) {
                     return Some(Action::Provision(claim.clone(), Some(node.clone())));
                 }
@@ -172,7 +172,7 @@ impl Volumes {
             let place = world.node(node);
             let is_off = place.is_some_and(|place| has_taint(place, OUT_OF_SERVICE));
             let is_ready = place.is_some_and(|place| readiness(place) == "True");
-            // A host that answers says itself when it has unmounted; of one that does not, time is the only witness.
+            // A ready node reports when it has unmounted. Any other node needs a timeout or the out-of-service taint.
             let is_free = match is_ready {
                 true => !hosts.mounted.contains(&(node.clone(), volume.to_string())),
                 false => is_off || now - since >= parameters.detach_wait,
@@ -205,29 +205,29 @@ fn is_reachable(volume: &PersistentVolume, node: &k8s_openapi::api::core::v1::No
     affinity.is_none_or(|affinity| affinity::allows(affinity, node))
 }
 
-/// Whether any host can attach a volume.
+/// Returns whether this is a network volume, which any host can attach.
 pub fn is_of_network(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()).is_some_and(|csi| csi.driver == NETWORK)
 }
 
-/// The folder of a volume, on its host or of the network.
+/// Returns the directory of a local or network volume.
 pub fn path_of(volume: &PersistentVolume) -> Option<&str> {
     let spec = volume.spec.as_ref()?;
     let local = spec.local.as_ref().map(|local| local.path.as_str());
     local.or_else(|| spec.csi.as_ref().map(|csi| csi.volume_handle.as_str()))
 }
 
-/// The volume that an attachment is about.
+/// Returns the name of an attachment's volume.
 pub fn attached(attachment: &VolumeAttachment) -> Option<&str> {
     attachment.spec.source.persistent_volume_name.as_deref()
 }
 
-/// What a claim asks for.
+/// Returns the storage size that a claim requests.
 pub fn requested(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")
 }
 
-/// Whether a volume is, or is to be, this claim's. A claim that was made anew under the same name is another one.
+/// Returns whether a volume is bound to or reserved for this claim. A claim recreated under the same name differs.
 fn is_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let Some(ObjectReference { namespace, name, uid, .. }) =
         volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref())
@@ -238,7 +238,7 @@ fn is_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     is_named && uid.as_ref().is_none_or(|uid| uid.is_empty() || Some(uid) == claim.metadata.uid.as_ref())
 }
 
-/// The pods that name the claim of a volume.
+/// Returns the unfinished pods that reference the volume's claim.
 fn users<'a>(volume: &'a PersistentVolume, world: &'a Snapshot) -> impl Iterator<Item = &'a Pod> {
     let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     world.pods.iter().map(|pod| pod.as_ref()).filter(move |pod| {
@@ -257,7 +257,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    /// A claim `data` of the class `local` that the scheduler wants on `a1`, and a pod that names it.
+    /// Fixture with two ready nodes, `a1` and `a2`, and the storage class `local`.
     struct Case {
         world: Snapshot,
         hosts: Hosts,
@@ -331,7 +331,7 @@ mod tests {
             self
         }
 
-        /// What is decided so many seconds after the start, by name.
+        /// Returns the names of the actions decided `seconds` after the start.
         fn at(&mut self, seconds: u64) -> Vec<String> {
             let now = self.now + Duration::from_secs(seconds);
             let actions = self.volumes.step(now, &self.world, &self.hosts, &Parameters::default());
@@ -387,13 +387,13 @@ mod tests {
             "source": {"persistentVolumeName": "pv"}}});
         case.world.attachments = objects(vec![attachment]);
         assert!(case.at(0).is_empty());
-        // Another pod, elsewhere.
+        // Replace the pod with one on another node.
         case.world.pods = objects(vec![pod(Some("a2"))]);
         case.hosts.mounted.insert(("a1".into(), "pv".into()));
         assert!(case.at(1).is_empty(), "the host says that it has it mounted");
         case.hosts.mounted.clear();
         assert_eq!(case.at(2), ["Detach"]);
-        // The same, and the host does not answer.
+        // Repeat with an unresponsive host.
         let mut node = (*case.world.nodes[0]).clone();
         node.status = None;
         case.world.nodes[0] = Arc::new(node);

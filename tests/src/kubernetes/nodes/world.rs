@@ -1,4 +1,4 @@
-//! What the API server says there is, as the controllers and kubelets see it.
+//! A watch-based cache of the API server's objects, shared by the controllers and kubelets.
 
 use anyhow::Result;
 use futures_util::StreamExt;
@@ -14,32 +14,25 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Put on a node by a person: the machine is off for certain.
+/// The taint with which an administrator declares that a node's machine is powered off.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The label that says where a node is.
+/// The node label that names its zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Everything at one moment.
+/// All objects of the watched kinds at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// Machines.
     pub nodes: Vec<Arc<Node>>,
-    /// All pods.
     pub pods: Vec<Arc<Pod>>,
-    /// All claims.
     pub claims: Vec<Arc<PersistentVolumeClaim>>,
-    /// All volumes.
     pub volumes: Vec<Arc<PersistentVolume>>,
-    /// Storage classes.
     pub classes: Vec<Arc<StorageClass>>,
-    /// Which volume is attached where.
     pub attachments: Vec<Arc<VolumeAttachment>>,
-    /// Names of pods.
     pub services: Vec<Arc<Service>>,
 }
 
 impl Snapshot {
-    /// Asks the API server, rather than what was heard from it before.
+    /// Lists all objects directly from the API server, bypassing the cache.
     pub async fn live(client: &Client) -> Result<Snapshot> {
         Ok(Snapshot {
             nodes: list(Api::all(client.clone())).await?,
@@ -52,12 +45,10 @@ impl Snapshot {
         })
     }
 
-    /// A node by name.
     pub fn node(&self, name: &str) -> Option<&Arc<Node>> {
         self.nodes.iter().find(|node| node.metadata.name.as_deref() == Some(name))
     }
 
-    /// A claim by name.
     pub fn claim(&self, namespace: &str, name: &str) -> Option<&Arc<PersistentVolumeClaim>> {
         self.claims.iter().find(|claim| {
             claim.metadata.name.as_deref() == Some(name)
@@ -65,18 +56,17 @@ impl Snapshot {
         })
     }
 
-    /// A volume by name.
     pub fn volume(&self, name: &str) -> Option<&Arc<PersistentVolume>> {
         self.volumes.iter().find(|volume| volume.metadata.name.as_deref() == Some(name))
     }
 
-    /// The storage class of a claim.
+    /// Returns the storage class of a claim.
     pub fn class(&self, claim: &PersistentVolumeClaim) -> Option<&Arc<StorageClass>> {
         let name = claim.spec.as_ref()?.storage_class_name.as_deref()?;
         self.classes.iter().find(|class| class.metadata.name.as_deref() == Some(name))
     }
 
-    /// The claims that a pod names.
+    /// Returns the names of the claims that a pod references.
     pub fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
         let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
         volumes.iter().filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.as_str()))
@@ -91,7 +81,7 @@ where
     Ok(list.items.into_iter().map(Arc::new).collect())
 }
 
-/// Keeps what was heard, and says when there is something new.
+/// Caches the API server's objects and notifies subscribers of changes.
 pub struct World {
     nodes: Store<Node>,
     pods: Store<Pod>,
@@ -104,7 +94,7 @@ pub struct World {
 }
 
 impl World {
-    /// A world, and what must run for it to hear anything.
+    /// Returns an empty cache and the watch tasks that the caller must spawn to fill it.
     pub fn new(client: &Client) -> (World, Vec<BoxFuture<'static, ()>>) {
         let (news, _) = watch::channel(());
         let mut watches = vec![];
@@ -121,9 +111,9 @@ impl World {
         (world, watches)
     }
 
-    /// Waits until everything has been listed once.
+    /// Waits until the initial list of every kind has been received.
     pub async fn wait_for_lists(&self) {
-        // These fail only when the watches have ended; then there is nothing to wait for.
+        // These calls fail only if the watches have ended, and then there is nothing to wait for.
         let _ = self.nodes.wait_until_ready().await;
         let _ = self.pods.wait_until_ready().await;
         let _ = self.claims.wait_until_ready().await;
@@ -133,12 +123,12 @@ impl World {
         let _ = self.services.wait_until_ready().await;
     }
 
-    /// Wakes every task that waits for news.
+    /// Subscribes to change notifications.
     pub fn news(&self) -> watch::Receiver<()> {
         self.news.subscribe()
     }
 
-    /// What was heard until now.
+    /// Returns a snapshot of the cache.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             nodes: self.nodes.state(),
@@ -151,13 +141,13 @@ impl World {
         }
     }
 
-    /// The pods of a node, as heard until now.
+    /// Returns the cached pods that are bound to a node.
     pub fn pods_of(&self, node: &str) -> Vec<Arc<Pod>> {
         self.pods
             .state_filter(|pod| pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node))
     }
 
-    /// A pod, as heard until now.
+    /// Returns a cached pod.
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
         self.pods.get(&ObjectRef::new(name).within(namespace))
     }
@@ -179,34 +169,34 @@ where
     reader
 }
 
-/// The node of a pod.
+/// Returns the name of the node that a pod is bound to.
 pub fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())
 }
 
-/// The phase of a pod.
+/// Returns the phase of a pod, or an empty string if it has none.
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-/// Whether a pod has ended for good: nothing of it runs, and it takes nothing from its node.
+/// Returns whether a pod is in a terminal phase, in which it runs nothing and uses no node resources.
 pub fn is_over(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-/// Whether a pod has a condition, and it is true.
+/// Returns whether a pod has the condition `kind` with status `True` and is not in a terminal phase.
 pub fn is_condition_true(pod: &Pod, kind: &str) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     !is_over(pod) && conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
-/// The status of a node's Ready condition.
+/// Returns the status of a node's `Ready` condition, or `Unknown` if it has none.
 pub fn readiness(node: &Node) -> &str {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     conditions.iter().find(|condition| condition.type_ == "Ready").map_or("Unknown", |known| &known.status)
 }
 
-/// Whether a node has a taint with this key.
+/// Returns whether a node has a taint with this key.
 pub fn has_taint(node: &Node, key: &str) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == key)
 }
