@@ -1,198 +1,177 @@
-//! What a plan consists of.
+//! The parts of a plan: actions, deferrals and Events.
 
 use super::observed::{Leaving, Shared};
 use std::fmt;
 
-/// One step. Each is safe to repeat, and does nothing when what it was decided on has changed: it carries the uid, or the epoch, that was seen.
+/// One step of a plan. Actions are idempotent. They carry the observed UID or epoch as a precondition, so an action
+/// based on stale state has no effect.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Our finalizer is put on the cluster object.
+    /// Adds the operator's finalizer to the `SarsenCluster`.
     AddFinalizer,
-    /// Our finalizer is taken off, so that the object goes.
+    /// Removes the operator's finalizer from the `SarsenCluster`.
     RemoveFinalizer,
-    /// The secret that nodes share is made.
+    /// Creates the Secret with the join token.
     CreateToken,
-    /// An object that all instances share is made, or brought up to date.
+    /// Creates or updates an object that all instances share.
     Apply(Shared),
-    /// An object that all instances shared is of no use any more.
+    /// Deletes a shared object that is no longer needed.
     DeleteShared(Shared),
-    /// A new instance: its claim.
+    /// Creates the PVC of a new instance.
     CreateClaim {
-        /// The instance.
         instance: String,
-        /// Its group.
         group: String,
-        /// Whose place it is to take, and why.
+        /// The instance that the new instance replaces, and the reason.
         replaces: Option<(String, String)>,
     },
-    /// Something is written on a claim.
+    /// Updates the annotations of an instance's PVC.
     Note {
-        /// The instance.
         instance: String,
-        /// The uid of its claim.
+        /// UID of the PVC.
         uid: String,
-        /// What.
         note: Note,
     },
-    /// A claim asks for more.
+    /// Raises the storage request of a PVC to the size in the spec.
     ExpandClaim {
-        /// The instance.
         instance: String,
-        /// The uid of its claim.
+        /// UID of the PVC.
         uid: String,
     },
-    /// A claim goes, and its volume with it.
+    /// Deletes a PVC, which releases its volume.
     DeleteClaim {
-        /// The instance.
         instance: String,
-        /// The uid of its claim.
+        /// UID of the PVC.
         uid: String,
-        /// The version of the claim that this was decided on: what is noted since may be a reason against it.
+        /// Observed resource version of the PVC. A later annotation may be a reason to keep the PVC.
         version: String,
-        /// Why that is right.
+        /// Reason for the deletion, for logs.
         why: String,
     },
-    /// A pod for a claim.
+    /// Creates the pod for an existing PVC.
     CreatePod {
-        /// The instance.
         instance: String,
-        /// Its group.
         group: String,
     },
-    /// A pod goes.
     DeletePod {
-        /// The instance.
         instance: String,
-        /// The uid of the pod.
+        /// UID of the pod.
         uid: String,
-        /// How.
         end: End,
-        /// Why.
+        /// Reason for the deletion, for logs.
         why: String,
     },
-    /// A pod that no object owns belongs to the cluster object again, and goes with it.
+    /// Makes the `SarsenCluster` the owner of an orphaned pod.
     Adopt {
-        /// The instance.
         instance: String,
-        /// The uid of its pod.
+        /// UID of the pod.
         uid: String,
     },
-    /// The readiness gate of a pod says whether its copies are there.
+    /// Sets the pod's readiness gate, which reports whether the instance has its shard replicas.
     SetGate {
-        /// The instance.
         instance: String,
-        /// The uid of the pod.
+        /// UID of the pod.
         uid: String,
-        /// Yes or no.
         open: bool,
     },
-    /// The database is asked for something.
+    /// Sends a request to the database's admin API.
     Ask(Request),
 }
 
-/// How a pod goes.
+/// How a pod is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Its processes are told to end.
+    /// Graceful deletion.
     Stop,
-    /// The same, and a changed pod takes its place: it stays if the API server would refuse that one.
+    /// Graceful deletion for a rollout. The pod is kept if the API server rejects a dry run of the updated pod.
     Change,
-    /// Without waiting for its machine, which does not answer.
+    /// Force deletion, without waiting for the unreachable kubelet.
     Force,
-    /// Its processes have a second, as if the machine had failed. The object stays until they have ended, so that the pod never runs twice.
+    /// Deletion with a one-second grace period, to simulate a machine failure. The Pod object remains until its
+    /// processes have exited, so the instance never runs twice.
     Now,
-    /// Its processes have ended for good, and only the object is left.
+    /// Removal of a pod that has already terminated.
     Over,
 }
 
-/// What an action is about. What was refused is asked for again under the same subject.
+/// The key under which rejected actions are tracked. A retry has the same subject as the original action.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// The instance, the group, the node or the object.
+    /// Name or ID of the affected instance, group, node, job or object.
     pub about: String,
-    /// The kind of the action, as metrics have it.
+    /// The value of [`Action::kind`].
     pub kind: &'static str,
 }
 
-/// What is written on a claim.
+/// A change to the annotations of a PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// There is evidence that the instance is lost.
+    /// Records the kind of evidence that the instance is lost, and starts its grace period.
     Suspect(String),
-    /// There is none any more.
+    /// Removes the recorded evidence.
     Clear,
-    /// It is to go.
+    /// Marks the instance for removal.
     Leave(Leaving),
-    /// It is gone from the placement for ever.
+    /// Records that the instance has permanently left the placement.
     Retire,
-    /// It has taken the other's place, and has everything.
+    /// Ends a replacement by removing its annotations from the new instance.
     Settle,
-    /// It creates the cluster.
+    /// Chooses the instance as the creator of the database.
     Create,
-    /// What is known of it: the database's ids and the machine that it is on.
+    /// Records the instance's node ID, cluster ID and machine.
     Facts(Box<Facts>),
 }
 
-/// What is known of an instance.
+/// Identifiers to record on an instance's PVC. A field that is `None` keeps its recorded value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// The database's id of the node.
+    /// ID of the database node.
     pub node_id: Option<String>,
-    /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// The machine.
+    /// The machine that runs the pod.
     pub host: Option<super::observed::Host>,
 }
 
-/// What the database is asked for.
+/// A request to the database's admin API. Nodes are given by ID. The database rejects a request whose `epoch` is not
+/// the current placement epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// A new cluster, at a node that waits for one.
+    /// Creates the cluster on an instance that is waiting to join.
     Create {
-        /// The instance.
         instance: String,
     },
-    /// A member takes its share.
+    /// Assigns a node its share of the shards.
     Add {
-        /// The node's id.
         node: String,
     },
-    /// A member takes the place of another.
+    /// Moves the shards of `old` to `new` and removes `old`.
     Replace {
-        /// The node that goes.
         old: String,
-        /// Its replacement.
         new: String,
-        /// The old one does not answer, and never will.
+        /// Whether the old node is permanently unreachable.
         lost: bool,
-        /// The placement that this was decided on.
         epoch: u64,
     },
-    /// A member goes for ever.
+    /// Removes a node permanently.
     Remove {
-        /// The node's id.
         node: String,
-        /// It does not answer, and never will.
+        /// Whether the node is permanently unreachable.
         lost: bool,
-        /// The placement that this was decided on.
         epoch: u64,
     },
-    /// A job is given up: the node that was to be emptied takes copies again.
+    /// Cancels a job, so that the node it was draining accepts replicas again.
     Cancel {
-        /// The job.
         job: u64,
     },
-    /// The copies of a member that is away are made elsewhere; it is welcome back.
+    /// Rebuilds the replicas of an unreachable node on other nodes. The node may rejoin later.
     Heal {
-        /// The node's id.
         node: String,
-        /// The placement that this was decided on.
         epoch: u64,
     },
 }
 
 impl Action {
-    /// Whether it takes something away that may be needed. A plan has one such action at most.
+    /// Returns whether the action can remove something that is still needed. A plan normally has at most one
+    /// destructive action; the documentation of `plan` lists the exceptions.
     pub fn is_destructive(&self) -> bool {
         match self {
             Action::DeletePod { end, .. } => *end != End::Over,
@@ -202,8 +181,10 @@ impl Action {
         }
     }
 
-    /// Whether what it is decided on must be read anew first: a cache may say what is not so any more. That includes a new instance, since its name must never have been
-    /// used. It also includes the choice of the database's creator, since another instance may have been chosen.
+    /// Returns whether the action must be planned from a fresh read, because the caches may be stale.
+    ///
+    /// Besides destructive actions, this covers new instances, whose names must never have been used, and the choice of
+    /// the database's creator, because another instance may already have been chosen.
     pub fn needs_certainty(&self) -> bool {
         let decides = |note: &Note| matches!(note, Note::Create | Note::Leave(_));
         match self {
@@ -213,7 +194,8 @@ impl Action {
         }
     }
 
-    /// What it is about. New instances of a group are one subject, since each has a name of its own.
+    /// Returns the key for tracking rejections. New instances share one subject per group, because each attempt may use
+    /// a different instance name.
     pub fn subject(&self) -> Subject {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",
@@ -240,7 +222,7 @@ impl Action {
         Subject { about: about.into(), kind: self.kind() }
     }
 
-    /// Its kind, in a word that never changes.
+    /// Returns a stable name for the kind of action, used as a metric label.
     pub fn kind(&self) -> &'static str {
         match self {
             Action::AddFinalizer | Action::RemoveFinalizer => "finalizer",
@@ -304,58 +286,56 @@ impl fmt::Display for Action {
     }
 }
 
-/// Something that would be done, but.
+/// Work that the plan postpones, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deferral {
-    /// The instance that it is about; empty: the cluster.
+    /// The affected instance, or empty for the whole cluster.
     pub instance: String,
-    /// Why, in a word that never changes.
     pub reason: Reason,
-    /// Why, and what would help.
+    /// Human-readable explanation, with a suggested fix if there is one.
     pub message: String,
 }
 
-/// Why something is put off.
+/// The reason for a [`Deferral`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// The evidence is not old enough.
+    /// The grace period for the evidence of loss has not elapsed.
     Grace,
-    /// A person has to decide.
+    /// `failurePolicy.mode` is `Manual`, so the user must decide.
     Manual,
-    /// The policy says never.
+    /// `failurePolicy.mode` is `Off`.
     Off,
-    /// The database does not answer, or has no leader.
+    /// The database is unreachable or has no leader.
     DatabaseSilent,
-    /// Another operator holds the lease.
+    /// This operator does not hold the database's lease.
     Lease,
-    /// Something else is being done.
+    /// Another operation must finish first.
     Busy,
-    /// Too few other copies.
+    /// A shard would be left without a majority of live replicas.
     QuorumLost,
-    /// Too many machines are away.
+    /// Too many machines are unavailable.
     TooManyAway,
-    /// A whole group is away.
+    /// All machines of a group are unavailable.
     ZoneAway,
-    /// Nowhere to put a new instance.
+    /// The pod of a new instance cannot be scheduled.
     NoCapacity,
-    /// The volume can be used on another machine, and is not there yet, or might then be used on both.
+    /// A network volume has not yet moved to the new machine, or could be written from both machines.
     NetworkVolume,
-    /// The new instance has not joined yet.
+    /// An instance has not joined the database yet, or is not responding yet.
     Starting,
-    /// A changed pod did not become ready in time.
+    /// An updated pod did not become ready before the progress deadline.
     RolloutStuck,
-    /// A person has paused it.
+    /// The user has paused the cluster or the rollout.
     Paused,
-    /// The specification cannot work.
     SpecInvalid,
-    /// A drill keeps it away.
+    /// A drill is keeping the pod down.
     Drill,
-    /// The API server or the database has refused it.
+    /// The API server or the database rejected the request.
     Refused,
 }
 
 impl Reason {
-    /// Nothing is wrong: it merely takes its time.
+    /// Returns whether the delay is expected, so that its Event is not a warning.
     pub fn is_usual(self) -> bool {
         matches!(
             self,
@@ -369,7 +349,7 @@ impl Reason {
         )
     }
 
-    /// As conditions, Events and metrics have it.
+    /// Returns the stable name used in conditions, Events and metrics.
     pub fn word(self) -> &'static str {
         match self {
             Reason::Grace => "Grace",
@@ -393,17 +373,15 @@ impl Reason {
     }
 }
 
-/// Something that people should know of, said once.
+/// A Kubernetes Event to publish once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// The instance that it is about; empty: the cluster.
+    /// The affected instance, or empty for the whole cluster.
     pub about: String,
-    /// The action by which it becomes true, by its place in the plan: it is not said if that was not done.
+    /// Index in the plan of the action that the Event reports. The Event is published only if that action succeeds.
     pub action: Option<usize>,
-    /// It is about something that is not well.
     pub warning: bool,
-    /// In a word that never changes.
+    /// Stable, machine-readable reason.
     pub reason: &'static str,
-    /// In a sentence.
     pub message: String,
 }

@@ -1,21 +1,21 @@
-//! How many pods an eviction must leave: what the PodDisruptionBudget of a cluster says.
+//! Computes the cluster's PodDisruptionBudget.
 //!
-//! Kubernetes counts ready pods and knows nothing of shards. While every shard has all its copies, any one pod may go. Else none may: the next one could take
-//! the majority of a shard along.
+//! Kubernetes counts ready pods and knows nothing about shards. While every shard is fully replicated, any one pod may
+//! be evicted. Otherwise no eviction is allowed, because it could cost a shard its majority.
 
 use super::observed::{Claim, Contents, CopyState, Database, Pod};
 use std::collections::BTreeMap;
 
-/// What an eviction must leave.
+/// The desired settings of the PodDisruptionBudget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Budget {
-    /// So many pods must be ready.
+    /// Minimum number of ready pods.
     pub ready: u32,
-    /// A pod that is not ready is guarded, too, since it may have copies that are needed.
+    /// Whether unready pods are also protected from eviction, because they may hold needed replicas.
     pub guards_unready: bool,
 }
 
-/// What holds now.
+/// Returns the budget for the current state of the cluster.
 pub fn budget(
     claims: &BTreeMap<String, Claim>,
     pods: &BTreeMap<String, Pod>,
@@ -23,13 +23,13 @@ pub fn budget(
 ) -> Budget {
     let stays = |claim: &&Claim| claim.leaving.is_none() && claim.retired.is_none();
     let instances = claims.values().filter(stays).count();
-    // A database that is not founded has no data yet.
+    // No client can have written data before a PVC records the cluster ID.
     let is_founded = claims.values().any(|claim| matches!(claim.contents, Contents::Of(_)));
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     if !is_founded || database.is_some_and(is_whole) {
         return Budget { ready: count(instances.saturating_sub(1)), guards_unready: false };
     }
-    // A pod that the database does not hear has nothing to lose, and does not hold up the work on its machine.
+    // An unready pod whose node is unreachable serves no replicas, so it must not block draining its machine.
     let is_needed = |(name, pod): (&String, &Pod)| {
         let heard = |database: &Database| {
             let mut nodes = database.nodes.iter().filter(|(_, node)| node.instance == *name);
@@ -40,7 +40,7 @@ pub fn budget(
     Budget { ready: count(pods.len().max(instances)), guards_unready: pods.iter().any(is_needed) }
 }
 
-/// Every shard has all its copies, on nodes that are heard, and none of them is on the move.
+/// Returns whether every shard has all its replicas on reachable nodes, and no replica is moving.
 fn is_whole(database: &Database) -> bool {
     database.shards.iter().all(|copies| {
         let settled = copies.iter().all(|copy| copy.state == CopyState::Available);
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use crate::plan::{Copy, Health, Node};
 
-    /// Four instances, of which each of two shards has copies on three.
+    /// Returns four instances and two shards with three replicas each.
     fn cluster() -> (BTreeMap<String, Claim>, BTreeMap<String, Pod>, Database) {
         let names = ["a-1", "b-1", "c-1", "c-2"];
         let claim = Claim { contents: Contents::Of("id".into()), ..Claim::default() };
@@ -84,7 +84,7 @@ mod tests {
         let (_, _, mut database) = cluster();
         database.nodes.get_mut("b-1").unwrap().health = Health::Down;
         assert_eq!(budget(&claims, &pods, Some(&database)), none, "a node is away");
-        // The database is not founded.
+        // The database is not initialized yet.
         claims.values_mut().for_each(|claim| claim.contents = Contents::Nothing);
         assert_eq!(budget(&claims, &pods, Some(&database)), one);
     }

@@ -1,4 +1,4 @@
-//! What goes: instances that are to leave, and what is left of those that have. Storage is the last to go.
+//! Removes departing instances from the database, then deletes their pods and, last, their PVCs.
 
 use super::action::{Action, End, Note, Reason, Request};
 use super::creation;
@@ -10,13 +10,13 @@ use super::observed::{Claim, Contents, Database, Health, Leaving};
 use crate::api::DeletePolicy;
 use std::collections::BTreeSet;
 
-/// Goes on with everything that is to go.
+/// Plans the next removal step for every leaving or retired instance.
 pub fn advance(draft: &mut Draft) {
     for instance in draft.all() {
         match instance.role {
             Role::Leaving(why) => leave(draft, &instance, why),
             Role::Retired => retire(draft, &instance),
-            // A person has deleted its claim before it held anything: nothing else would take it out of the placement.
+            // The user deleted the PVC before it held data. No other step would remove the node from the placement.
             Role::Member if instance.claim.is_none() && (draft.is_void || !instance.has_part()) => {
                 leave(draft, &instance, Leaving::Abandoned);
             }
@@ -39,7 +39,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     let Some((id, node)) = instance.node else {
         match why {
             Leaving::Abandoned => clear_away(draft, instance, "it never held anything"),
-            // It was a member and is gone from the placement without a trace, or never came.
+            // The node never joined, or has left the placement without a record.
             Leaving::ScaleIn => depart(draft, instance),
         }
         return;
@@ -50,7 +50,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     if draft.is_disruptive() || node.health == Health::Suspect || (is_under_way && !silent) {
         return;
     }
-    // It may be back in a moment, with its copies; if not, it is lost like any other.
+    // The node may return soon with its replicas. If it does not, it is treated like any other lost node.
     if silent
         && instance.has_part()
         && why == Leaving::ScaleIn
@@ -63,7 +63,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
         );
         return;
     }
-    // Taking one away while another is away would leave even fewer nodes to vote and hold copies.
+    // Removing a node while another is down would leave even fewer nodes to vote and hold replicas.
     let quorum =
         if silent { gates::quorum(database, &BTreeSet::from([id])) } else { gates::whole(database, id) };
     let gates = [gates::database(observed).map(drop), quorum];
@@ -72,7 +72,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     }
 }
 
-/// The placement has no place for it any more.
+/// Cleans up an instance that has permanently left the placement.
 fn retire(draft: &mut Draft, instance: &Instance) {
     let claim = instance.claim;
     if let Some(Claim { leaving: Some(why), .. }) = claim {
@@ -92,7 +92,7 @@ fn retire(draft: &mut Draft, instance: &Instance) {
     }
     let Some(claim) = claim else { return };
     let Some(since) = claim.retired else { return };
-    // Its successor may yet be lost, and then this is one more disk that a person could read.
+    // Keep the PVC until the replacement completes. If the replacement is lost, this disk may help a manual recovery.
     if draft.instances.successor(instance.name).is_some() || !may_be_deleted(draft, instance) {
         return;
     }
@@ -103,7 +103,7 @@ fn retire(draft: &mut Draft, instance: &Instance) {
     }
 }
 
-/// An instance that the group does not need any more, and that the placement has let go.
+/// Cleans up a scaled-in instance after it has left the placement.
 fn depart(draft: &mut Draft, instance: &Instance) {
     let Some(claim) = instance.claim else {
         pod_is_gone(draft, instance, "its group has fewer nodes now");
@@ -119,23 +119,25 @@ fn depart(draft: &mut Draft, instance: &Instance) {
 }
 
 fn clear_away(draft: &mut Draft, instance: &Instance, why: &str) {
-    // A former member of a database that was written to held something, whatever was decided on since.
+    // An abandoned instance may still have held client data, so `may_be_deleted` is checked here too.
     if pod_is_gone(draft, instance, why) && may_be_deleted(draft, instance) {
         delete_claim(draft, instance, why);
     }
 }
 
-/// The database, asked now, says that the instance is gone for ever, or we have made its claim and no client was allowed to write to it.
+/// Returns whether the PVC is safe to delete: either the database reports the instance as permanently removed, or the
+/// operator created the PVC and no client was ever allowed to write to it.
 fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
     let has_nothing = instance.claim.is_some_and(|claim| claim.contents == Contents::Nothing);
     let is_gone = |database: &Database| database.gone.contains(instance.name);
     has_nothing || draft.observed.database.as_ref().is_some_and(is_gone)
 }
 
-/// Whether there is no pod any more. If there is one, it is to go.
+/// Returns whether the instance has no pod. If it has a pod, plans the pod's deletion.
 fn pod_is_gone(draft: &mut Draft, instance: &Instance, why: &str) -> bool {
     let Some(pod) = instance.pod else { return true };
-    // No kubelet on that machine would report that the pod has ended. It is fenced: no node takes anything from it any more.
+    // An unavailable machine's kubelet would never confirm termination. Force deletion is safe because the node is
+    // fenced: the other nodes reject its requests.
     let force = draft.instances.machine_is_away(instance);
     if !draft.is_disruptive() && (!pod.deleting || force) {
         draft.act(Action::DeletePod {
@@ -160,14 +162,15 @@ fn delete_claim(draft: &mut Draft, instance: &Instance, why: &str) {
     }
 }
 
-/// Whether what is on the volume may be read again some day: it is not bound to a machine, or that machine is there, or this is unknown.
+/// Returns whether the volume may still be readable. This is false only for a local volume whose machine is known to be
+/// gone.
 fn may_come_back(draft: &Draft, instance: &Instance) -> bool {
     let is_pinned = pinned(draft.observed, instance).unwrap_or(true);
     let machines_known = draft.observed.machines.is_some();
     !is_pinned || !machines_known || draft.instances.machine_object(instance).is_some()
 }
 
-/// What is to become of claims of the instance's group.
+/// Returns the PVC delete policy of the instance's group.
 pub fn policy(draft: &Draft, instance: &Instance) -> DeletePolicy {
     draft.spec.storage_of(instance.group).delete_policy
 }

@@ -1,13 +1,16 @@
-//! The database is created once in its life.
+//! Creates the database exactly once.
 //!
 //! ```text
-//! one that waits is chosen: its claim says so ─► it is told to ─► others join and take their share ─► every shard has all its copies ─►
-//! claims say which database they are of: it is founded ─► readiness gates open: clients may write
+//! a waiting instance is chosen and its PVC annotated ─► it creates the cluster ─► the others join and receive shards
+//! ─► every shard is fully replicated ─► PVCs record the cluster ID ("founded") ─► readiness gates open for clients
 //! ```
 //!
-//! The creator is recorded on a claim before it is told to create, so that two instances never are. The founding is recorded on claims before clients may write, so
-//! **as long as no claim says so, no client has written anything**. An instance that is lost before then may be one of the few voters, or have the only copy of a
-//! shard. Neither could be restored. But nothing is lost with it: such an attempt is void, everything that belongs to it goes, and it is begun anew.
+//! The creator is recorded on its PVC before it receives the create request, so there are never two creators. The
+//! cluster ID is recorded on PVCs before the readiness gates open, so **while no PVC has a cluster ID, no client has
+//! been allowed to write**.
+//!
+//! An instance lost before that point may be one of the few voters, or hold the only replica of a shard. Neither can be
+//! restored, but no data is lost either. Such an attempt is *void*: the operator deletes its instances and starts over.
 
 use super::action::{Action, Note, Reason, Request};
 use super::draft::Draft;
@@ -19,12 +22,12 @@ use crate::api::{Group, names::REPLACE};
 use crate::render::names::claim;
 use std::collections::BTreeSet;
 
-/// Whether a client may have written to the database. That is so from when every shard has all its copies, and if the database says so itself. It is not ready then, but
-/// a client that knows a node's address can write to it.
+/// Returns whether a client may have written to the database: once every shard is fully replicated, or if the database
+/// reports data. The pods may not be ready yet, but a client that knows a node's address can already write.
 pub fn is_founded(draft: &Draft) -> bool {
     let is_noted = |instance: &Instance| match instance.claim.map(|claim| (&claim.contents, &claim.volume)) {
         Some((Contents::Of(_), _)) => true,
-        // It may have been made from a backup.
+        // The volume may have been restored from a backup.
         Some((Contents::Unknown, Some(_))) => !waits(instance),
         _ => false,
     };
@@ -41,9 +44,10 @@ pub fn is_founded(draft: &Draft) -> bool {
         || database.is_some_and(|database| database.has_data || is_well_begun(database))
 }
 
-/// Whether there is a group for every copy. Until then no client may write: the data would be on too few disks.
+/// Returns whether at least `replication_factor` groups are in the placement. Until then clients must not write,
+/// because the data would be on too few disks.
 pub fn has_all_groups(draft: &Draft) -> bool {
-    // One that is lost has been there: then the others have its copies, or are to have them.
+    // Lost instances count too: other nodes have their replicas or will receive them.
     let groups: BTreeSet<&str> = draft
         .instances
         .all
@@ -63,8 +67,8 @@ fn has_all_copies(database: &Database) -> bool {
     database.shards.iter().all(all)
 }
 
-/// Whether no instance holds anything to lose. That needs two things. No client was allowed to write yet. And either no database decides, or it lacks something that only
-/// lost or abandoned instances have.
+/// Returns whether the creation attempt can be discarded without losing data. This requires that no client could write
+/// yet, and that the database either has no leader or depends on a lost or abandoned instance.
 pub fn is_void(draft: &Draft) -> bool {
     if draft.is_founded {
         return false;
@@ -78,17 +82,19 @@ pub fn is_void(draft: &Draft) -> bool {
     };
     draft.instances.all.values().any(|instance| {
         let is_lost = draft.evidence.contains_key(instance.name) && !instance.is_heard();
-        // What was given up is not taken back: others may have been given up with it.
+        // Abandoning an instance is final, because other instances may have been abandoned with it.
         (is_lost && is_needed(instance)) || (is_abandoned(instance) && instance.has_part())
     })
 }
 
-/// Whether those that were given up with an attempt still answer. While they do, no new instance is made: it would only join the abandoned attempt.
+/// Returns whether instances of an abandoned attempt are still running. No instance is created meanwhile, because it
+/// would join that attempt.
 pub fn is_ending(draft: &Draft) -> bool {
     draft.is_void && draft.instances.all.values().any(|instance| is_abandoned(instance) && answers(instance))
 }
 
-/// Whether the claims of those that were given up may be deleted: until then they tell that the attempt is void, also to instances that come back.
+/// Returns whether the PVCs of abandoned instances may be deleted. Until then they mark the attempt as void, including
+/// for instances that come back later.
 pub fn is_over(draft: &Draft) -> bool {
     !draft.instances.all.values().any(|instance| {
         let has_volume = instance.claim.is_some_and(|claim| claim.volume.is_some());
@@ -97,7 +103,7 @@ pub fn is_over(draft: &Draft) -> bool {
 }
 
 fn is_abandoned(instance: &Instance) -> bool {
-    // Of one without a claim nothing is left but its place.
+    // An instance without a PVC counts as abandoned, because its data is gone.
     instance.role == Role::Leaving(Leaving::Abandoned) || instance.claim.is_none()
 }
 
@@ -117,7 +123,7 @@ fn answers(instance: &Instance) -> bool {
     says_that_it_belongs(instance) || instance.is_heard()
 }
 
-/// Creates the database, or sees to it that it can be created anew.
+/// Creates the database, or abandons a failed attempt so that creation can start over.
 pub fn advance(draft: &mut Draft) {
     if !draft.is_void {
         return;
@@ -157,7 +163,7 @@ pub fn advance(draft: &mut Draft) {
         }
         return;
     }
-    // An instance may come back that belonged to an earlier creator's database.
+    // An instance of the previous creator's database may still come back.
     if instances().any(|instance| creates(instance) && is_abandoned(instance)) && !is_over(draft) {
         return;
     }
@@ -168,7 +174,8 @@ pub fn advance(draft: &mut Draft) {
     }
 }
 
-/// There is a database, but it has no leader. It may have one in a moment. But if its voters are lost without any sign, only a person can know.
+/// Reports a deferral if a new database has no leader. It may elect a leader soon, but if its voters are lost without
+/// any evidence, only the user can tell.
 fn stands_still(draft: &mut Draft, member: &Instance) {
     if draft.observed.database.as_ref().is_some_and(|database| database.has_leader) {
         return;

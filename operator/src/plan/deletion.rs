@@ -1,5 +1,7 @@
-//! The end of a cluster object. Its pods go with it, by their owner; its claims stay unless the specification says otherwise. Only then does the object wait for the
-//! operator, so that any other one can be deleted when there is no operator any more.
+//! Handles the deletion of a `SarsenCluster`.
+//!
+//! Pods are garbage-collected through their owner references. PVCs are kept unless the spec says to delete them. Only
+//! that case needs a finalizer, so other clusters can be deleted even after the operator is uninstalled.
 
 use super::action::{Action, End};
 use super::collect::policy;
@@ -7,13 +9,13 @@ use super::draft::Draft;
 use super::instances::Instance;
 use crate::api::{ClusterSpec, DeletePolicy};
 
-/// Whether claims are deleted with the cluster.
+/// Returns whether any PVCs must be deleted with the cluster.
 pub fn takes_claims(spec: &ClusterSpec) -> bool {
     let groups = spec.groups.iter().map(|group| spec.storage_of(&group.name).delete_policy);
     groups.chain([spec.storage.delete_policy]).any(|policy| policy == DeletePolicy::Delete)
 }
 
-/// Goes on with it.
+/// Deletes the pods and PVCs whose policy is `Delete`, then removes the finalizer.
 pub fn advance(draft: &mut Draft) {
     if !draft.observed.has_finalizer {
         return;

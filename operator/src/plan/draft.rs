@@ -1,4 +1,4 @@
-//! A plan in the making.
+//! The builder for a plan.
 
 use super::action::{Action, Deferral, Note, Reason, Subject, Told};
 use super::creation;
@@ -10,36 +10,31 @@ use super::problems::problems;
 use crate::api::{ClusterSpec, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A plan in the making: what was seen, what that means, and what is to be done.
+/// A plan under construction: the observed state, the facts derived from it, and the actions planned so far.
 pub struct Draft<'a> {
-    /// What was seen.
     pub observed: &'a Observed,
-    /// What is wanted.
     pub spec: &'a ClusterSpec,
-    /// What was seen, by instance.
     pub instances: Instances<'a>,
-    /// The instances that may be lost, and why.
+    /// Evidence of loss, by instance name.
     pub evidence: BTreeMap<&'a str, Evidence>,
-    /// A client may have written to the database ([`creation::is_founded`]).
+    /// Whether a client may have written to the database ([`creation::is_founded`]).
     pub is_founded: bool,
-    /// No instance holds anything to lose ([`creation::is_void`]).
+    /// Whether the creation attempt can be discarded without losing data ([`creation::is_void`]).
     pub is_void: bool,
-    /// Why the specification cannot work.
+    /// Validation errors in the spec.
     pub problems: Vec<String>,
-    /// What is to be done, in this order.
+    /// Actions in execution order.
     pub actions: Vec<Action>,
-    /// What would be done, but.
     pub deferrals: Vec<Deferral>,
-    /// What people should know.
+    /// Events to publish.
     pub told: Vec<Told>,
-    /// When to look again at the latest.
+    /// Latest time for the next reconcile.
     pub again: Option<Ms>,
-    /// What is left out, since it was refused a moment ago.
+    /// Subjects of actions that were omitted because they are backing off after a rejection.
     pub held: BTreeSet<Subject>,
 }
 
 impl<'a> Draft<'a> {
-    /// Nothing yet.
     pub fn new(observed: &'a Observed, spec: &'a ClusterSpec) -> Draft<'a> {
         let instances = Instances::of(observed);
         let at_stake = |instance: &&Instance| instance.role != Role::Retired;
@@ -69,12 +64,12 @@ impl<'a> Draft<'a> {
         draft
     }
 
-    /// All instances, to go over while the plan is being made.
+    /// Returns clones of all instances, so that the caller can modify the draft while iterating.
     pub fn all(&self) -> Vec<Instance<'a>> {
         self.instances.all.values().cloned().collect()
     }
 
-    /// The instances that the plan makes, as far as it goes by now.
+    /// Returns the names of the instances that the actions planned so far create.
     pub fn made(&self) -> impl Iterator<Item = &str> {
         self.actions.iter().filter_map(|action| match action {
             Action::CreateClaim { instance, .. } => Some(instance.as_str()),
@@ -82,7 +77,8 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// One more thing to do, unless it was refused a moment ago, or is a pod that goes already. Whether it is in the plan.
+    /// Adds an action and returns whether it was added. Skips an action that is backing off after a rejection, and a
+    /// second deletion of the same pod.
     pub fn act(&mut self, action: Action) -> bool {
         if let Action::DeletePod { instance, .. } = &action
             && self.deletes_pod(instance)
@@ -105,26 +101,26 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Whether the plan deletes the pod of an instance, as far as it goes by now.
+    /// Returns whether the actions planned so far delete the pod of instance `of`.
     fn deletes_pod(&self, of: &str) -> bool {
         self.actions
             .iter()
             .any(|action| matches!(action, Action::DeletePod { instance, .. } if instance == of))
     }
 
-    /// Something is written on the claim of an instance. Whether it is in the plan.
+    /// Adds an action that annotates the instance's PVC. Returns whether it was added.
     pub fn note(&mut self, instance: &Instance, note: Note) -> bool {
         instance.claim.is_some_and(|claim| {
             self.act(Action::Note { instance: instance.name.into(), uid: claim.uid.clone(), note })
         })
     }
 
-    /// Something is put off.
+    /// Records that work is postponed, and why.
     pub fn defer(&mut self, instance: &str, reason: Reason, message: impl Into<String>) {
         self.deferrals.push(deferral(instance, (reason, message.into())));
     }
 
-    /// Whether all gates are open. The first that is not is told.
+    /// Returns whether all gates pass. Records the first failing gate as a deferral.
     pub fn may(&mut self, instance: &str, gates: impl IntoIterator<Item = Gate>) -> bool {
         match gates.into_iter().find_map(Result::err) {
             None => true,
@@ -135,12 +131,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// People should know of something that is so.
+    /// Adds an Event that is published unconditionally.
     pub fn tell(&mut self, about: &str, warning: bool, reason: &'static str, message: impl Into<String>) {
         self.told.push(Told { about: about.into(), action: None, warning, reason, message: message.into() });
     }
 
-    /// People should know of the last action, when it is done.
+    /// Adds an Event that is published only if the most recently added action succeeds.
     pub fn tell_of_it(
         &mut self,
         about: &str,
@@ -154,12 +150,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// There is something to do then.
+    /// Requests a reconcile no later than `at`.
     pub fn look_at(&mut self, at: Ms) {
         self.again = Some(self.again.map_or(at, |again| again.min(at)));
     }
 
-    /// Whether something has lasted long enough; if not, the plan is made again when it has.
+    /// Returns whether `span` has elapsed since `since`. If not, requests a reconcile for when it will have.
     pub fn has_lasted(&mut self, since: Ms, span: Span) -> bool {
         let due = since.saturating_add(i64::try_from(span.0).unwrap_or(Ms::MAX));
         if due > self.observed.now {
@@ -168,7 +164,7 @@ impl<'a> Draft<'a> {
         due <= self.observed.now
     }
 
-    /// Whether something is to be done already that takes something away.
+    /// Returns whether the plan already contains a destructive action.
     pub fn is_disruptive(&self) -> bool {
         self.actions.iter().any(Action::is_destructive)
     }

@@ -1,7 +1,8 @@
-//! How a loss is known. Seven kinds of evidence, from an explicit statement to what is merely likely, each with the time that it must last.
+//! Detects lost instances. The evidence ranges from an explicit request to a likely failure, and each kind has its own
+//! grace period.
 //!
-//! What is *no* evidence is as important: a pod that waits for CPU or memory, a machine that is cordoned, a container that ends again and again, an image that
-//! is not there. Nothing of that is mended by making the data anew elsewhere. [`trouble`] says what it is.
+//! A pod waiting for CPU or memory, a cordoned machine, a crash loop and a failed image pull are *not* evidence,
+//! because rebuilding the data elsewhere would not fix them. [`trouble`] describes such problems to the user.
 
 use super::instances::{Instance, Instances};
 use super::observed::{Answer, ClaimPhase, Health, Host, Machine, Node, Observed, TroubleKind, Volume};
@@ -10,42 +11,39 @@ use crate::api::{FailurePolicy, Span};
 /// Evidence that an instance is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// What kind.
     pub kind: Kind,
-    /// In a sentence.
     pub message: String,
-    /// What there is to do about it.
     pub remedy: Remedy,
 }
 
-/// What there is to do about evidence that has lasted for long enough.
+/// The response to evidence whose grace period has elapsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// The data is lost with the machine or the volume: another instance takes its place.
+    /// Replace the instance, because its data was lost with the machine or the volume.
     Replace,
-    /// The machine is lost and the volume is not: its pod is taken off the machine, and comes elsewhere with its volume.
+    /// Force-delete the pod, so that it restarts on another machine. Only the machine is lost, not the volume.
     Free,
 }
 
-/// Kinds of evidence, the strongest first.
+/// Kinds of evidence, strongest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A person has asked for it.
+    /// The user requested the replacement.
     Requested,
-    /// The machine has the taint that says that it is off for good.
+    /// The machine has the out-of-service taint.
     OutOfService,
-    /// The claim or its volume is gone, or empty, or of another instance, or fails.
+    /// The PVC or its volume is missing, or the volume is empty, failing or holds another node's data.
     VolumeLost,
-    /// The machine is gone, or is another one by the same name.
+    /// The machine's Node object was deleted, or a different machine now has its name.
     MachineGone,
-    /// The pod cannot be placed, since the only machine that its volume can be used on does not exist.
+    /// The pod is unschedulable because its volume is tied to a machine that does not exist.
     VolumeUnreachable,
-    /// The machine does not answer, and neither does the node to the others.
+    /// The machine is not ready, and the other database nodes cannot reach the instance.
     MachineSilent,
 }
 
 impl Kind {
-    /// As it is written on claims, in status and Events.
+    /// Returns the name used in PVC annotations, the status and Events.
     pub fn word(self) -> &'static str {
         match self {
             Kind::Requested => "Requested",
@@ -57,7 +55,7 @@ impl Kind {
         }
     }
 
-    /// For how long it must last.
+    /// Returns how long the evidence must persist before the operator acts.
     pub fn grace(self, policy: &FailurePolicy) -> Span {
         match self {
             Kind::Requested | Kind::OutOfService => Span(0),
@@ -68,7 +66,7 @@ impl Kind {
     }
 }
 
-/// The strongest evidence that there is, if there is any.
+/// Returns the strongest evidence that the instance is lost, if any.
 pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
     let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Replace });
     let claim = instance.claim;
@@ -76,7 +74,7 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
         return found(Kind::Requested, "a person has asked for its replacement".into());
     }
     if pinned(observed, instance) == Some(false) {
-        // The volume can follow the pod to another machine. Nothing is lost with a machine but the pod.
+        // A network volume can follow the pod to another machine, so losing the machine loses only the pod.
         return match volume_lost(observed, instance) {
             Some(message) => found(Kind::VolumeLost, message),
             None => pod_lost(observed, instances, instance),
@@ -110,8 +108,10 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
     None
 }
 
-/// Evidence that the machine of a pod is lost whose volume can be used elsewhere. There is none while the process answers, and none that is not about the machine
-/// that the pod is on *now*: when the pod is gone from there, however that came, all is done that has to be.
+/// Returns evidence that a pod with a network volume has lost its machine.
+///
+/// There is no evidence while the database node responds. Only the pod's *current* machine counts: once the pod has
+/// left a lost machine, for whatever reason, no further action is needed.
 fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
     let name = instance.pod?.machine.as_deref()?;
     if !instance.is_silent() {
@@ -125,7 +125,7 @@ fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> 
     if machine.out_of_service {
         return found(Kind::OutOfService, format!("machine {name} has the taint out-of-service"));
     }
-    // Whatever is called by that name and is ready starts the pod itself.
+    // A ready machine with this name starts the pod itself, even if it is a different machine.
     if !machine.ready && last_host(instance, Some(name)).is_some_and(|host| is_another(&host, machine)) {
         let message = format!("machine {name} is another one than before by the same name");
         return found(Kind::MachineGone, message);
@@ -133,7 +133,7 @@ fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> 
     is_silent(machine, instance).then(|| silent(name)).and_then(|message| found(Kind::MachineSilent, message))
 }
 
-/// Neither Kubernetes nor the other nodes hear anything.
+/// Returns whether the machine is not ready and the other database nodes cannot reach the instance.
 fn is_silent(machine: &Machine, instance: &Instance) -> bool {
     let unheard = |node: &Node| node.health == Health::Down && others_agree(node.heard_by);
     !machine.ready && instance.node.is_some_and(|(_, node)| unheard(node))
@@ -143,7 +143,7 @@ fn silent(machine: &str) -> String {
     format!("machine {machine} is not ready, and the other nodes do not hear the instance")
 }
 
-/// Trouble that no replacement mends, for people.
+/// Describes a pod problem that a replacement would not fix.
 pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
     let pod = instance.pod?;
     if let Some(trouble) = &pod.trouble {
@@ -167,7 +167,8 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
     })
 }
 
-/// Where it was last: what is written on the claim, and, before that was written, where the pod is.
+/// Returns the instance's last machine. Uses the identity recorded on the PVC, unless the pod is now on a machine with
+/// a different `name`.
 fn last_host(instance: &Instance, name: Option<&str>) -> Option<Host> {
     let noted = instance.claim.and_then(|claim| claim.host.clone());
     match (noted, name) {
@@ -177,7 +178,8 @@ fn last_host(instance: &Instance, name: Option<&str>) -> Option<Host> {
     }
 }
 
-/// A machine that has come back under a new Node object is the same machine; one that was set up anew is not.
+/// Returns whether `machine` differs from the recorded `host`. A machine that re-registers with a new Node object is
+/// the same machine, but a reinstalled machine is not. Compares Node UIDs if a machine ID is missing.
 fn is_another(host: &Host, machine: &Machine) -> bool {
     let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
     if host.machine.is_empty() || machine.machine.is_empty() {
@@ -187,17 +189,18 @@ fn is_another(host: &Host, machine: &Machine) -> bool {
     }
 }
 
-/// Whether the volume of an instance can be used on some machines only. `None`: that is not known.
+/// Returns whether the instance's volume is local to specific machines, or `None` if that is unknown.
 pub fn pinned(observed: &Observed, instance: &Instance) -> Option<bool> {
     let Some((label, values)) = &volume(observed, instance)?.pinned else { return Some(false) };
-    // A label that several machines share is that of a place, whatever it is called: the volume follows the pod within it.
+    // A label value shared by several machines denotes a zone, whatever the label is called. The volume can follow the
+    // pod within that zone.
     let of_machines = observed.machines.iter().flat_map(|machines| machines.values());
     let labelled = of_machines.filter_map(|machine| machine.labels.get(label));
     let there = labelled.filter(|value| values.contains(*value)).count();
     Some(there <= values.len())
 }
 
-/// The volume of an instance, as far as it is known.
+/// Returns the instance's PersistentVolume, if known.
 pub fn volume<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a Volume> {
     observed.volumes.as_ref()?.get(instance.claim?.volume.as_ref()?)
 }
@@ -229,14 +232,14 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
     let trouble = pod.trouble.as_ref()?;
     let is_lost = match trouble.kind {
         TroubleKind::Wiped | TroubleKind::Foreign | TroubleKind::DiskFailed => true,
-        // One of a network may only be out of reach.
+        // A network volume may only be temporarily unreachable.
         TroubleKind::VolumeMissing => pinned(observed, instance) != Some(false),
         TroubleKind::Mount | TroubleKind::Removed | TroubleKind::Image | TroubleKind::Crash => false,
     };
     is_lost.then(|| format!("{}: {}", trouble.kind.words(), trouble.message))
 }
 
-/// The machine that has the volume of an instance, if nothing new is to run there.
+/// Returns the machine that holds the instance's local volume, if that machine is cordoned.
 fn cordoned<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a str> {
     pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
     let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
@@ -259,7 +262,7 @@ fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
     })
 }
 
-/// At least half of the live others do not hear it. Unknown is no.
+/// Returns whether more than half of the other live nodes cannot reach the node. Returns false if that is unknown.
 fn others_agree(heard_by: Option<(u32, u32)>) -> bool {
     heard_by.is_some_and(|(hear, of)| of > 0 && 2 * hear < of)
 }

@@ -1,15 +1,19 @@
-//! Freeing an instance from a machine that is lost without its volume: the pod is taken off the machine, and nothing else.
+//! Force-deletes a pod whose machine is lost but whose network volume is intact.
 //!
-//! Kubernetes lets the pod of a machine that does not answer hang *Terminating* until a person says that the machine is off. When the pod object is gone, the
-//! ordinary path makes it anew for the same claim, the scheduler finds another machine, and the volume is attached there. The instance keeps its identity:
-//! nothing in the placement changes, nothing is copied but what it has missed.
+//! Kubernetes leaves a pod on an unreachable machine in *Terminating* until a user confirms that the machine is off.
+//! Once the Pod object is deleted, the operator recreates it for the same PVC, the scheduler picks another machine, and
+//! the volume is attached there. The instance keeps its identity: the placement does not change, and only missed writes
+//! are copied.
 //!
-//! **Why that needs no fence in the placement.** The machine may only be cut off, and the old process live. But the volume is attached in one place at a time:
-//! Kubernetes gives it to the new pod after it has taken it from the old machine (at once if that answers and has unmounted it or is called out of service, else after six
-//! minutes, by force). From then on the old process cannot fsync, and what is not fsynced is not acknowledged; before then there is no new process. When the old machine is reached again, the others
-//! refuse the old process, as an earlier start of a node that they know by a later one. A volume that could be written to from both is left to a person.
+//! **The placement needs no fence.** The machine may only be partitioned, with the old process still running. But the
+//! volume is attached to one machine at a time. Kubernetes detaches it before starting the new pod: immediately if the
+//! old machine has unmounted it or is marked out of service, otherwise by force after six minutes. After that the old
+//! process cannot fsync, so it cannot acknowledge writes. When the partition heals, the other nodes reject the old
+//! process because they have seen a later start of the same node. A volume that both machines could write to is left to
+//! the user.
 //!
-//! The gates are those of a replacement: if it is rather the network that is broken, the old process may be one of those that answer when it is mended.
+//! The gates for a replacement apply here too: if the real fault is the network, the old process may be needed once the
+//! network recovers.
 
 use super::action::{Action, End, Reason};
 use super::draft::Draft;
@@ -19,12 +23,12 @@ use super::instances::{Instance, Role};
 use super::observed::Leaving;
 use super::replace;
 
-/// Frees the next one that is due.
+/// Force-deletes the next pod whose machine has been lost for longer than the grace period.
 pub fn advance(draft: &mut Draft) {
     for instance in draft.all() {
         let must_run = match instance.role {
             Role::Member | Role::Newcomer => true,
-            // It is emptied before it goes.
+            // A scaled-in instance must run until it is drained.
             Role::Leaving(why) => why == Leaving::ScaleIn && instance.node.is_some(),
             Role::Retired => false,
         };
@@ -54,7 +58,7 @@ fn free(draft: &mut Draft, instance: &Instance) {
         return;
     }
     let mut gates = vec![gates::mode(spec, false)];
-    // An instance that holds nothing is not missed. A database that is still to be created does not wait for it.
+    // An instance without data needs no safety gates, and must not delay the creation of the database.
     if replace::holds_something(draft, instance) {
         gates.extend([
             gates::database(observed).map(drop),
@@ -75,7 +79,8 @@ fn free(draft: &mut Draft, instance: &Instance) {
     }
 }
 
-/// Adds how a person can override the gate. Here that is not a replacement, which would make everything anew.
+/// Adds the manual override to a failed gate's message. It suggests force-deleting the pod, because a replacement would
+/// needlessly copy all the data.
 fn with_the_way_out(gate: Gate, instance: &Instance, machine: &str) -> Gate {
     gate.map_err(|(reason, message)| match reason {
         Reason::Manual => {
@@ -97,7 +102,7 @@ fn by_hand(instance: &Instance) -> String {
     format!("delete its pod: kubectl delete pod {} --grace-period=0 --force", instance.name)
 }
 
-/// A pod that has left a machine that is away, and whose volume has not yet.
+/// Reports a deferral for a pod that has left an unavailable machine and is waiting for its volume to be detached.
 fn waits_for_its_volume(draft: &mut Draft, instance: &Instance) {
     let (Some(claim), Some(pod)) = (instance.claim, instance.pod) else { return };
     let (Some(host), Some(machine)) = (&claim.host, &pod.machine) else { return };

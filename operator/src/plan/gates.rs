@@ -1,4 +1,4 @@
-//! What must be so before something is done that cannot be undone at once.
+//! Gates: preconditions for actions that are hard to undo.
 
 use super::action::{Deferral, Reason};
 use super::instances::{Instance, Instances, Role};
@@ -6,10 +6,10 @@ use super::observed::{CopyState, Database, Health, Node, NodeState, Observed};
 use crate::api::{ClusterSpec, FailureMode, Topology};
 use std::collections::BTreeSet;
 
-/// Why not.
+/// The result of a precondition check. The error holds the reason to wait and a message for the user.
 pub type Gate = Result<(), (Reason, String)>;
 
-/// The database answers, can agree on something, and this operator heals it.
+/// Checks that the database responds and has a leader, and that this operator holds its lease.
 pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
     let Some(database) = &observed.database else {
         return Err((
@@ -28,7 +28,8 @@ pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
     Ok(database)
 }
 
-/// Every shard of which one of these nodes has a copy keeps a majority of live, complete copies without them.
+/// Checks that every shard with a replica on the nodes in `without` keeps a majority of live, complete replicas on
+/// other nodes.
 pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
     let mut short = 0;
     for copies in &database.shards {
@@ -54,7 +55,7 @@ pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
     ))
 }
 
-/// All other members answer.
+/// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.
 pub fn whole(database: &Database, without: &str) -> Gate {
     let away = |(id, node): &(&String, &Node)| {
         *id != without
@@ -69,7 +70,7 @@ pub fn whole(database: &Database, without: &str) -> Gate {
     }
 }
 
-/// No shard of which this node has a copy is on the move.
+/// Checks that no shard with a replica on `node` is moving.
 pub fn settled(database: &Database, node: &str) -> Gate {
     let moving = database.shards.iter().filter(|copies| {
         copies.iter().any(|copy| copy.node == node)
@@ -81,7 +82,7 @@ pub fn settled(database: &Database, node: &str) -> Gate {
     }
 }
 
-/// What the policy says of replacing without being asked.
+/// Checks that `failurePolicy.mode` allows the action. `requested` is true if the user asked for the replacement.
 pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
     match spec.failure_policy.mode {
         FailureMode::Off => Err((Reason::Off, "failurePolicy.mode is Off".into())),
@@ -93,10 +94,12 @@ pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
     }
 }
 
-/// Nothing that was lost is being made anew in another group, and not too much in this one.
+/// Checks that no lost instance is being rebuilt in another group, and that this group is below its limit of concurrent
+/// replacements.
 ///
-/// An instance that lacks nothing holds up no other. A newcomer that is not committed may wait for long. One that has everything may itself be what is lost now. An
-/// instance that is emptied while it answers may wait for just what is lost here.
+/// Only replacements that are still copying data for an unreachable instance count. Counting others could block
+/// recovery: an uncommitted replacement may wait for a long time, a complete replacement may be the instance that is
+/// now lost, and a live instance that is being drained may be waiting for the lost instance.
 pub fn alone(
     spec: &ClusterSpec,
     database: Option<&Database>,
@@ -110,7 +113,7 @@ pub fn alone(
         _ => false,
     };
     let answers = |old: &str| instances.get(old).is_some_and(|old| old.is_heard());
-    // A newcomer whose own place is being taken never settles. Its successor counts instead.
+    // A replacement that is itself being replaced never completes. Its successor counts instead.
     let goes_on = |new: &Instance| instances.successor(new.name).is_some_and(Instance::has_part);
     let others: Vec<&Instance> = instances
         .replacements()
@@ -133,7 +136,8 @@ pub fn alone(
     Ok(())
 }
 
-/// Not so many machines are away that it is rather what connects them. A person's request overrides this.
+/// Checks that not too many machines are unavailable, which would suggest a network failure. A replacement that the
+/// user `requested` skips this check.
 pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool) -> Gate {
     if requested {
         return Ok(());
@@ -144,7 +148,7 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     for instance in there {
         let Some(machine) = instances.machine(instance) else { continue };
         machines.insert(machine);
-        // If a person has declared an instance lost, the cause is known.
+        // If the user has declared an instance lost, the cause is known.
         let is_called_lost = instance.claim.is_some_and(|claim| claim.replace);
         if instances.machine_is_away(instance) && !instance.is_heard() && !is_called_lost {
             away.insert(machine);
@@ -165,7 +169,7 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     ))
 }
 
-/// Something could run in the group: not all of its machines are away.
+/// Checks that at least one machine of the group is available.
 pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
     match zone_is_away(observed, spec, group) {
         false => Ok(()),
@@ -178,7 +182,7 @@ pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
     }
 }
 
-/// Whether all machines on which the group could run are away. Unknown is no.
+/// Returns whether all machines in the group's topology are unavailable. Returns false if that is unknown.
 pub fn zone_is_away(observed: &Observed, spec: &ClusterSpec, group: &str) -> bool {
     let Some(machines) = &observed.machines else { return false };
     let topology =
@@ -191,7 +195,7 @@ pub fn zone_is_away(observed: &Observed, spec: &ClusterSpec, group: &str) -> boo
     })
 }
 
-/// A gate that is closed, as it is told.
+/// Converts a failed gate into a deferral.
 pub fn deferral(instance: &str, (reason, message): (Reason, String)) -> Deferral {
     Deferral { instance: instance.into(), reason, message }
 }

@@ -1,49 +1,44 @@
-//! Instances: a claim, its pod, its node in the database and its machine, put together by name.
+//! Joins PVCs, pods, database nodes and machines into instances, by name.
 
 use super::observed::{
     Claim, Copy, CopyState, Database, Health, Leaving, Machine, Node, NodeState, Observed, Pod,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One instance. Its name is never used for another.
+/// A PVC with its pod and its database node. Instance names are never reused.
 #[derive(Clone, Debug)]
 pub struct Instance<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// Its group.
     pub group: &'a str,
-    /// What makes it one. `None`: it is gone, though the database still knows the node.
+    /// The PVC that defines the instance. `None` if only the pod or the database node remains.
     pub claim: Option<&'a Claim>,
-    /// Where it runs.
     pub pod: Option<&'a Pod>,
-    /// Its node in the database, by id.
+    /// The database node and its ID.
     pub node: Option<(&'a str, &'a Node)>,
-    /// What it is for.
     pub role: Role,
 }
 
-/// What an instance is for.
+/// The lifecycle state of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is one of those wanted.
+    /// Counts toward the desired size of its group.
     Member,
-    /// It is to take the place of another that is not gone yet.
+    /// Replaces an instance that has not been retired yet.
     Newcomer,
-    /// It is to go.
+    /// Marked for removal.
     Leaving(Leaving),
-    /// It is gone from the placement for ever; what is left of it is collected.
+    /// Permanently removed from the placement. Its pod and PVC await cleanup.
     Retired,
 }
 
 /// All instances of a cluster, by name.
 pub struct Instances<'a> {
-    /// They.
     pub all: BTreeMap<&'a str, Instance<'a>>,
     observed: &'a Observed,
 }
 
 impl<'a> Instances<'a> {
-    /// Puts together what was seen.
+    /// Builds the instances from the observed PVCs, pods and database nodes.
     pub fn of(observed: &'a Observed) -> Instances<'a> {
         let members: BTreeMap<&str, (&str, &Node)> = observed
             .database
@@ -73,11 +68,11 @@ impl<'a> Instances<'a> {
             };
             let role = match claim {
                 _ if retired(name) => Role::Retired,
-                // A pod that was made for a claim that is no more.
+                // A leftover pod whose PVC no longer exists.
                 None if observed.database.is_some() && !members.contains_key(name) => Role::Retired,
                 Some(Claim { leaving: Some(why), .. }) => Role::Leaving(*why),
                 Some(Claim { replaces: Some(replaces), .. }) => {
-                    // An instance that is neither a member nor claimed any more is as good as gone.
+                    // An instance with neither a database node nor a PVC counts as retired.
                     let old = replaces.old.as_str();
                     let is_there = members.contains_key(old) || observed.claims.contains_key(old);
                     if is_there && !retired(old) { Role::Newcomer } else { Role::Member }
@@ -90,17 +85,16 @@ impl<'a> Instances<'a> {
         Instances { all, observed }
     }
 
-    /// One of them.
     pub fn get(&self, name: &str) -> Option<&Instance<'a>> {
         self.all.get(name)
     }
 
-    /// Those that are wanted, of a group.
+    /// Returns the group's instances that have the role `Member`.
     pub fn members(&self, group: &str) -> impl Iterator<Item = &Instance<'a>> {
         self.all.values().filter(move |instance| instance.group == group && instance.role == Role::Member)
     }
 
-    /// The instance that is to take the place of another, or has taken it and has not everything yet.
+    /// Returns the instance that is replacing `old`, until that replacement is complete.
     pub fn successor(&self, old: &str) -> Option<&Instance<'a>> {
         self.all.values().find(|instance| {
             !matches!(instance.role, Role::Leaving(_) | Role::Retired)
@@ -108,7 +102,7 @@ impl<'a> Instances<'a> {
         })
     }
 
-    /// The replacements, each with the instance that it replaces.
+    /// Returns the replacements in progress, as pairs of the new instance and the name of the old instance.
     pub fn replacements(&self) -> impl Iterator<Item = (&Instance<'a>, &'a str)> {
         self.all.values().filter_map(|instance| {
             if matches!(instance.role, Role::Leaving(_) | Role::Retired) {
@@ -119,18 +113,19 @@ impl<'a> Instances<'a> {
         })
     }
 
-    /// The machine that an instance is on, or was on last.
+    /// Returns the name of the instance's current machine, or else of its last recorded machine.
     pub fn machine(&self, instance: &Instance<'a>) -> Option<&'a str> {
         let now = instance.pod.and_then(|pod| pod.machine.as_deref());
         now.or_else(|| instance.claim?.host.as_ref().map(|host| host.name.as_str()))
     }
 
-    /// The Node object of that machine. `None` also if the operator may not look.
+    /// Returns the instance's machine, or `None` if it does not exist or the operator may not read Node objects.
     pub fn machine_object(&self, instance: &Instance<'a>) -> Option<&'a Machine> {
         self.observed.machines.as_ref()?.get(self.machine(instance)?)
     }
 
-    /// Whether the machine of an instance can be expected not to answer: then the operator does not wait for it.
+    /// Returns whether the instance's machine is deleted, not ready or out of service. The operator does not wait for
+    /// such a machine.
     pub fn machine_is_away(&self, instance: &Instance<'a>) -> bool {
         let (Some(machines), Some(name)) = (&self.observed.machines, self.machine(instance)) else {
             return false;
@@ -140,55 +135,56 @@ impl<'a> Instances<'a> {
 }
 
 impl Instance<'_> {
-    /// It is a member that has, or has had, a part of the data: more than a place among those that wait for one.
+    /// Returns whether the instance is a database node past standby, so that it holds or has held shards.
     pub fn has_part(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.state != NodeState::Standby)
     }
 
-    /// Its pod is ready, and the database hears it.
+    /// Returns whether the pod is ready and the database reports the node as up.
     pub fn is_well(&self) -> bool {
         self.is_heard() && self.pod.is_some_and(|pod| pod.ready.is_some() && !pod.deleting)
     }
 
-    /// The database hears it.
+    /// Returns whether the database reports the node as up.
     pub fn is_heard(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.health == Health::Up)
     }
 
-    /// The database does not hear it, or does not know it.
+    /// Returns whether the database reports the node as down, or does not know the node.
     pub fn is_silent(&self) -> bool {
         self.node.is_none_or(|(_, node)| node.health == Health::Down)
     }
 }
 
 impl Database {
-    /// The copies that a node has or is to have.
+    /// Returns the replicas assigned to `node`, including incomplete replicas.
     pub fn copies<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Copy> {
         self.shards.iter().flatten().filter(move |copy| copy.node == node)
     }
 
-    /// Whether every copy that a node is to have is there. Copies are made a few at a time, and between two batches none is being made: then the job says that more come.
+    /// Returns whether `node` has received all its replicas. Replicas are copied in batches, and none is initializing
+    /// between batches, so this also checks for a running job.
     pub fn has_everything(&self, node: &str) -> bool {
         self.initializing(node) == 0 && !self.is_being_filled(node)
     }
 
-    /// Whether a node is being filled with its share.
+    /// Returns whether a running job is moving shards to `node`.
     pub fn is_being_filled(&self, node: &str) -> bool {
         self.jobs.iter().any(|job| job.coming.as_deref() == Some(node))
     }
 
-    /// Copies that are being made on a node.
+    /// Returns the number of replicas that are still being copied to `node`.
     pub fn initializing(&self, node: &str) -> usize {
         self.copies(node).filter(|copy| copy.state == CopyState::Initializing).count()
     }
 
-    /// Whether a member is heard.
+    /// Returns whether `node` is up.
     pub fn hears(&self, node: &str) -> bool {
         self.nodes.get(node).is_some_and(|node| node.health == Health::Up)
     }
 }
 
-/// The group in an instance's name, `<cluster>-<group>-<serial>`.
+/// Extracts the group from an instance name of the form `<cluster>-<group>-<serial>`.
 pub fn group_of<'a>(cluster: &str, instance: &'a str) -> &'a str {
     let rest = instance.strip_prefix(cluster).and_then(|rest| rest.strip_prefix('-')).unwrap_or(instance);
     rest.rsplit_once('-').map_or(rest, |(group, _)| group)

@@ -1,15 +1,29 @@
-//! What to do, from what was seen: a pure function that holds every decision of the operator.
+//! The planner: a pure function from the observed state to actions. It makes all decisions about a cluster.
 //!
 //! ```text
-//! Observed ─► instances ─► evidence ─► create, replace, free, collect, change, grow ─► Plan: actions, status, what is put off and why
+//! Observed ─► instances ─► evidence ─► create, replace, free, collect, scale, roll out ─► actions, status, deferrals
 //! ```
 //!
-//! Nothing is remembered between two plans. What has been decided is written where it lasts, on claims and in the database's placement, before it is acted upon; the clocks of
-//! evidence are on claims as well. So a plan can be made from any state, by any operator, as often as one likes.
+//! The planner is stateless. Decisions are persisted in PVC annotations or in the database's placement before they are
+//! acted on, and so are the start times of grace periods. Any operator process can therefore plan from any state, any
+//! number of times.
 //!
-//! **Invariants.** At most one action of a plan takes something away, but for the nodes of a zone that are given up together, and what goes with a cluster that is deleted. No claim is deleted unless the database, asked now, says that its instance is gone for ever, or it never had
-//! one, and none because of a machine if its volume can be used on another. Nothing is done to a second group while something of ours is not ready in a first. Every action names the uid or the epoch that it was decided on.
-//! None of that holds before clients are allowed to write. Until then there is nothing to lose, and an attempt that cannot go on is begun anew (`creation`).
+//! # Terms
+//!
+//! * An *instance* is a PVC (*claim*), its pod and its database node.
+//! * A *machine* is a Kubernetes Node. A *node* is a member of the database.
+//! * A *copy* is a replica of a shard.
+//!
+//! # Invariants
+//!
+//! * A plan has at most one destructive action, except when it heals a whole zone or deletes the cluster.
+//! * A PVC is deleted only if a fresh read shows that the database has permanently removed its instance, or if it never
+//!   held client data. A machine failure never causes the deletion of a PVC whose volume can move to another machine.
+//! * No group is disrupted while an instance in another group is not ready.
+//! * Actions carry the UID or epoch that they were planned from.
+//!
+//! These invariants apply only once clients may write. Before that there is no data to lose, and a failed attempt to
+//! create the database starts over (see `creation`).
 
 mod action;
 mod budget;
@@ -47,32 +61,32 @@ use crate::render::names::serial_of;
 use draft::Draft;
 use std::collections::BTreeSet;
 
-/// What to do, and what to say.
+/// The actions to execute for a cluster, and the status and Events to report.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// In this order.
+    /// Actions in execution order.
     pub actions: Vec<Action>,
-    /// What would be done, but.
     pub deferrals: Vec<Deferral>,
-    /// What people should know, once.
+    /// Events to publish.
     pub told: Vec<Told>,
-    /// What the cluster object says.
+    /// The new status of the `SarsenCluster`.
     pub status: ClusterStatus,
-    /// When to look again at the latest, though nothing changes.
+    /// Latest time for the next reconcile, even if no watched object changes.
     pub again: Option<Ms>,
-    /// What is left out, since it was refused a moment ago.
+    /// Subjects of actions that were omitted because they are backing off after a rejection.
     pub held: BTreeSet<Subject>,
-    /// How the database stands, for drills. `None`: no node answers.
+    /// Health summary for the drill controller. `None` if no node responds.
     pub standing: Option<drill::Standing>,
 }
 
 impl Plan {
-    /// Whether there is something in it that must be decided anew on what is read now.
+    /// Returns whether the plan must be recomputed from a fresh read before it is executed.
     pub fn needs_certainty(&self) -> bool {
         self.actions.iter().any(Action::needs_certainty)
     }
 
-    /// Names of new instances that were not made, though the plan says so, are free for the next try.
+    /// Releases the serial numbers of planned instances that were not created, so that a retry reuses their names.
+    /// `done` holds the indices of the actions that succeeded.
     pub fn take_names_back(&mut self, done: &BTreeSet<usize>) {
         for (place, action) in self.actions.iter().enumerate().rev() {
             let Action::CreateClaim { instance, group, .. } = action else { continue };
@@ -84,7 +98,7 @@ impl Plan {
     }
 }
 
-/// What to do with a cluster.
+/// Computes the plan for a cluster.
 pub fn plan(observed: &Observed) -> Plan {
     let Some(spec) = &observed.spec else {
         return Plan { status: status::unreadable(observed), ..Plan::default() };
@@ -130,7 +144,7 @@ fn advance(draft: &mut Draft) {
     collect::advance(draft);
     zone::heal(draft);
     scale::add(draft);
-    // What a specification that cannot work says is not done to a cluster that works.
+    // An invalid spec is never applied to a working cluster.
     if valid {
         scale::out(draft);
         scale::inwards(draft);
@@ -145,7 +159,8 @@ fn advance(draft: &mut Draft) {
     }
 }
 
-/// Writes down what is known of instances, as long as it can be asked. Which database they are of is not written down before it is founded: it tells that it is.
+/// Records each instance's node ID, cluster ID and machine on its PVC, while they can still be observed. The cluster ID
+/// marks the database as founded, so it is not recorded earlier.
 fn facts(draft: &mut Draft) {
     let observed = draft.observed;
     let database = observed.database.as_ref().filter(|_| draft.is_founded);
@@ -161,7 +176,7 @@ fn facts(draft: &mut Draft) {
                 object.map(|machine| (machine.uid.clone(), machine.machine.clone())).unwrap_or_default();
             Host { name: name.clone(), uid, machine }
         });
-        // A Node object that is gone, or came back as another, is what the evidence is about: it is not written over.
+        // Keep the recorded machine if its Node object is gone or replaced. The evidence of loss depends on it.
         let host = host.filter(|host| !host.uid.is_empty() || observed.machines.is_none());
         let host = host.filter(|_| !draft.evidence.contains_key(instance.name));
         let is_new = (node_id.is_some() && claim.node_id != node_id)

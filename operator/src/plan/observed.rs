@@ -1,7 +1,7 @@
-//! What the operator has seen of one cluster: the only thing that a plan is made from.
+//! The observed state of one cluster, which is the planner's only input.
 //!
-//! Everything is a plain value, so that a test can make it up. Whether it came from caches or was read anew a moment ago
-//! makes no difference here; before anything destructive it is read anew, and the plan made again.
+//! All types are plain values, so tests can construct them. The planner does not know whether they came from caches.
+//! Before a destructive action, the controller reads the state again without caches and recomputes the plan.
 
 use super::action::Subject;
 use super::budget::Budget;
@@ -10,203 +10,186 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Milliseconds since 1970.
+/// Milliseconds since the Unix epoch.
 pub type Ms = i64;
 
-/// One cluster at one moment.
+/// A snapshot of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// The time.
     pub now: Ms,
-    /// `metadata.name` of the cluster object.
+    /// `metadata.name` of the `SarsenCluster`.
     pub name: String,
     /// `metadata.generation`.
     pub generation: i64,
-    /// The object has a deletion timestamp.
+    /// Whether the `SarsenCluster` has a deletion timestamp.
     pub deleting: bool,
-    /// Our finalizer is on it.
+    /// Whether the `SarsenCluster` has the operator's finalizer.
     pub has_finalizer: bool,
-    /// A person has put the annotation on it that stops everything.
+    /// Whether the `SarsenCluster` has the pause annotation.
     pub paused: bool,
-    /// What is wanted. `None`: it cannot be read.
+    /// `None` if the spec cannot be parsed.
     pub spec: Option<ClusterSpec>,
-    /// What was said last.
+    /// The most recently written status.
     pub status: ClusterStatus,
-    /// What follows from the specification.
     pub wanted: Wanted,
-    /// Claims by instance.
+    /// PVCs by instance name.
     pub claims: BTreeMap<String, Claim>,
-    /// Pods by instance.
+    /// Pods by instance name.
     pub pods: BTreeMap<String, Pod>,
-    /// Machines by name. `None`: the operator may not look.
+    /// Machines by name. `None` if the operator may not read them.
     pub machines: Option<Arc<BTreeMap<String, Machine>>>,
-    /// Volumes of its claims by name. `None`: the operator may not look.
+    /// The PersistentVolumes of the cluster's PVCs, by name. `None` if the operator may not read them.
     pub volumes: Option<BTreeMap<String, Volume>>,
-    /// Storage classes by name. `None`: the operator may not look.
+    /// Storage classes by name. `None` if the operator may not read them.
     pub classes: Option<Arc<BTreeMap<String, Class>>>,
-    /// The secret that nodes share exists.
+    /// Whether the Secret with the join token exists.
     pub has_token: bool,
-    /// What the database says. `None`: no node answers, or there is none yet.
+    /// The state reported by the database. `None` if no node responds or the database does not exist yet.
     pub database: Option<Database>,
-    /// What was refused, by what it was about.
+    /// Recently rejected actions.
     pub refusals: BTreeMap<Subject, Refusal>,
 }
 
-/// Something that the API server or the database has refused.
+/// The retry state of an action that the API server or the database rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The specification that it was asked for under. Under another one it is asked for at once.
+    /// Generation of the spec at the time of the rejection. A new generation is retried immediately.
     pub generation: i64,
-    /// What was wanted, and why it was refused.
+    /// Description of the action and of the error.
     pub message: String,
-    /// When it is asked for again.
+    /// Earliest time for the retry.
     pub again: Ms,
-    /// It does not look as if it passed by itself, and people should know.
+    /// Whether the error looks permanent and should be reported to the user.
     pub lasts: bool,
 }
 
-/// What follows from the specification.
+/// The desired state derived from the spec, and how the shared objects differ from it.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// What an eviction must leave.
     pub budget: Budget,
-    /// By group: the hash of the pods as they should be.
+    /// Hash of the desired pod spec, by group.
     pub hashes: BTreeMap<String, String>,
-    /// Objects that all instances share and that are not as they should be: missing, or made from something older.
+    /// Shared objects that are missing or out of date.
     pub stale: Vec<Shared>,
-    /// Objects that were made for all instances and are of no use any more.
+    /// Shared objects that are no longer needed.
     pub surplus: Vec<Shared>,
-    /// Why the specification cannot work, as far as it shows by itself, or by names that something else has.
+    /// Validation errors found while observing: invalid settings, unusable Secrets and name conflicts.
     pub problems: Vec<String>,
 }
 
-/// An object that all instances share.
+/// Identifies an object that all instances share, such as a Service or a ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shared {
-    /// `Service`, …
     pub kind: String,
-    /// Its name.
     pub name: String,
 }
 
-/// A claim: what makes an instance.
+/// A PVC with its parsed annotations. Each PVC defines one instance.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Claim {
-    /// `metadata.uid`
     pub uid: String,
-    /// The group that it belongs to.
     pub group: String,
-    /// Bound, lost, or neither yet.
     pub phase: ClaimPhase,
-    /// The volume that it is bound to.
+    /// Name of the bound PersistentVolume.
     pub volume: Option<String>,
-    /// Its storage class.
+    /// Name of the storage class.
     pub class: Option<String>,
-    /// Its resource version: another one means that something about it has changed.
+    /// `metadata.resourceVersion`.
     pub version: String,
-    /// Bytes that it asks for.
+    /// Requested size in bytes.
     pub requested: u64,
-    /// Bytes that it has.
+    /// Actual size in bytes.
     pub capacity: u64,
-    /// It has a deletion timestamp.
+    /// Whether the PVC has a deletion timestamp.
     pub deleting: bool,
-    /// The instance that it is to replace, why, and since when.
     pub replaces: Option<Replaces>,
-    /// Evidence that the instance is lost, and since when there is.
     pub suspect: Option<Suspect>,
-    /// It is to go.
+    /// The reason for removal, if the instance is marked for removal.
     pub leaving: Option<Leaving>,
-    /// Since when it is gone from the placement for ever.
+    /// Time at which the instance was recorded as permanently removed from the placement.
     pub retired: Option<Ms>,
-    /// The database's id of the node.
+    /// ID of the database node.
     pub node_id: Option<String>,
-    /// What is on its volume.
     pub contents: Contents,
-    /// It was chosen to create the cluster.
+    /// Whether the instance was chosen to create the database.
     pub creates: bool,
-    /// A person wants it replaced.
+    /// Whether the user has requested a replacement.
     pub replace: bool,
-    /// The drill that has taken the instance.
     pub drill: Option<Taken>,
-    /// The machine that its pod was on last.
+    /// The machine that last ran the pod.
     pub host: Option<Host>,
 }
 
-/// What is on the volume of a claim, as far as is recorded.
+/// The contents of a PVC's volume, according to its annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Contents {
-    /// Anything: another hand has made the claim.
+    /// The operator did not create the PVC, so it may hold any data.
     #[default]
     Unknown,
-    /// The operator has made it, and no client was allowed to write to it.
+    /// The operator created the PVC, and no client has been allowed to write to it.
     Nothing,
-    /// Data of the database with this id.
+    /// Data of the database with this cluster ID.
     Of(String),
 }
 
-/// The state of a claim.
+/// The `status.phase` of a PVC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClaimPhase {
-    /// No volume yet.
     #[default]
     Pending,
-    /// With a volume.
     Bound,
-    /// Its volume is gone.
     Lost,
 }
 
-/// A machine as it was when a pod ran there.
+/// The identity of a machine, recorded while a pod ran on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
-    /// Its name.
     pub name: String,
-    /// The uid of its Node object; empty if the operator may not look.
+    /// UID of the Node object. Empty if the operator may not read Node objects.
     pub uid: String,
-    /// The id of the machine itself; may be empty.
+    /// The machine ID. May be empty.
     pub machine: String,
 }
 
-/// What is written on the claim of an instance that takes the place of another.
+/// The annotations on the PVC of an instance that replaces another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replaces {
-    /// The other instance.
+    /// Name of the instance being replaced.
     pub old: String,
-    /// Why.
     pub why: String,
-    /// Since when.
+    /// Start time of the replacement.
     pub since: Ms,
 }
 
-/// What is written on the claim of an instance that may be lost.
+/// The annotations on the PVC of an instance that may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspect {
-    /// Since when.
+    /// Start time of the grace period.
     pub since: Ms,
     /// The kind of evidence.
     pub why: String,
 }
 
-/// What is written on the claim of an instance that a drill has taken.
+/// The annotations on the PVC of an instance that a drill has marked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// The drill.
+    /// Name of the drill.
     pub by: String,
-    /// What it loses.
+    /// The kind of loss that the drill simulates.
     pub lose: Lose,
 }
 
-/// Why an instance is to go.
+/// The reason for removing an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leaving {
-    /// Its group is to have fewer nodes: its claim is kept or not, as the specification says.
+    /// The group is scaling in. The delete policy decides whether the PVC is kept.
     ScaleIn,
-    /// It was made and is not needed, and never held anything that a client wrote: its claim goes.
+    /// The instance is not needed and never held client data. Its PVC is deleted.
     Abandoned,
 }
 
 impl Leaving {
-    /// As it is written on the claim.
+    /// Returns the annotation value.
     pub fn word(self) -> &'static str {
         match self {
             Leaving::ScaleIn => "scale-in",
@@ -215,75 +198,66 @@ impl Leaving {
     }
 }
 
-/// A pod.
+/// The fields of a pod that the planner uses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Pod {
-    /// `metadata.uid`
     pub uid: String,
-    /// The group that it belongs to.
     pub group: String,
-    /// What it was made from.
+    /// Hash of the spec that the pod was rendered from.
     pub hash: String,
-    /// When it was made.
     pub created: Ms,
-    /// The machine that it is on.
+    /// Name of the machine that the pod is scheduled on.
     pub machine: Option<String>,
-    /// Why it is on none, as the scheduler says.
+    /// The scheduler's message, if the pod is unschedulable.
     pub unschedulable: Option<String>,
-    /// Where it is reached.
     pub ip: Option<String>,
-    /// Its containers run and are ready.
     pub containers_ready: bool,
-    /// All of it is ready, and since when.
+    /// Time at which the pod became ready. `None` if it is not ready.
     pub ready: Option<Ms>,
-    /// What the readiness gate says.
+    /// Value of the readiness gate, if it is set.
     pub gate: Option<bool>,
-    /// It has a deletion timestamp.
+    /// Whether the pod has a deletion timestamp.
     pub deleting: bool,
-    /// No object owns it: it was made for an earlier cluster object, which went without it.
+    /// Whether the pod has no controlling owner, because an earlier `SarsenCluster` was deleted without its pods.
     pub orphaned: bool,
-    /// Kubernetes has ended it for good, and why: it never starts again.
+    /// The reason for termination, if the pod is in a terminal phase and will never restart.
     pub ended: Option<String>,
-    /// How it differs from what is wanted now, if it was made from something else.
+    /// Description of how the pod differs from the desired spec. Empty if it is up to date.
     pub changes: String,
-    /// Its container cannot start, or ends again and again.
     pub trouble: Option<Trouble>,
-    /// What its node answers that is not (or not yet) part of a database.
+    /// The node's own membership status. Set only while the database is unreachable or has no leader.
     pub answer: Option<Answer>,
 }
 
-/// Why a container does not run.
+/// The reason that a pod's container cannot start or keeps failing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// What kind.
     pub kind: TroubleKind,
-    /// In its own words.
+    /// The message from Kubernetes or from the database process.
     pub message: String,
 }
 
-/// Kinds of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TroubleKind {
-    /// The volume is empty, though the cluster knows this node.
+    /// The volume is empty, although the cluster knows this node.
     Wiped,
-    /// The volume has another cluster's or another node's data.
+    /// The volume holds data of another cluster or node, or an outdated copy of this node's data.
     Foreign,
-    /// The disk fails.
     DiskFailed,
-    /// The cluster has removed this node for ever.
+    /// The cluster has permanently removed this node.
     Removed,
-    /// The image cannot be had.
+    /// The image cannot be pulled.
     Image,
-    /// The folder or the device of its volume is not on the machine.
+    /// The volume's directory or device does not exist on the machine.
     VolumeMissing,
-    /// Its volumes cannot be mounted, for another reason.
+    /// A volume cannot be mounted for another reason.
     Mount,
-    /// Anything else.
+    /// Any other failure.
     Crash,
 }
 
 impl TroubleKind {
-    /// In words.
+    /// Returns a description for messages.
     pub fn words(self) -> &'static str {
         match self {
             TroubleKind::Wiped => "its volume is empty",
@@ -298,166 +272,154 @@ impl TroubleKind {
     }
 }
 
-/// RFC 3339 to milliseconds.
+/// Parses an RFC 3339 timestamp.
 pub fn instant(text: &str) -> Option<Ms> {
     text.parse::<jiff::Timestamp>().ok().map(|time| time.as_millisecond())
 }
 
-/// What a node says that is not part of a database that answers.
+/// A node's own report of its cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It waits for a cluster to join.
+    /// The node is waiting to join a cluster.
     Waiting,
-    /// It belongs to this cluster and starts.
+    /// The node belongs to the cluster with this ID.
     Belongs(String),
 }
 
-/// A machine: a Node object.
+/// The fields of a Kubernetes Node that the planner uses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Machine {
-    /// `metadata.uid`
     pub uid: String,
     /// `status.nodeInfo.machineID`
     pub machine: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its kubelet is heard.
+    /// Whether the Node's `Ready` condition is true.
     pub ready: bool,
-    /// It was explicitly declared off for good.
+    /// Whether the Node has the out-of-service taint.
     pub out_of_service: bool,
-    /// Nothing new is to run there.
     pub cordoned: bool,
-    /// What pods may ask for in all, by resource. Nothing: that is not known.
+    /// Allocatable amount by resource name. Empty if unknown.
     pub allocatable: BTreeMap<String, Quantity>,
 }
 
-/// A volume.
+/// The fields of a PersistentVolume that the planner uses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Volume {
-    /// Its phase is `Failed`.
+    /// Whether the phase is `Failed`.
     pub failed: bool,
-    /// The machines that it can be used on, if it is bound to any, as a label and its values.
+    /// The label key and values of the node affinity, if it ties the volume to specific machines.
     pub pinned: Option<(String, BTreeSet<String>)>,
-    /// It is attached to one machine at a time, and taken from one before another gets it.
+    /// Whether the volume can be attached to only one machine at a time.
     pub exclusive: bool,
 }
 
-/// A storage class.
+/// The fields of a StorageClass that the planner uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Class {
-    /// Volumes may grow.
+    /// Whether the class allows volume expansion.
     pub expands: bool,
-    /// It is taken where none is named.
     pub is_default: bool,
 }
 
-/// What the database says of itself.
+/// The cluster state reported by the database.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Database {
-    /// The cluster's id.
     pub cluster_id: String,
-    /// The epoch of the placement.
+    /// The placement epoch.
     pub epoch: u64,
-    /// The control plane has a leader, so that something can be agreed on.
+    /// Whether the database's control plane has a leader and can commit changes.
     pub has_leader: bool,
-    /// Something may have been acknowledged: its members agree on that before the first time.
+    /// Whether a write may have been acknowledged. The nodes commit this flag before they acknowledge the first write.
     pub has_data: bool,
-    /// Copies of every shard.
+    /// The replication factor.
     pub factor: usize,
-    /// Members by id.
+    /// Nodes by ID.
     pub nodes: BTreeMap<String, Node>,
-    /// Instances whose nodes are gone for ever.
+    /// Names of the instances whose nodes were permanently removed.
     pub gone: BTreeSet<String>,
-    /// Which node holds which shard.
+    /// The replicas of each shard.
     pub shards: Vec<Vec<Copy>>,
-    /// Jobs at work.
+    /// Active jobs.
     pub jobs: Vec<Job>,
-    /// This operator holds the lease to heal the database.
+    /// Whether this operator holds the lease that entitles it to heal the database.
     pub lease_is_ours: bool,
 }
 
 /// A member of the database.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
-    /// The instance, by its address.
+    /// Instance name, derived from the node's address.
     pub instance: String,
-    /// What is agreed on.
     pub state: NodeState,
-    /// Whether it is heard.
     pub health: Health,
-    /// Other live members that hear it lately, and how many could.
+    /// Number of other live nodes that recently heard from this node, and the number that could have.
     pub heard_by: Option<(u32, u32)>,
-    /// Bytes that it still has to copy.
+    /// Number of bytes that the node still has to copy.
     pub bytes_left: u64,
-    /// How long that will take.
+    /// Estimated time to finish copying, in seconds.
     pub eta_s: Option<u64>,
-    /// The version of its program.
+    /// Software version.
     pub version: String,
 }
 
-/// What is agreed on about a member.
+/// A node's membership state, as committed by the database's control plane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeState {
-    /// It has joined, and holds nothing until it is told to.
+    /// Joined, but holds no shards until it is added to the placement.
     #[default]
     Standby,
-    /// It takes its share.
+    /// Holds its share of the shards.
     Up,
-    /// It is emptied.
+    /// Its shards are being moved to other nodes.
     Draining,
-    /// It is away, and its copies are made elsewhere.
+    /// Unreachable, and its replicas are being rebuilt on other nodes.
     Lost,
 }
 
-/// Whether a member is heard.
+/// A node's reachability, as reported by the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// It is.
     Up,
-    /// Not for a moment.
+    /// Unreachable for a short time.
     Suspect,
-    /// It is not.
     #[default]
     Down,
 }
 
-/// A copy of a shard.
+/// A replica of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
-    /// The node's id.
+    /// ID of the node that holds the replica.
     pub node: String,
-    /// Whether it has everything.
     pub state: CopyState,
 }
 
-/// The state of a copy.
+/// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyState {
-    /// It does not have everything yet.
+    /// Still being copied.
     Initializing,
-    /// It has.
+    /// Complete.
     Available,
-    /// It has, and is to go.
+    /// Complete, and being moved off its node.
     Leaving,
-    /// It has, since a moment ago.
+    /// Complete, but the move that created it has not finished.
     Arrived,
 }
 
-/// A job of the database.
+/// An active job of the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Job {
-    /// Its number.
     pub id: u64,
-    /// `replace`, `remove`, `add`, …
+    /// The operation, such as `replace`, `remove` or `add`.
     pub kind: String,
-    /// The node that is emptied.
+    /// ID of the node being drained.
     pub leaving: Option<String>,
-    /// The node that is filled.
+    /// ID of the node that receives shards.
     pub coming: Option<String>,
-    /// All that is to be copied.
+    /// Total number of bytes to copy.
     pub bytes: u64,
-    /// What of it is left.
     pub bytes_left: Option<u64>,
-    /// How long that will take.
+    /// Estimated time to completion, in seconds.
     pub eta_s: Option<u64>,
 }

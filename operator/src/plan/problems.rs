@@ -1,4 +1,4 @@
-//! Why a specification cannot work, as far as the API server cannot know it, and what would help.
+//! Spec validation that the API server cannot do. Each message suggests a fix.
 
 use super::evidence::pinned;
 use super::instances::Instances;
@@ -8,7 +8,7 @@ use super::rollout;
 use crate::api::{ClusterSpec, Group, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Everything that is wrong.
+/// Returns all validation errors in the spec.
 pub fn problems(observed: &Observed, spec: &ClusterSpec, instances: &Instances) -> Vec<String> {
     let mut problems = observed.wanted.problems.clone();
     let groups = spec.groups.iter().filter(|group| group.nodes > 0).count();
@@ -19,7 +19,7 @@ pub fn problems(observed: &Observed, spec: &ClusterSpec, instances: &Instances) 
         ));
     }
     for group in &spec.groups {
-        // Nothing is made for a group without nodes.
+        // Skip empty groups, because no objects are created for them.
         if group.nodes > 0 || instances.members(&group.name).next().is_some() {
             let found = [
                 size(spec, instances, group),
@@ -64,7 +64,7 @@ fn class(observed: &Observed, spec: &ClusterSpec, group: &Group) -> Option<Strin
     }
 }
 
-/// The machines that a group may use by where they stand.
+/// Returns the machines that match the group's topology.
 fn of_group<'a>(observed: &'a Observed, group: &Group) -> Option<Vec<&'a Machine>> {
     let stands_there = |machine: &&Machine| {
         group.topology.as_ref().is_none_or(|Topology { key, values }| {
@@ -74,7 +74,7 @@ fn of_group<'a>(observed: &'a Observed, group: &Group) -> Option<Vec<&'a Machine
     Some(observed.machines.as_ref()?.values().filter(stands_there).collect())
 }
 
-/// Where that is, in words: `zone=a or b`.
+/// Formats a topology for messages, as in `zone=a or b`.
 fn place(topology: &Topology) -> String {
     format!("{}={}", topology.key, topology.values.join(" or "))
 }
@@ -82,7 +82,7 @@ fn place(topology: &Topology) -> String {
 fn machines(observed: &Observed, instances: &Instances, group: &Group) -> Option<String> {
     let topology = group.topology.as_ref()?;
     let there = of_group(observed, group)?.len();
-    // Machines that are away for a while are no reason to call the specification wrong.
+    // If the group already has its instances, temporarily missing machines do not make the spec invalid.
     let members = instances.members(&group.name).count();
     if there >= group.nodes as usize || members >= group.nodes as usize {
         return None;
@@ -103,7 +103,8 @@ fn machines(observed: &Observed, instances: &Instances, group: &Group) -> Option
     })
 }
 
-/// What pods ask for and a machine does not have, in words. A machine that says nothing of what it has may have it.
+/// Describes a label or resource that the group's pods need and `machine` lacks. A machine that reports no allocatable
+/// resources is assumed to have enough.
 fn lacks(spec: &ClusterSpec, group: &Group, machine: &Machine) -> Option<String> {
     let selector = &spec.pod_template.node_selector;
     if let Some((label, value)) =
@@ -114,7 +115,7 @@ fn lacks(spec: &ClusterSpec, group: &Group, machine: &Machine) -> Option<String>
         ));
     }
     let resources = group.resources.as_ref().or(spec.resources.as_ref())?;
-    // What is limited and not asked for is asked for, as the API server does it.
+    // Requests default to limits, as in the API server.
     let mut asked: BTreeMap<_, _> = resources.limits.clone().unwrap_or_default();
     asked.extend(resources.requests.clone().unwrap_or_default());
     asked.iter().filter(|_| !machine.allocatable.is_empty()).find_map(|(resource, asked)| {
@@ -130,7 +131,7 @@ fn lacks(spec: &ClusterSpec, group: &Group, machine: &Machine) -> Option<String>
     })
 }
 
-/// No machine of the group would take a new pod.
+/// Returns an error if the group needs a new pod and none of its machines could run it.
 fn room(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &Group) -> Option<String> {
     if instances.members(&group.name).count() >= group.nodes as usize {
         return None;
@@ -144,7 +145,8 @@ fn room(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &
         .then(|| format!("no machine{place} would take a pod; the first {first}, or add machines"))
 }
 
-/// A pod that is to be made anew would not fit where its volume is. It is not taken down for that.
+/// Returns an error if an updated pod would not fit on the machine that holds its local volume. The error stops the
+/// rollout from deleting the running pod.
 fn fit(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &Group) -> Option<String> {
     let outdated = instances.members(&group.name).filter(|member| rollout::is_outdated(observed, member));
     let mut bound = outdated.filter(|member| pinned(observed, member) == Some(true));
@@ -160,7 +162,7 @@ fn fit(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &G
     })
 }
 
-/// Words that exist; of many, the first ones.
+/// Formats up to ten values as a comma-separated list.
 fn list(words: &BTreeSet<&str>) -> String {
     const MAX: usize = 10;
     let first: Vec<&str> = words.iter().copied().take(MAX).collect();

@@ -1,8 +1,8 @@
-//! Amounts as Kubernetes writes them: `250m`, `8Gi`, `1e3`.
+//! Parses Kubernetes quantities, such as `250m`, `8Gi` and `1e3`.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Units, in thousandths.
+/// Unit suffixes and their values in thousandths.
 const UNITS: [(&str, u128); 13] = [
     ("m", 1),
     ("k", 1_000_000),
@@ -19,7 +19,7 @@ const UNITS: [(&str, u128); 13] = [
     ("Ei", 1000 << 60),
 ];
 
-/// The amount in thousandths, rounded up. `None`: it is no amount.
+/// Returns the quantity in thousandths, rounded up, or `None` if it is invalid.
 pub fn thousandths(quantity: &Quantity) -> Option<u128> {
     let text = quantity.0.as_str();
     let unit = UNITS.iter().find_map(|(unit, size)| Some((text.strip_suffix(unit)?, *size)));
@@ -31,7 +31,7 @@ pub fn thousandths(quantity: &Quantity) -> Option<u128> {
         Some(small) if size == 1000 => (small, if number.ends_with('u') { 1e-3 } else { 1e-6 }),
         _ => (number, size as f64),
     };
-    // Rust reads words for what is no number, too.
+    // Rust's float parser would also accept "inf", "NaN" and negative numbers.
     if !number.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
         return None;
     }
@@ -39,7 +39,7 @@ pub fn thousandths(quantity: &Quantity) -> Option<u128> {
     Some((number * size).ceil() as u128)
 }
 
-/// The amount in bytes, rounded up. `None`: it is none, or too much.
+/// Returns the quantity in bytes, rounded up, or `None` if it is invalid or overflows.
 pub fn bytes(quantity: &Quantity) -> Option<u64> {
     thousandths(quantity)?.div_ceil(1000).try_into().ok()
 }

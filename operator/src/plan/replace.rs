@@ -1,13 +1,13 @@
-//! Replacing an instance that is lost: make before break.
+//! Replaces a lost instance. The new instance is created before the old instance is removed.
 //!
 //! ```text
-//! evidence ─► (grace) ─► gates ─► newcomer: claim, pod, joins as standby ─► gates ─► replace in the placement ─► old one is collected
-//!                                     │ the old one is back                                 │
-//!                                     └─► newcomer is abandoned                             └─► newcomer has everything ─► settled
+//! evidence ─► grace period ─► gates ─► new PVC and pod, on standby ─► gates ─► commit ─► old instance is cleaned up
+//!                                        │ old instance returns                  │
+//!                                        └─► new instance is abandoned           └─► data is copied ─► complete
 //! ```
 //!
-//! Until the placement is changed everything can be taken back. What has been done is in the placement and on the claims, so that any operator goes on from any point.
-//! A newcomer that is lost is an instance that is lost.
+//! A replacement can be cancelled until it is committed to the placement. Its progress is stored in the placement and
+//! on the PVCs, so any operator process can resume it. A lost new instance is handled like any other lost instance.
 
 use super::action::{Action, Note, Reason, Request};
 use super::draft::Draft;
@@ -18,7 +18,7 @@ use super::observed::{Health, Leaving, NodeState};
 use super::storage;
 use std::collections::BTreeSet;
 
-/// Starts and stops the clocks of evidence.
+/// Records new evidence of loss on PVCs, which starts the grace period, and clears evidence that no longer applies.
 pub fn suspect(draft: &mut Draft) {
     for instance in draft.all() {
         let Some(claim) = instance.claim else { continue };
@@ -49,23 +49,24 @@ pub fn suspect(draft: &mut Draft) {
     }
 }
 
-/// Whether the pod is not any more where it was last, with a volume that can be used elsewhere.
+/// Returns whether the instance has a network volume and its pod has left the last recorded machine.
 fn has_left(draft: &Draft, instance: &Instance) -> bool {
     let before = instance.claim.and_then(|claim| claim.host.as_ref()).map(|host| host.name.as_str());
     let now = instance.pod.and_then(|pod| pod.machine.as_deref());
     pinned(draft.observed, instance) == Some(false) && before != now
 }
 
-/// The kind of evidence that the data of an instance is lost, if there is any and it has lasted long enough.
+/// Returns the kind of evidence that the instance's data is lost, once its grace period has elapsed.
 pub fn lost(draft: &mut Draft, instance: &Instance) -> Option<Kind> {
     due(draft, instance, Remedy::Replace)
 }
 
-/// The kind of evidence that calls for this remedy, if there is any and it has lasted long enough.
+/// Returns the kind of evidence that calls for `remedy`, once its grace period has elapsed. Records a deferral during
+/// the grace period.
 pub fn due(draft: &mut Draft, instance: &Instance, remedy: Remedy) -> Option<Kind> {
     let kind = draft.evidence.get(instance.name).filter(|found| found.remedy == remedy)?.kind;
     let Some(claim) = instance.claim else {
-        // There is nothing to write a clock on, and nothing that could come back.
+        // Without a PVC there is nowhere to record a grace period, and no data that could come back.
         return Some(kind);
     };
     let suspect = claim.suspect.as_ref().filter(|suspect| suspect.why == kind.word());
@@ -84,7 +85,7 @@ pub fn due(draft: &mut Draft, instance: &Instance, remedy: Remedy) -> Option<Kin
     None
 }
 
-/// Goes on with replacements, and begins them.
+/// Advances the replacements in progress and starts new replacements.
 pub fn advance(draft: &mut Draft) {
     let under_way: Vec<(Instance, &str)> =
         draft.instances.replacements().map(|(new, old)| (new.clone(), old)).collect();
@@ -109,7 +110,7 @@ pub fn advance(draft: &mut Draft) {
 }
 
 fn begin(draft: &mut Draft, old: &Instance) {
-    // Its successor sees to it, unless nothing is held that one could take over.
+    // The instance already has a replacement. In a void creation attempt there is no data to take over, so continue.
     if draft.instances.successor(old.name).is_some() && !draft.is_void {
         return;
     }
@@ -134,7 +135,7 @@ fn begin(draft: &mut Draft, old: &Instance) {
     make(draft, old, kind.word());
 }
 
-/// A newcomer for the place of another.
+/// Plans a new instance to replace `old`.
 pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     let instance = super::scale::next_name(draft, old.group);
     let message = format!("{instance} is to take the place of {} ({why})", old.name);
@@ -144,13 +145,13 @@ pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     }
 }
 
-/// Whether the instance is part of the placement, so that something is lost with it. Unknown counts as yes, unless no client was allowed to write yet
-/// and there is no leader.
+/// Returns whether the instance is in the placement and may hold data. Assumes that it does if the database is
+/// unreachable, unless the creation attempt is void.
 pub fn holds_something(draft: &Draft, instance: &Instance) -> bool {
     !draft.is_void && (draft.observed.database.is_none() || instance.has_part())
 }
 
-/// An instance goes that nothing is lost with.
+/// Marks an instance that holds no client data for deletion.
 pub fn abandon(draft: &mut Draft, instance: &Instance, why: &str) {
     if instance.claim.is_none() {
         return;
@@ -160,14 +161,15 @@ pub fn abandon(draft: &mut Draft, instance: &Instance, why: &str) {
     }
 }
 
-/// Not so many machines are away that it is rather the network. A person can override this.
+/// Runs [`gates::infrastructure`] and adds the manual override to its message.
 fn infrastructure(draft: &Draft, requested: bool) -> gates::Gate {
     gates::infrastructure(draft.spec, &draft.instances, requested).map_err(|(reason, message)| {
         (reason, format!("{message}, or put the annotation sarsen.dev/replace=true on the claims of those that are lost"))
     })
 }
 
-/// The others hold enough without this instance. One that answers is emptied before it goes, so that nothing depends on them.
+/// Checks that every shard keeps a majority without `old`. A reachable instance always passes, because it is drained
+/// before it is removed.
 pub fn others_hold(draft: &Draft, old: &Instance) -> gates::Gate {
     let (Some(database), Some((id, _))) = (&draft.observed.database, old.node) else { return Ok(()) };
     if old.is_heard() {
@@ -208,14 +210,14 @@ fn before_the_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         return;
     }
     let Some((old_id, node)) = old.node.filter(|(_, node)| node.state != NodeState::Standby) else {
-        // It never held anything, so there is no place to take: the newcomer is one of many, and the old one goes.
+        // The old instance never held shards, so drop it. The new instance then becomes an ordinary member.
         abandon(draft, old, "it never held anything, and another one is there");
         return;
     };
     let gone_silent = node.health == Health::Down;
-    // One that answers is emptied. One that has fallen silent meanwhile may be back, until it counts as lost.
+    // A planned replacement drains a live instance. An unreachable instance may return until it counts as lost.
     let is_due = (planned && !gone_silent) || lost(draft, old).is_some();
-    // While the old one is being emptied and answers, there is nothing to do but to wait.
+    // Nothing needs to be done while a reachable old instance is being drained.
     if (is_committed && !gone_silent) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {
         return;
     }
@@ -245,7 +247,7 @@ fn before_the_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
 fn after_the_commit(draft: &mut Draft, new: &Instance, old: &str) {
     let Some(database) = &draft.observed.database else { return };
     let Some((id, node)) = new.node else {
-        // The old one is gone otherwise; the newcomer is one of many.
+        // The old instance was removed some other way, so the new instance becomes an ordinary member.
         draft.note(new, Note::Settle);
         return;
     };

@@ -1,7 +1,7 @@
-//! Pods that are not as they should be are made anew: group by group, one at a time, the first as a canary.
+//! Rolling updates. Outdated pods are recreated one at a time and group by group, with the first pod as a canary.
 //!
-//! The claim stays, so that a pod comes back with its data. A pod that is not ready anyway can always be changed, so that a mistake in the
-//! specification is mended by a better one.
+//! The PVC is kept, so a pod restarts with its data. A pod that is already failing is updated without waiting, so that
+//! a corrected spec can fix a bad rollout.
 
 use super::action::{Action, End, Reason};
 use super::draft::Draft;
@@ -11,17 +11,17 @@ use super::observed::Observed;
 use crate::api::Span;
 use std::collections::BTreeSet;
 
-/// Changes the next pod.
+/// Deletes the next outdated pod, if that is safe.
 pub fn advance(draft: &mut Draft) {
     let spec = draft.spec;
-    // An instance that is about to go need not be changed.
+    // An instance that is being replaced needs no update.
     let stays = |instance: &Instance| draft.instances.successor(instance.name).is_none();
     let outdated: Vec<Instance> =
         in_order(draft).filter(|instance| is_outdated(draft.observed, instance) && stays(instance)).collect();
     if outdated.is_empty() || draft.is_disruptive() {
         return;
     }
-    // What does not work is no worse for being changed.
+    // Restarting a failing pod does not reduce availability.
     let broken = outdated.iter().find(|instance| {
         instance.pod.is_some_and(|pod| !pod.containers_ready && !pod.deleting)
             && !instance.is_heard()
@@ -57,7 +57,7 @@ pub fn advance(draft: &mut Draft) {
     }
 }
 
-/// Members by group, in the order of the specification.
+/// Returns the members, ordered by the position of their group in the spec.
 fn in_order<'a>(draft: &Draft<'a>) -> impl Iterator<Item = Instance<'a>> {
     let spec = draft.spec;
     let instances: Vec<Instance> =
@@ -65,20 +65,20 @@ fn in_order<'a>(draft: &Draft<'a>) -> impl Iterator<Item = Instance<'a>> {
     instances.into_iter()
 }
 
-/// Whether the pod of an instance was made from something else than is wanted now.
+/// Returns whether the instance's pod was rendered from an outdated spec.
 pub fn is_outdated(observed: &Observed, instance: &Instance) -> bool {
     let wanted = observed.wanted.hashes.get(instance.group);
     instance.pod.is_some_and(|pod| wanted.is_some_and(|wanted| *wanted != pod.hash))
 }
 
-/// What a change of one more pod waits for.
+/// Returns the reason to wait before updating another pod, if any.
 fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
     let rollout = &draft.spec.rollout;
     let (min_ready, max) =
         (Span::seconds(u64::from(rollout.min_ready_seconds)), rollout.max_unavailable_in_group as usize);
     let next =
         in_order(draft).find(|instance| is_outdated(draft.observed, instance) && instance.is_well())?;
-    // An instance that may be lost does not count as being changed. Whether enough copies are left without it is checked shard by shard.
+    // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
     let counts = |instance: &&Instance| {
         let holds = match instance.role {
             Role::Member => true,
@@ -113,7 +113,7 @@ fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
     None
 }
 
-/// A changed pod that does not become ready.
+/// Returns a message if the instance's updated pod has not become ready within the progress deadline.
 fn stuck(draft: &mut Draft, instance: &Instance) -> Option<String> {
     let pod = instance.pod?;
     let deadline = draft.spec.rollout.progress_deadline;
@@ -128,7 +128,7 @@ fn stuck(draft: &mut Draft, instance: &Instance) -> Option<String> {
     Some(format!("{trouble}; no more pods are changed: correct the specification"))
 }
 
-/// Nodes of other instances of which something of ours is not ready.
+/// Returns the node IDs of the unready or unreachable instances, other than `next`.
 fn disturbed<'a>(draft: &Draft<'a>, next: &Instance) -> BTreeSet<&'a str> {
     draft
         .instances

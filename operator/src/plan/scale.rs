@@ -1,4 +1,4 @@
-//! As many instances as are wanted: their claims, their pods, their part in the database.
+//! Scaling: keeps the desired number of instances, and manages their pods, database membership and readiness gates.
 
 use super::action::{Action, End, Note, Reason, Request};
 use super::creation;
@@ -10,10 +10,11 @@ use crate::api::Span;
 use crate::render::names::{self, serial_of};
 use std::collections::BTreeSet;
 
-/// How old a pod must be that makes room for another.
+/// Minimum age of a terminated pod before it is deleted and recreated.
 const AGE_MIN: Span = Span::seconds(10);
 
-/// A name that no instance has, or ever had as far as the records show: the claims, the placement with those that are gone, and the status.
+/// Returns an unused instance name for `group`. Its serial number is higher than any in the PVCs, the placement
+/// (including removed nodes) and the status.
 pub fn next_name(draft: &Draft, group: &str) -> String {
     let observed = draft.observed;
     let gone = observed.database.iter().flat_map(|database| &database.gone).map(String::as_str);
@@ -24,7 +25,7 @@ pub fn next_name(draft: &Draft, group: &str) -> String {
     names::instance(&observed.name, group, last.max(said) + 1)
 }
 
-/// New instances where there are too few.
+/// Creates instances in groups that have too few.
 pub fn out(draft: &mut Draft) {
     if creation::is_ending(draft) {
         return;
@@ -32,7 +33,8 @@ pub fn out(draft: &mut Draft) {
     let spec = draft.spec;
     for group in &spec.groups {
         let there = draft.instances.members(&group.name).count();
-        // Those that were asked for before this and are not seen yet have their names by now: at worst one too many is made, and goes again.
+        // An instance created just before may not be visible yet, but its name is reserved. At worst, one extra
+        // instance is created and later removed.
         for _ in there..group.nodes as usize {
             let instance = next_name(draft, &group.name);
             draft.act(Action::CreateClaim { instance, group: group.name.clone(), replaces: None });
@@ -40,7 +42,7 @@ pub fn out(draft: &mut Draft) {
     }
 }
 
-/// Instances that go where there are too many: one at a time, and only while all is well.
+/// Removes instances from groups that have too many: one at a time, and not during a replacement.
 pub fn inwards(draft: &mut Draft) {
     let spec = draft.spec;
     let wanted = |name: &str| {
@@ -69,7 +71,7 @@ pub fn inwards(draft: &mut Draft) {
             draft.defer(group, Reason::Busy, "an instance is being replaced first");
             continue;
         }
-        // First an instance that does not answer, then the one that holds least, then the youngest.
+        // Prefer an unhealthy instance, then the instance with the fewest replicas, then the newest.
         let holds = |instance: &Instance| instance.node.map_or(0, |(id, _)| database.copies(id).count());
         let victim = members.iter().min_by_key(|instance| {
             (instance.is_well(), holds(instance), std::cmp::Reverse(serial_of(instance.name)))
@@ -91,7 +93,7 @@ fn is_step(action: &Action) -> bool {
     )
 }
 
-/// Pods that have ended for good make room for others, whatever else is decided on them.
+/// Deletes terminated pods so that they can be recreated, regardless of other decisions about their instances.
 pub fn clear(draft: &mut Draft) {
     for instance in draft.all() {
         if let Some(pod) = instance.pod.filter(|pod| !pod.deleting) {
@@ -100,13 +102,13 @@ pub fn clear(draft: &mut Draft) {
     }
 }
 
-/// A pod for every claim that is not retired.
+/// Creates the missing pod of every instance that should be running.
 pub fn pods(draft: &mut Draft) {
     for instance in draft.all() {
         let (Some(claim), None) = (instance.claim, instance.pod) else { continue };
         let wanted = match instance.role {
             Role::Member | Role::Newcomer => !drill::is_away(&instance),
-            // It is emptied before it goes, for which it must run.
+            // A leaving instance must run until it is drained.
             Role::Leaving(_) => instance.node.is_some() && !draft.is_void,
             Role::Retired => false,
         };
@@ -116,7 +118,8 @@ pub fn pods(draft: &mut Draft) {
     }
 }
 
-/// A pod object without processes goes. A pod that was ended soon after it was made may be ended in the same way again, so that one is left for a moment.
+/// Deletes the pod if it has terminated. Waits until the pod is `AGE_MIN` old, because a pod that terminated soon after
+/// creation is likely to do so again.
 fn clear_pod(draft: &mut Draft, instance: &Instance, pod: &Pod) {
     let Some(why) = pod.ended.clone() else { return };
     if !draft.has_lasted(pod.created, AGE_MIN) {
@@ -129,7 +132,7 @@ fn clear_pod(draft: &mut Draft, instance: &Instance, pod: &Pod) {
     }
 }
 
-/// Members that have joined take their share, and those that were to be emptied take it back when that is no longer wanted.
+/// Adds standby members to the placement, and cancels drains that are no longer wanted.
 pub fn add(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     if !database.has_leader {
@@ -160,7 +163,8 @@ pub fn add(draft: &mut Draft) {
     }
 }
 
-/// Readiness gates: whether the copies that an instance is to have are there. A member that serves already goes on serving while it gets those of another.
+/// Sets each pod's readiness gate to whether the instance has its replicas. A member that is already serving stays
+/// ready while it receives replicas from another node.
 pub fn gates(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     let is_noted =
@@ -174,10 +178,10 @@ pub fn gates(draft: &mut Draft) {
                 && !database.is_being_filled(id)
                 && (serves || database.initializing(id) == 0)
         });
-        // What is open stays open while the node does not answer for a moment: then its pod is not ready anyway.
+        // An open gate stays open while the node is briefly unreachable, because the pod is unready then anyway.
         let open = match pod.gate {
             Some(true) => holds,
-            // That it may be written to is noted first.
+            // The PVC must record the cluster ID before clients can write.
             _ => holds && complete && is_noted(&instance) && instance.is_heard(),
         };
         if pod.gate != Some(open) {

@@ -1,4 +1,4 @@
-//! What is said of a cluster: its status and conditions.
+//! Computes the status and conditions of a `SarsenCluster`.
 
 use super::Plan;
 use super::action::{Action, Deferral, Reason};
@@ -14,10 +14,10 @@ use crate::render::names::serial_of;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// What it means that the operator may not look at machines.
+/// Message of the `MachinesVisible` condition when the operator may not read Node objects.
 const UNSEEN: &str = "the operator may not read machines and volumes: a node that is lost is replaced when a person says so; apply the ClusterRole of `sarsen-operator manifests --cluster-scoped` to change that";
 
-/// The specification cannot be read at all.
+/// Returns the status of a cluster whose spec cannot be parsed.
 pub fn unreadable(observed: &Observed) -> ClusterStatus {
     let mut status = observed.status.clone();
     let why = observed.wanted.problems.join("; ");
@@ -29,16 +29,16 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
     status
 }
 
-/// What there is to say of a cluster that is ready.
+/// Status message of a ready cluster.
 const WELL: &str = "every instance is ready, and every shard has its copies";
 
-/// The plan, with what is said.
+/// Computes the status and turns the draft into a plan.
 pub fn finish(draft: Draft) -> Plan {
     let mut draft = draft;
     draft.deferrals.sort();
     draft.deferrals.dedup();
     let status = status(&draft);
-    // What a person waits for after `kubectl apply`.
+    // Publish the Events that a user waits for after `kubectl apply`.
     let last = &draft.observed.status;
     if last.cluster_id != status.cluster_id {
         draft.tell("", false, "Created", format!("the database exists; its id is {}", status.cluster_id));
@@ -51,12 +51,12 @@ pub fn finish(draft: Draft) -> Plan {
     Plan { actions, deferrals, told, status, again, held, standing }
 }
 
-/// Whether the cluster is said to be ready.
+/// Returns whether the `Ready` condition is true.
 pub fn is_ready(status: &ClusterStatus) -> bool {
     status.conditions.iter().any(|known| known.type_ == "Ready" && known.status == "True")
 }
 
-/// Shards by what they have: all copies, a majority, all.
+/// Shard counts: fully replicated (`whole`), with a live majority (`readable`), and in total.
 struct Shards {
     whole: usize,
     readable: usize,
@@ -105,7 +105,7 @@ fn status(draft: &Draft) -> ClusterStatus {
             .as_ref()
             .map(|counts| format!("{}/{}", counts.whole, counts.total))
             .unwrap_or_default(),
-        // One that may be lost is not being replaced yet.
+        // A suspect instance is not being replaced yet.
         replacing: match replacements.iter().filter(|replacement| !replacement.new.is_empty()).count() {
             0 => String::new(),
             n => n.to_string(),
@@ -139,7 +139,7 @@ fn of_group(draft: &Draft, name: &str, desired: u32) -> GroupStatus {
         Some(database.initializing(member.node?.0))
     };
     let said = observed.status.last_serial(name);
-    // Those that are made by this plan, too: from then on the group is where it is.
+    // Include instances that this plan creates: once a group has a serial number, its topology is immutable.
     let serials = draft.instances.all.keys().copied().chain(draft.made());
     let serials = serials.filter(|instance| group_of(&observed.name, instance) == name);
     GroupStatus {
@@ -159,7 +159,7 @@ fn of_group(draft: &Draft, name: &str, desired: u32) -> GroupStatus {
     }
 }
 
-/// Whether an instance is to go, and its pod or its copies are still there.
+/// Returns whether the instance is marked for removal and still has a pod or a database node.
 fn goes(instance: &Instance) -> bool {
     matches!(instance.role, Role::Leaving(_)) && (instance.pod.is_some() || instance.node.is_some())
 }
@@ -206,7 +206,7 @@ fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
             })
         })
         .collect();
-    // Lists the instances that are about to be made, so that they do not surprise the user.
+    // Also list suspect instances, so that an upcoming replacement does not surprise the user.
     for (name, found) in &draft.evidence {
         if found.remedy == Remedy::Free || draft.instances.successor(name).is_some() {
             continue;
@@ -225,7 +225,7 @@ fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
     list
 }
 
-/// What conditions are made from.
+/// The inputs for computing the conditions and the phase.
 struct Grounds<'a, 'b> {
     draft: &'b Draft<'a>,
     status: &'b ClusterStatus,
@@ -237,7 +237,7 @@ impl Grounds<'_, '_> {
         self.draft.deferrals.iter().find(|deferral| reasons.contains(&deferral.reason))
     }
 
-    /// What keeps a replacement from going on, other than its grace.
+    /// Returns a deferral that blocks a replacement, ignoring normal waits such as the grace period.
     fn blocked(&self) -> Option<&Deferral> {
         let quiet = [Reason::Grace, Reason::Starting, Reason::Paused, Reason::RolloutStuck];
         self.draft.deferrals.iter().find(|deferral| {
@@ -247,12 +247,12 @@ impl Grounds<'_, '_> {
         })
     }
 
-    /// Every pod is as the specification says.
+    /// Returns whether every member has an up-to-date pod.
     fn all_updated(&self) -> bool {
         self.status.groups.iter().all(|group| group.updated == group.instances)
     }
 
-    /// There are as many instances as wanted, and all are ready.
+    /// Returns whether every group has the desired number of instances, all ready.
     fn all_there(&self) -> bool {
         let is_there = |group: &GroupStatus| group.instances == group.desired && group.ready >= group.desired;
         self.status.groups.iter().all(is_there)
@@ -392,7 +392,7 @@ impl Grounds<'_, '_> {
         list
     }
 
-    /// What is on its way, if anything.
+    /// Returns the reason and message of the `Progressing` condition, or `None` if no change is in progress.
     fn progress(&self) -> Option<(&'static str, String)> {
         let draft = self.draft;
         if let Some((new, old)) = draft.instances.replacements().next() {
@@ -422,7 +422,7 @@ impl Grounds<'_, '_> {
             let is_complete = self.status.groups.iter().all(|group| group.instances == group.desired);
             let reason = match &draft.observed.database {
                 None => "Creating",
-                // The number of instances is as wanted, but some are not ready.
+                // The instance count is correct, but some instances are not ready.
                 Some(_) if is_complete => "Recovering",
                 Some(_) => "Scaling",
             };
@@ -436,7 +436,7 @@ impl Grounds<'_, '_> {
         draft.actions.iter().find(disruptive).map(|action| ("Scaling", action.to_string()))
     }
 
-    /// What goes on, in a word and in a sentence.
+    /// Returns `status.phase` and `status.message`.
     fn phase(&self) -> (String, String) {
         let draft = self.draft;
         let observed = draft.observed;
@@ -501,8 +501,8 @@ fn condition(observed: &Observed, kind: &str, is: Option<bool>, reason: &str, me
     condition_of(&observed.status.conditions, (observed.now, observed.generation), kind, is, reason, message)
 }
 
-/// A condition, of which it is known since when it has its status if it had that the last time. After `last` come the time in milliseconds and the generation
-/// of the object.
+/// Builds a condition. Keeps the transition time from `last` if the condition's status is unchanged. `now` is in
+/// milliseconds since the Unix epoch.
 pub fn condition_of(
     last: &[Condition],
     (now, generation): (i64, i64),
@@ -528,12 +528,12 @@ pub fn condition_of(
     }
 }
 
-/// Whole seconds, as Kubernetes keeps times.
+/// Converts milliseconds to a timestamp in whole seconds, the precision that Kubernetes stores.
 fn instant(ms: i64) -> Timestamp {
     Timestamp::from_second(ms.div_euclid(1000)).unwrap_or_default()
 }
 
-/// Whole seconds.
+/// Formats a time as RFC 3339, in whole seconds.
 pub fn rfc3339(ms: i64) -> String {
     instant(ms).to_string()
 }

@@ -1,4 +1,4 @@
-//! Volumes that grow: in place where the storage class can, else by instances with larger ones, one after the other.
+//! Grows volumes: in place if the storage class allows expansion, otherwise by replacing instances one at a time.
 
 use super::action::{Action, Reason};
 use super::draft::Draft;
@@ -9,10 +9,10 @@ use super::quantity::bytes;
 use crate::api::ClusterSpec;
 use std::collections::BTreeSet;
 
-/// Why an instance is replaced whose volume is too small.
+/// The replacement reason for an instance whose volume is too small.
 pub const GROWTH: &str = "StorageGrowth";
 
-/// The class of a claim. `None`: it has none, or it is not known.
+/// Returns the PVC's storage class, or `None` if it has no class or the class is unknown.
 fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
     let classes = observed.classes.as_ref()?;
     match &claim.class {
@@ -21,13 +21,13 @@ fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
     }
 }
 
-/// Whether the volume of an instance is smaller than wanted.
+/// Returns whether the instance's PVC requests less storage than the spec.
 pub fn is_small(spec: &ClusterSpec, instance: &Instance) -> bool {
     let wanted = bytes(&spec.storage_of(instance.group).size);
     instance.claim.is_some_and(|claim| wanted.is_some_and(|wanted| claim.requested < wanted))
 }
 
-/// Goes on with it.
+/// Expands PVCs that are too small, or replaces their instances.
 pub fn advance(draft: &mut Draft) {
     let small: Vec<Instance> = draft
         .instances
@@ -40,7 +40,7 @@ pub fn advance(draft: &mut Draft) {
         .collect();
     for instance in small {
         let Some(claim) = instance.claim else { continue };
-        // Where the operator may not look at classes, the API server says whether it can.
+        // If the class is unknown, try to expand and let the API server decide.
         let expands = class(draft.observed, claim).is_none_or(|class| class.expands);
         if expands && claim.phase == ClaimPhase::Bound {
             draft.act(Action::ExpandClaim { instance: instance.name.into(), uid: claim.uid.clone() });

@@ -1,5 +1,6 @@
-//! A whole group that is away: no pod is replaced, since nothing could run there. After a while its copies are made inside of the other groups, and the
-//! database moves them back by itself when the group returns.
+//! Handles the outage of a whole group. No instance is replaced, because a new pod could not run in that zone. After a
+//! grace period, the database rebuilds the group's replicas in the other groups. It moves them back automatically when
+//! the group returns.
 
 use super::action::{Action, Reason, Request};
 use super::draft::Draft;
@@ -9,7 +10,7 @@ use super::observed::NodeState;
 use crate::api::Grace;
 use std::collections::BTreeSet;
 
-/// Has the copies of groups that are away for long made elsewhere.
+/// Asks the database to rebuild the replicas of a group that has been unavailable for longer than the grace period.
 pub fn heal(draft: &mut Draft) {
     let (observed, spec) = (draft.observed, draft.spec);
     let away: Vec<&str> = spec
@@ -38,7 +39,7 @@ pub fn heal(draft: &mut Draft) {
         );
         return;
     };
-    // Since the first evidence of each; what has none yet has not been away for long.
+    // The grace period starts when the last instance became suspect. An instance without evidence failed only recently.
     let since = silent
         .iter()
         .map(|instance| instance.claim.and_then(|claim| claim.suspect.as_ref()).map(|suspect| suspect.since));

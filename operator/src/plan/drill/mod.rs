@@ -1,14 +1,15 @@
-//! Drills: a loss on purpose, so that people know that healing works before they need it.
+//! Drills cause a deliberate failure, so that users can verify recovery before they need it.
 //!
 //! ```text
 //! SarsenDrill ─┐
-//! Standing ────┴► run ─► marks on claims ─► take: pods go and stay away ─► what is done about any loss
+//! Standing ────┴► run ─► marks on PVCs ─► take: pods are deleted and kept down ─► normal recovery
 //!     ▲                                                                                │
 //!     └────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! A run only marks claims. Every plan decides anew whether the pod of a marked instance may go, so a mark that was put on too late, or by another hand, takes nothing that a
-//! shard needs for its majority. When the mark is taken off, the pod is made again with its volume.
+//! A run only marks PVCs with annotations. Every cluster plan checks again whether a marked instance's pod may be
+//! deleted, so a late or manually added mark cannot cost a shard its majority. When the mark is removed, the pod is
+//! recreated with its volume.
 
 mod run;
 mod schedule;
@@ -26,18 +27,18 @@ use super::instances::{Instance, Role};
 use crate::api::Lose;
 use std::collections::BTreeSet;
 
-/// Whether a drill keeps the pod of an instance away.
+/// Returns whether a drill is keeping the instance's pod down.
 pub fn is_away(instance: &Instance) -> bool {
     instance.role == Role::Member && instance.claim.is_some_and(|claim| claim.drill.is_some())
 }
 
-/// The drill that counts the volume of an instance as lost, once its pod is gone.
+/// Returns the name of the drill that simulates the loss of the instance's volume, once the pod is deleted.
 pub fn loses<'a>(instance: &Instance<'a>) -> Option<&'a str> {
     let taken = instance.claim?.drill.as_ref().filter(|taken| taken.lose == Lose::Node)?;
     instance.pod.is_none_or(|pod| pod.deleting).then_some(taken.by.as_str())
 }
 
-/// Takes the next pod that a drill is to take.
+/// Deletes the next pod that a drill has marked, if that is safe.
 pub fn take(draft: &mut Draft) {
     for instance in draft.all().into_iter().filter(is_away) {
         let Some(taken) = instance.claim.and_then(|claim| claim.drill.as_ref()) else { continue };
@@ -64,14 +65,15 @@ pub fn take(draft: &mut Draft) {
     }
 }
 
-/// A person wants nothing to be done. What a drill has taken is given back first: no person has wanted it to be away.
+/// Recreates the pods that a drill deleted. Runs while the cluster is paused, because the user did not ask for those
+/// pods to stay down.
 pub fn give_back(draft: &mut Draft) {
     for instance in draft.all().iter().filter(|instance| is_away(instance) && instance.pod.is_none()) {
         draft.act(Action::CreatePod { instance: instance.name.into(), group: instance.group.into() });
     }
 }
 
-/// Whether two instances are lost together.
+/// Returns whether both instances are in the same group and marked by the same drill.
 fn is_lost_with(one: &Instance, other: &Instance) -> bool {
     let by = |instance: &Instance| Some(instance.claim?.drill.as_ref()?.by.clone());
     is_away(other) && one.group == other.group && by(one) == by(other)
@@ -92,7 +94,7 @@ fn others_are_well(draft: &Draft, instance: &Instance) -> Gate {
     }
 }
 
-/// Every shard keeps a majority without all that the drill takes.
+/// Checks that every shard keeps a majority without all the instances that the drill takes down.
 fn others_hold(draft: &Draft, instance: &Instance) -> Gate {
     let database = gates::database(draft.observed)?;
     let lost = draft.instances.all.values().filter(|other| is_lost_with(instance, other));

@@ -1,11 +1,13 @@
-//! One drill: when a run begins, what it takes and gives back, and what came of it. Pure. The controller writes the status first, and then does the step.
+//! The pure state machine of one drill: when a run starts, which instances it takes down, and its result. The
+//! controller writes the status first and then executes the step.
 //!
 //! ```text
-//! due, and all is well ─► Begin ─► Hold: finalizer ─► Mark ─► healing ─► safe ─► Verify ─► Release: marks and finalizer off
-//!                                                       └── something else is wrong: Interrupted ─┘
+//! due and healthy ─► Begin ─► Hold (add finalizer) ─► Mark ─► healing ─► replicated ─► Verify ─► Release
+//!                                                       └─── unrelated failure: Interrupted ───────┘
 //! ```
 //!
-//! **Invariant.** A claim is marked only while the finalizer is on, and the finalizer goes after the last mark. So nothing stays away that no drill knows of, whenever the operator ends.
+//! **Invariant:** PVCs are marked only while the drill has its finalizer, and the finalizer is removed after the last
+//! mark. A mark therefore never outlives its drill, even if the operator crashes.
 
 use super::super::observed::{Ms, instant};
 use super::super::status::{condition_of, rfc3339};
@@ -16,64 +18,58 @@ use crate::api::{
 };
 use kube::ResourceExt;
 
-/// How long a run that is due waits for all to be well.
+/// Maximum time that a scheduled run waits for a healthy cluster before it is skipped, in milliseconds.
 const PATIENCE: Ms = 600_000;
-/// How long a control plane may be without a leader. It elects another one within seconds.
+/// Maximum time that the database may be without a leader, in milliseconds. An election normally takes seconds.
 const SILENCE: Ms = 60_000;
-/// How long a zone is away, unless that is said.
+/// Default duration of a simulated zone outage.
 const DURATION: Span = Span::minutes(10);
 
-/// What there is.
+/// The inputs to [`decide`].
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// The time.
     pub now: Ms,
-    /// What a person wrote, and what was said last.
     pub drill: &'a SarsenDrill,
-    /// How the database stands. `None`: that was never known, or there is none.
+    /// The last known health of the database. `None` if it was never observed or does not exist.
     pub standing: Option<&'a Standing>,
-    /// The cluster does not exist.
+    /// Whether the `SarsenCluster` does not exist.
     pub is_missing: bool,
-    /// Another drill of the same cluster is at work.
+    /// Name of another drill that is running on the same cluster.
     pub other: Option<&'a str>,
 }
 
-/// What is to be done.
+/// The next step for the drill controller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Nothing.
     Nothing,
-    /// The copies are compared, and [`begin`] is told what came of it.
+    /// Compare the replicas' digests and pass the result to [`begin`].
     Begin(Box<DrillRun>),
-    /// The finalizer is put on.
+    /// Add the finalizer.
     Hold,
-    /// The claims of these instances are marked.
+    /// Mark the PVCs of the listed instances.
     Mark(Vec<String>),
-    /// All marks of the drill are taken off.
+    /// Remove all marks of the drill.
     GiveBack,
-    /// The copies are compared, and [`verify`] is told what came of it.
+    /// Compare the replicas' digests and pass the result to [`verify`].
     Verify,
-    /// All marks of the drill are taken off, then the finalizer.
+    /// Remove all marks of the drill, then the finalizer.
     Release,
 }
 
-/// What people should know of.
+/// A Kubernetes Event about a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Something is not well.
     pub warning: bool,
-    /// In a word.
     pub reason: &'static str,
-    /// In a sentence.
     pub message: String,
 }
 
-/// Whether a drill may have marked claims.
+/// Returns whether the drill has its finalizer, and so may have marked PVCs.
 pub fn is_held(drill: &SarsenDrill) -> bool {
     drill.finalizers().iter().any(|finalizer| finalizer == names::DRILL_FINALIZER)
 }
 
-/// What to say, and what to do when that is said.
+/// Returns the new status, and the step to execute after that status is written.
 pub fn decide(seen: &Seen) -> (DrillStatus, Step) {
     let drill = seen.drill;
     let mut status = drill.status.clone().unwrap_or_default();
@@ -102,7 +98,8 @@ pub fn decide(seen: &Seen) -> (DrillStatus, Step) {
     (say(seen, status, waits), step)
 }
 
-/// The copies were compared before a run: their digest, or why they have none in common.
+/// Returns the status after the replica comparison that precedes a run. `copies` is the common digest, which starts the
+/// run, or an error, which postpones it.
 pub fn begin(seen: &Seen, run: DrillRun, copies: Result<String, String>) -> DrillStatus {
     let mut status = seen.drill.status.clone().unwrap_or_default();
     let mut waits = None;
@@ -117,7 +114,7 @@ pub fn begin(seen: &Seen, run: DrillRun, copies: Result<String, String>) -> Dril
     say(seen, status, waits)
 }
 
-/// The copies were compared when every shard had all of them again.
+/// Returns the status after the replica comparison that follows recovery. `copies` is the common digest or an error.
 pub fn verify(seen: &Seen, copies: Result<String, String>) -> DrillStatus {
     let mut status = seen.drill.status.clone().unwrap_or_default();
     let Some(run) = status.runs.first_mut() else { return status };
@@ -146,13 +143,13 @@ pub fn verify(seen: &Seen, copies: Result<String, String>) -> DrillStatus {
         Err(why) if seen.now > deadline(seen, run) => {
             end(run, seen.now, DrillResult::Failed, "CopiesDiffer", why);
         }
-        // Repair is at work.
+        // Repair may still be running, so compare again later.
         Err(_) => {}
     }
     say(seen, status, None)
 }
 
-/// What is new in a status.
+/// Returns the Event to publish if a run has started or ended between the two statuses.
 pub fn news(before: &DrillStatus, after: &DrillStatus) -> Option<Event> {
     let run = after.runs.first()?;
     let known = before.runs.first().filter(|known| known.began == run.began);
@@ -169,7 +166,8 @@ pub fn news(before: &DrillStatus, after: &DrillStatus) -> Option<Event> {
     Some(Event { warning, reason, message: run.message.clone() })
 }
 
-/// While a person wants nothing to be done, a mark is what brings a pod back.
+/// Returns whether the marks may be removed. In a paused cluster only marked instances get their pods recreated, so the
+/// marks must stay until those pods exist.
 fn may_release(seen: &Seen) -> bool {
     let is_mine =
         |name: &String, standing: &Standing| standing.taken.get(name) == Some(&seen.drill.name_any());
@@ -178,7 +176,7 @@ fn may_release(seen: &Seen) -> bool {
     })
 }
 
-/// No run is at work: whether one begins.
+/// Decides whether to start a run, when no run is active.
 fn idle(seen: &Seen, status: &mut DrillStatus, waits: &mut Option<(&'static str, String)>) -> Step {
     let spec = &seen.drill.spec;
     let is_new = status.observed_generation != seen.drill.metadata.generation.unwrap_or(0);
@@ -214,7 +212,7 @@ fn idle(seen: &Seen, status: &mut DrillStatus, waits: &mut Option<(&'static str,
     }
 }
 
-/// The run that would begin now, or why none does.
+/// Returns the run to start now, or the reason that no run can start.
 fn choose(seen: &Seen, status: &DrillStatus) -> Result<DrillRun, String> {
     let spec = &seen.drill.spec;
     if seen.is_missing {
@@ -267,7 +265,7 @@ fn choose(seen: &Seen, status: &DrillStatus) -> Result<DrillRun, String> {
     })
 }
 
-/// The group that a person has named, or the one after the last.
+/// Returns the group named in the spec, or else the group after the previous run's group.
 fn place<'a>(named: Option<&str>, status: &DrillStatus, standing: &'a Standing) -> Result<&'a Place, String> {
     let places = &standing.places;
     let of = |group: &str| places.iter().position(|place| place.group == group);
@@ -283,7 +281,7 @@ fn place<'a>(named: Option<&str>, status: &DrillStatus, standing: &'a Standing) 
     found.ok_or_else(|| format!("no group {} has instances", named.unwrap_or_default()))
 }
 
-/// It waits for a while, and is left out then. One without a schedule waits for as long as it takes.
+/// Postpones a due run, and skips it after `PATIENCE`. A drill without a schedule waits indefinitely.
 fn put_off(seen: &Seen, status: &mut DrillStatus, waits: &mut Option<(&'static str, String)>, why: String) {
     let due = instant(&status.next).filter(|_| seen.drill.spec.schedule.is_some());
     if due.is_none_or(|due| seen.now - due < PATIENCE) {
@@ -297,13 +295,13 @@ fn put_off(seen: &Seen, status: &mut DrillStatus, waits: &mut Option<(&'static s
     status.next = next(seen);
 }
 
-/// A run is at work.
+/// Updates an active run and returns its next step.
 fn watch(seen: &Seen, run: &mut DrillRun) -> Step {
     if seen.is_missing {
         return end_with(run, seen, DrillResult::Interrupted, "Interrupted", "the cluster is gone".into());
     }
     let began = instant(&run.began).unwrap_or(0);
-    // After the operator was started anew, it takes a moment until it knows something.
+    // A restarted operator has no current health summary until it has reconciled the cluster.
     let Some(standing) = seen.standing.filter(|standing| standing.now >= began) else {
         if seen.now > deadline(seen, run) {
             let message = "nothing was heard of the database".into();
@@ -385,7 +383,7 @@ fn insert(status: &mut DrillStatus, run: DrillRun) {
     status.runs.truncate(RUNS_MAX);
 }
 
-/// Until when every shard must have its copies.
+/// Returns the time by which every shard must be fully replicated again.
 fn deadline(seen: &Seen, run: &DrillRun) -> Ms {
     let from = instant(&run.back).or(instant(&run.began)).unwrap_or(0);
     from.saturating_add(ms(seen.drill.spec.deadline))
@@ -395,13 +393,13 @@ fn factor(seen: &Seen) -> Option<u32> {
     seen.standing.and_then(|standing| u32::try_from(standing.factor).ok())
 }
 
-/// When the next run is due, if there is a schedule.
+/// Returns the time of the next scheduled run, or an empty string without a valid schedule.
 fn next(seen: &Seen) -> String {
     let schedule = seen.drill.spec.schedule.as_ref().and_then(|text| Schedule::parse(text).ok());
     schedule.and_then(|schedule| schedule.next(seen.now)).map(rfc3339).unwrap_or_default()
 }
 
-/// The condition `Passed`: what came of the latest run, or why there was none.
+/// Sets the `Passed` condition to the result of the latest run, or to the reason that no run has started.
 fn say(seen: &Seen, mut status: DrillStatus, waits: Option<(&'static str, String)>) -> DrillStatus {
     let generation = seen.drill.metadata.generation.unwrap_or(0);
     status.observed_generation = generation;

@@ -1,4 +1,4 @@
-//! When something is due, in the five fields of cron: minute, hour, day of the month, month, day of the week. In UTC.
+//! Cron schedules in UTC, with five fields: minute, hour, day of month, month and day of week.
 
 use super::super::observed::Ms;
 use jiff::civil::Date;
@@ -8,10 +8,11 @@ use jiff::{Timestamp, ToSpan};
 const MONTHS: [&str; 12] =
     ["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"];
 const DAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
-/// The 29th of February may be eight years away; on a certain day of the week is no wish that cron has.
+/// Maximum number of days to search for the next match. February 29 can be eight years away, and cron cannot also
+/// require a particular weekday.
 const DAYS_MAX: usize = 9 * 366;
 
-/// A schedule. Of each field, the bits of the numbers that count.
+/// A parsed cron schedule. Each field is a bit set of the matching values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     minutes: u64,
@@ -19,12 +20,12 @@ pub struct Schedule {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Both fields for days say something: one of the two is enough, as cron has it.
+    /// Whether both day fields are restricted. As in cron, a day then needs to match only one of them.
     is_either: bool,
 }
 
 impl Schedule {
-    /// Reads the five fields; otherwise what is wrong with which.
+    /// Parses the five fields. Fails if a field is invalid or the schedule never matches.
     pub fn parse(text: &str) -> Result<Schedule, String> {
         let fields: Vec<&str> = text.split_ascii_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
@@ -36,7 +37,7 @@ impl Schedule {
             hours: field(hour, 0, 23, &[])?,
             days: field(day, 1, 31, &[])?,
             months: field(month, 1, 12, &MONTHS)?,
-            // Sunday is 0 and 7.
+            // Both 0 and 7 mean Sunday.
             weekdays: weekdays | weekdays >> 7,
             is_either: !day.starts_with('*') && !weekday.starts_with('*'),
         };
@@ -46,7 +47,7 @@ impl Schedule {
         }
     }
 
-    /// The first time after `now`.
+    /// Returns the first matching time after `now`.
     pub fn next(&self, now: Ms) -> Option<Ms> {
         let minute = Timestamp::from_second(now.div_euclid(60_000) * 60 + 60).ok()?;
         let from = minute.to_zoned(TimeZone::UTC).datetime();
@@ -70,7 +71,7 @@ impl Schedule {
             && if self.is_either { by_month || by_week } else { by_month && by_week }
     }
 
-    /// The first time of a day, from an hour and a minute on.
+    /// Returns the first matching time of day at or after `hour:minute`.
     fn time(&self, (hour, minute): (i8, i8)) -> Option<(i8, i8)> {
         let first = |bits: u64, from: i8| (from..60).find(|number| bits >> number & 1 == 1);
         match first(self.minutes, minute).filter(|_| self.hours >> hour & 1 == 1) {
@@ -80,12 +81,12 @@ impl Schedule {
     }
 }
 
-/// A field: numbers, names, ranges and steps, with commas between them.
+/// Parses a comma-separated list of numbers, names, ranges and steps into a bit set.
 fn field(text: &str, min: u8, max: u8, names: &[&str]) -> Result<u64, String> {
     let wrong = || format!("{text:?} is not among {min} to {max}");
     let number = |word: &str| {
         let named = names.iter().position(|name| name.eq_ignore_ascii_case(word));
-        // Months count from 1, and days of the week from 0, as their least numbers do.
+        // The first name has the value `min`: 1 for months and 0 for weekdays.
         let number = named.map(|place| place as u8 + min).or_else(|| word.parse().ok());
         number.filter(|number| (min..=max).contains(number)).ok_or_else(wrong)
     };
@@ -95,7 +96,7 @@ fn field(text: &str, min: u8, max: u8, names: &[&str]) -> Result<u64, String> {
         let (first, last) = match range.split_once('-') {
             _ if range == "*" => (min, max),
             Some((first, last)) => (number(first)?, number(last)?),
-            // `5/10` is from 5 on.
+            // `5/10` means every 10, starting at 5.
             None if step.is_some() => (number(range)?, max),
             None => (number(range)?, number(range)?),
         };

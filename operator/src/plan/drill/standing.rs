@@ -1,4 +1,4 @@
-//! How a database stands, as far as a drill has to know.
+//! The summary of a database's health that drills use.
 
 use super::super::draft::Draft;
 use super::super::gates;
@@ -9,69 +9,67 @@ use crate::api::{ClusterStatus, FailureMode, Grace};
 use crate::render::names::serial_of;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a database stood at one moment.
+/// A snapshot of a database's health.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Standing {
-    /// The moment.
+    /// Time of the snapshot.
     pub now: Ms,
-    /// When its control plane had a leader last.
+    /// Last time that the database was seen with a leader.
     pub led: Ms,
-    /// Why no drill may begin.
+    /// The reason that no run may start, if any.
     pub unrest: Option<String>,
-    /// Why every drill must end.
+    /// The reason that active runs must stop, if any.
     pub end: Option<String>,
-    /// A person wants nothing to be done.
     pub is_paused: bool,
-    /// Instances that may be lost, with the reason.
+    /// Instances that may be lost, each with the reason.
     pub troubles: BTreeMap<String, String>,
-    /// What a drill has taken, with the drill.
+    /// Instances marked by a drill, each with the drill's name.
     pub taken: BTreeMap<String, String>,
-    /// What has no pod of that.
+    /// Marked instances that have no pod.
     pub podless: BTreeSet<String>,
-    /// Groups that have instances, in the order of the specification.
+    /// Groups that have instances, in spec order.
     pub places: Vec<Place>,
-    /// Copies that every shard should have.
+    /// The replication factor.
     pub factor: usize,
-    /// Shards.
+    /// Number of shards.
     pub shards: usize,
-    /// The live copies of the shard that has the fewest.
+    /// Lowest number of live replicas of any shard.
     pub copies_min: usize,
-    /// Every shard has all its copies, and all are heard.
+    /// Whether every shard has all its replicas on nodes that are up.
     pub is_whole: bool,
     /// `failurePolicy.zoneLossGrace`
     pub zone_loss_grace: Grace,
 }
 
-/// A group.
+/// A group that a drill can target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Place {
-    /// Its name.
     pub group: String,
-    /// Its members, the oldest first.
+    /// Names of the members, oldest first.
     pub instances: Vec<String>,
-    /// Why it cannot be missed.
+    /// The reason that the group cannot be taken down safely, if any.
     pub needed: Option<String>,
 }
 
 impl Standing {
-    /// What the one before knows and this one does not.
+    /// Carries over the last time with a leader from the previous snapshot.
     pub fn after(mut self, before: Option<&Standing>) -> Standing {
         self.led = self.led.max(before.map_or(0, |before| before.led));
         self
     }
 
-    /// Whether an instance is one of those wanted.
+    /// Returns whether `instance` is a member of any group.
     pub fn has(&self, instance: &str) -> bool {
         self.places.iter().any(|place| place.instances.iter().any(|name| name == instance))
     }
 
-    /// Whether every shard has a majority of its copies.
+    /// Returns whether every shard has a majority of live replicas.
     pub fn has_majority(&self) -> bool {
         self.copies_min > self.factor / 2
     }
 }
 
-/// How it stands now. `None`: no node answers.
+/// Returns the current health summary, or `None` if no node responds.
 pub fn standing(draft: &Draft, status: &ClusterStatus) -> Option<Standing> {
     let (observed, spec) = (draft.observed, draft.spec);
     let database = observed.database.as_ref()?;
@@ -79,7 +77,7 @@ pub fn standing(draft: &Draft, status: &ClusterStatus) -> Option<Standing> {
     let live = |copies: &Vec<Copy>, is_live: &dyn Fn(&Copy) -> bool| {
         copies.iter().filter(|copy| copy.state != CopyState::Initializing && is_live(copy)).count()
     };
-    // A node that was not heard for a moment answers all the same, mostly.
+    // A suspect node counts as live, because it usually still responds.
     let answers =
         |copy: &Copy| database.nodes.get(&copy.node).is_some_and(|node| node.health != Health::Down);
     let hears = |copy: &Copy| database.hears(&copy.node);

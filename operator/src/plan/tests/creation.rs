@@ -1,18 +1,18 @@
-//! How a database comes to be, and what is lost before it is: no client has written to it, so it is begun anew.
+//! Tests database creation. A failure before clients may write makes creation start over.
 
 use super::super::*;
 use super::spec;
 use super::story::{Change, Seen, Story, defers, is_quiet};
 use super::world::World;
 
-/// From when `db-a-1` has created it.
+/// Returns a scenario in which `db-a-1` has just created the database.
 fn created() -> Story {
     created_on(3)
 }
 
 fn created_on(machines: usize) -> Story {
     let mut story = Story::begun(World::new(spec(1), machines));
-    // The others are not ready yet.
+    // Hide the other nodes' responses, so that `db-a-1` is chosen.
     story.seen = |observed| {
         let others = observed.pods.iter_mut().filter(|(name, _)| *name != "db-a-1");
         others.for_each(|(_, pod)| pod.answer = None);
@@ -30,18 +30,18 @@ fn has_created(_: &World, done: &[Action]) -> bool {
     done.iter().any(|action| matches!(action, Action::Ask(Request::Create { .. })))
 }
 
-/// Whether there is room in the third group.
+/// Powers all machines in zone c on or off.
 fn power_of_c(world: &mut World, power: bool) {
     world.boxes.values_mut().filter(|on| on.zone == "c").for_each(|on| on.power = power);
 }
 
-/// The operator does not see the database that it has had created.
+/// Hides the database and all node responses from the operator.
 fn blind(observed: &mut Observed) {
     observed.database = None;
     observed.pods.values_mut().for_each(|pod| pod.answer = None);
 }
 
-/// All are in it, and the operator, blind from now on, does not know.
+/// Lets all nodes join while the database is hidden from the operator. The database stays hidden afterwards.
 fn join_unseen(story: &mut Story) {
     story.seen = blind;
     story.until("they join", |world, _| world.db.nodes.len() == 3);
@@ -123,7 +123,7 @@ fn what_is_lost_before_anybody_was_let_write_is_begun_anew() {
 
 #[test]
 fn what_is_given_up_stays_given_up_though_who_was_lost_is_back() {
-    // There is no room for another instance before the old one has gone.
+    // With one machine per zone, a new instance fits only after the old instance is deleted.
     let mut story = created_on(1);
     power_of_c(&mut story.world, false);
     story.until("it takes its part", |world, _| world.db.voters.len() == 2);
@@ -204,7 +204,7 @@ fn a_creator_that_is_emptied_does_not_create_a_second_one_while_the_others_are_a
 fn a_database_in_which_nobody_decides_is_waited_for_and_the_way_out_is_named() {
     let mut story = created();
     join_unseen(&mut story);
-    // Its kubelet says that all is well, and it is not heard.
+    // The kubelet reports a healthy pod, but the node is unreachable.
     let machine = story.machine("db-a-1");
     story.world.boxes.get_mut(&machine).unwrap().network = false;
     story.seen = |observed| {
@@ -270,7 +270,7 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
             },
             false,
         ),
-        // As if there never had been one, and one of them is slow.
+        // No PVC records a database. In the next row, one node is also slow to respond.
         (|observed| forgets(observed, 0, Contents::Nothing), true),
         (
             |observed| {
@@ -279,7 +279,7 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
             },
             true,
         ),
-        // A person has made the claims.
+        // The user created the PVCs.
         (|observed| forgets(observed, 0, Contents::Unknown), true),
         (
             |observed| {
@@ -302,7 +302,7 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
 #[test]
 fn of_what_another_hand_has_made_nothing_is_given_up() {
     let mut story = Story::settled(spec(1), 3);
-    // From a backup: they have the data and no notes, and two of the machines fail before anything answers.
+    // Restored from a backup: the PVCs have data but no annotations. Two machines fail before the database responds.
     story.seen = |observed| {
         observed.database = None;
         for claim in observed.claims.values_mut() {

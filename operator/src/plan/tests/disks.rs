@@ -1,34 +1,34 @@
-//! Disks of the toy world: those of machines, those of a network, and processes that still write to one after their pod is gone.
+//! Simulates local disks, network disks, and processes that keep writing after their pod is deleted.
 
 use super::super::*;
 use super::world::{Box_, World};
 
-/// How long a disk of the network stays attached to a machine that does not answer.
+/// Delay before a network disk is force-detached from an unreachable machine, in milliseconds.
 const DETACH: Ms = 360_000;
 
 #[derive(Clone, Debug)]
 pub struct Disk {
-    /// Where it is, or, of one of the network, where it is attached or was last.
+    /// The machine that holds a local disk, or that a network disk was last attached to.
     pub machine: String,
     pub machine_id: String,
-    /// Whose data it has.
+    /// ID of the database node whose data the disk holds.
     pub data: Option<String>,
     pub object: bool,
-    /// Its folder is not there, and no pod with it starts.
+    /// Whether the disk's directory is missing, which prevents pods from starting.
     pub missing: bool,
     pub network: Option<Network>,
 }
 
-/// What there is about a disk that any machine can use.
+/// The state of a network disk.
 #[derive(Clone, Debug)]
 pub struct Network {
-    /// It is attached to one machine at a time. Another can be used from anywhere at once.
+    /// Whether the disk can be attached to only one machine at a time.
     pub exclusive: bool,
-    /// Since when no pod uses it where it is attached.
+    /// Time since which no pod has used the disk on the machine that it is attached to.
     pub unused: Option<Ms>,
 }
 
-/// A process whose pod object is gone, on a machine that has not heard of that.
+/// A process that keeps running after its Pod object is deleted, because its kubelet is unreachable.
 #[derive(Clone, Debug)]
 pub struct Zombie {
     pub instance: String,
@@ -37,7 +37,7 @@ pub struct Zombie {
 }
 
 impl Disk {
-    /// Whether a process on that machine can write to it.
+    /// Returns whether a process on the given machine can write to the disk.
     pub fn is_usable_at(&self, machine_id: &str) -> bool {
         self.machine_id == machine_id || self.network.as_ref().is_some_and(|network| !network.exclusive)
     }
@@ -48,7 +48,7 @@ impl World {
         self.disks.get(self.claims.get(instance)?.volume.as_deref()?)
     }
 
-    /// The machines on which a process of an instance runs that can write to its disk.
+    /// Returns the machines that run a process of the instance with write access to its disk.
     pub fn writers(&self, instance: &str) -> Vec<&Box_> {
         let Some(disk) = self.disk_of(instance) else { return Vec::new() };
         let own = self.zombies.iter().filter(|zombie| zombie.instance == instance);
@@ -58,9 +58,11 @@ impl World {
         self.box_of(instance).filter(|_| self.runs(instance)).into_iter().chain(zombies).collect()
     }
 
-    /// The pod object goes. Its process lives on if its machine does and does not hear of it; that matters where the disk may be used elsewhere meanwhile. For
-    /// disks that both machines could use, the model assumes that the object is removed only when the machine is really off. Otherwise Kubernetes itself runs the
-    /// pod twice.
+    /// Removes the Pod object. The process becomes a zombie if its machine is powered and its disk is an exclusive
+    /// network disk, which can move to another machine.
+    ///
+    /// For disks that two machines can use at once, the model assumes that the object is removed only when the machine
+    /// is really off. Otherwise Kubernetes itself would run the pod twice.
     pub fn remove_pod(&mut self, name: &str) {
         let Some(on) = self.box_of(name).filter(|on| on.power) else {
             self.pods.remove(name);
@@ -75,7 +77,7 @@ impl World {
         }
     }
 
-    /// Processes without a pod end with their machine, when its kubelet hears of it, and when they cannot write any more.
+    /// Removes the zombies whose machine is off, whose kubelet has reconnected, or that have lost their disk.
     pub fn bury(&mut self) {
         let (boxes, claims, disks) = (&self.boxes, &self.claims, &self.disks);
         self.zombies.retain(|zombie| {
@@ -88,7 +90,7 @@ impl World {
         });
     }
 
-    /// Disks of the network are taken from machines where no pod uses them, and given to those where one waits.
+    /// Detaches network disks from machines that no longer use them, and attaches them where a pod is waiting.
     pub fn attachments(&mut self) {
         for (name, pod) in &self.pods {
             let Some(volume) = self.claims.get(name).and_then(|claim| claim.volume.as_ref()) else {
@@ -112,7 +114,7 @@ impl World {
                 (disk.machine, disk.machine_id, network.unused) = (machine.clone(), on.machine.clone(), None);
             }
         }
-        // A process that wrote to it before cannot any more.
+        // Detaching a disk stops the zombie that was writing to it.
         self.bury();
         for name in self.claims.keys() {
             let writers = self.writers(name);
@@ -120,13 +122,14 @@ impl World {
         }
     }
 
-    /// Whether an instance with a disk of the network is taken for lost because of its machine.
+    /// Returns whether `why` would replace an instance with an intact network disk because of a machine failure.
     pub fn is_of_machine(&self, instance: &str, why: &str) -> bool {
         let network = self.disk_of(instance).is_some_and(|disk| disk.network.is_some() && disk.object);
         network && !["Requested", "VolumeLost", "StorageGrowth"].contains(&why)
     }
 
-    /// Whether the disk of a member is there and is no machine's, and no user has asked for it to go.
+    /// Returns whether treating `node` as lost would be a mistake: its network disk is intact, and its removal was not
+    /// requested.
     pub fn is_needlessly_lost(&self, node: &str) -> bool {
         let instance = &self.db.nodes[node].instance;
         let network = self.disk_of(instance).is_some_and(|disk| disk.network.is_some());

@@ -1,4 +1,4 @@
-//! Drills in the toy world: what they take comes back or is made anew, and nothing is taken that is needed.
+//! Tests that drills never take down a needed instance, and that their targets are restored or replaced.
 
 use super::super::drill::{self, Event, Seen, Standing, Step};
 use super::super::*;
@@ -21,7 +21,7 @@ fn object(spec: Value) -> SarsenDrill {
 }
 
 impl World {
-    /// A person wants a drill, unless there is one.
+    /// Creates a drill, unless one is active.
     pub fn begin_drill(&mut self, lose: Lose) {
         if !self.is_drilled() {
             self.tell(format_args!("drill: {lose}"));
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// Whether a drill has taken something, or is to take something yet.
+    /// Returns whether a drill is pending, is running or still has its finalizer.
     pub fn is_drilled(&self) -> bool {
         self.drill.as_ref().is_some_and(|drill| {
             let run = self.drill_run();
@@ -38,19 +38,19 @@ impl World {
         })
     }
 
-    /// The latest run.
+    /// Returns the drill's latest run.
     pub fn drill_run(&self) -> Option<&DrillRun> {
         self.drill.as_ref()?.status.as_ref()?.runs.first()
     }
 
-    /// The operator has looked at the database.
+    /// Stores the plan's health summary, as the cluster controller does.
     pub fn stands(&mut self, plan: &Plan) {
         if let Some(standing) = plan.standing.clone() {
             self.standing = Some(standing.after(self.standing.as_ref()));
         }
     }
 
-    /// The drill controller looks at its object, once. All copies are equal here.
+    /// Simulates one reconcile of the drill controller. Replica comparisons always succeed.
     pub fn drill(&mut self) {
         let Some(mut object) = self.drill.clone() else { return };
         let standing = self.standing.clone();
@@ -99,7 +99,7 @@ impl World {
 }
 
 impl Story {
-    /// Goes on until the drill is over, and nothing of it is left.
+    /// Runs until the drill has ended and removed its finalizer.
     fn until_drilled(&mut self) -> Vec<Action> {
         self.until("the drill to be over", |world, _| !world.is_drilled())
     }
@@ -157,7 +157,7 @@ fn a_drill_ends_and_gives_back_what_it_took_when_something_else_is_lost() {
         story.power("db-b-1", false);
         story.until_drilled();
         let run = story.world.drill_run().unwrap();
-        // Two of three copies are away, if only for a moment.
+        // Two of three replicas are down, although only briefly.
         assert!(matches!(run.result, DrillResult::Interrupted), "{run:?}");
         assert!(run.message.contains("db-b-1"), "{run:?}");
         let done = story.until("the pod to be back", |world, _| world.runs("db-a-1"));
@@ -191,7 +191,7 @@ fn a_drill_that_is_deleted_gives_back_what_it_took() {
     assert!(story.world.pods.contains_key("db-a-1"));
 }
 
-/// A person has written it, or all was well a moment ago.
+/// A user may have added the mark manually, or the cluster may have degraded since the drill added it.
 #[test]
 fn a_mark_takes_nothing_that_is_needed() {
     let mut story = Story::settled(spec(1), 2);
@@ -201,7 +201,7 @@ fn a_mark_takes_nothing_that_is_needed() {
     let done = story.steps(5);
     assert_eq!(killed(&done), [""; 0]);
     story.power("db-b-1", true);
-    // Of two groups, one.
+    // With marks in two groups, only one group is taken down.
     let mut story = Story::settled(spec(1), 2);
     story.claim("db-a-1").drill = taken(Lose::Zone);
     story.claim("db-b-1").drill = taken(Lose::Zone);
@@ -209,7 +209,7 @@ fn a_mark_takes_nothing_that_is_needed() {
     assert_eq!(killed(&done), ["db-a-1"]);
 }
 
-/// How a database stands of which all is well.
+/// Returns the health summary of a healthy database.
 fn calm() -> Standing {
     Story::settled(spec(2), 3).step().standing.unwrap()
 }
@@ -307,7 +307,7 @@ fn a_schedule_waits_for_a_while_and_leaves_a_run_out_with_the_reason() {
         ("a", 2, "2026-01-13T10:10:03Z")
     );
 
-    // A run that was due while the drill was suspended is left out, and no Event says so.
+    // A run that was due while the drill was suspended is skipped without an Event.
     weekly.spec.suspend = true;
     assert_eq!(look(&mut weekly, "2026-01-13T10:00:04Z", None).0.next, "");
     weekly.spec.suspend = false;
@@ -347,7 +347,7 @@ fn each_run_takes_the_next_group_and_a_zone_is_away_for_less_than_its_grace() {
 fn a_run_fails_when_it_takes_too_long_and_when_samples_are_missing() {
     let mut story = Story::settled(spec(1), 1);
     story.world.begin_drill(Lose::Node);
-    // There is no machine for another instance.
+    // There is no spare machine for a replacement.
     story.until_drilled();
     let run = story.world.drill_run().unwrap();
     assert_eq!((run.result, run.reason.as_str()), (DrillResult::Failed, "TooSlow"), "{run:?}");

@@ -1,4 +1,4 @@
-//! Several things at once: what waits for what.
+//! Tests how concurrent operations wait for each other.
 
 use super::super::*;
 use super::spec;
@@ -7,12 +7,12 @@ use crate::api::{DeletePolicy, Grace, Span};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::sync::Arc;
 
-/// A newcomer that has not joined, as far as is seen.
+/// Hides the replacement's database node, as if it had not joined yet.
 fn without_heir(observed: &mut Observed) {
     observed.database.as_mut().unwrap().nodes.retain(|_, node| node.instance != "db-b-2");
 }
 
-/// A story up to a newcomer that runs and has not joined, for one whose machine is silent.
+/// Returns a scenario in which a machine is off and its replacement is running but not yet committed.
 fn before_the_commit() -> Story {
     let mut story = Story::settled(spec(1), 3);
     story.power("db-b-1", false);

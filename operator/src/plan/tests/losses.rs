@@ -1,4 +1,4 @@
-//! Losses: what is one, what is none, what a replacement waits for, and what may go wrong with it.
+//! Tests loss detection, the gates of a replacement, and failures during a replacement.
 
 use super::super::*;
 use super::spec;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The instance that is lost.
 pub const VICTIM: &str = "db-b-1";
-/// The instance that takes its place.
+/// The instance that replaces `VICTIM`.
 const HEIR: &str = "db-b-2";
 
 fn settled() -> Story {
@@ -27,7 +27,7 @@ fn machine(observed: &mut Observed) -> &mut Machine {
     Arc::make_mut(observed.machines.as_mut().unwrap()).get_mut(&name).unwrap()
 }
 
-/// The database does not hear it, as so many of so many of the others say.
+/// Marks the victim's node as down. `by` is the number of other nodes that can reach it, and the number asked.
 fn unheard(observed: &mut Observed, by: Option<(u32, u32)>) {
     let node = node(observed, VICTIM).unwrap();
     (node.health, node.heard_by) = (Health::Down, by);
@@ -57,7 +57,7 @@ fn a_pod_that_kubernetes_has_ended_goes_once_and_comes_again_if_it_is_wanted() {
     assert_eq!(deleted_pods(&plan(&story.observe()).actions), [VICTIM].into());
     let done = story.until_well();
     assert!(newcomers(&done).is_empty(), "nothing is lost with it: {done:?}");
-    // Fewer are wanted, and the one that is to go was ended.
+    // The pod of an instance that is marked for removal terminates.
     story.claim(VICTIM).leaving = Some(Leaving::Abandoned);
     story.claim(VICTIM).contents = Contents::Nothing;
     let node = story.world.db.nodes.iter().find(|(_, member)| member.instance == VICTIM);
@@ -91,7 +91,7 @@ fn every_kind_of_evidence_leads_to_a_replacement_after_its_grace_and_not_before(
         ("VolumeLost", 60, |story| story.seen = |observed| fails(observed, TroubleKind::DiskFailed)),
         ("NodeGone", 60, |story| story.destroy(VICTIM)),
         ("NodeGone", 60, |story| {
-            // Set up anew by the same name, and the same disk by chance: the kubelet says that all is well.
+            // The machine is reinstalled under the same name and happens to keep its disk, so the pod looks healthy.
             story.seen = |observed| machine(observed).machine = "another".into()
         }),
         ("VolumeUnreachable", 100, |story| {
@@ -136,7 +136,7 @@ fn evidence_that_changes_its_kind_begins_anew_and_what_was_back_does_too() {
     let done = story.until_well();
     story.power(VICTIM, false);
     assert!(is_quiet(&done) && is_quiet(&story.steps(6)));
-    // The silent machine turns out to be gone: the grace of that is counted from now.
+    // The unreachable machine turns out to be gone. The new evidence starts its own grace period.
     story.destroy(VICTIM);
     assert!(is_quiet(&story.steps(3)));
     assert_eq!(newcomers(&story.steps(1)), [(HEIR, VICTIM, "NodeGone")]);
@@ -172,7 +172,7 @@ fn what_is_no_loss_never_leads_to_a_replacement() {
     comes_to_nothing(settled, &table);
 }
 
-/// None of that is evidence of a loss, however long it lasts.
+/// Asserts that no case in `table` counts as evidence of loss, however long it lasts.
 pub fn comes_to_nothing(settled: fn() -> Story, table: &[(&str, Seen)]) {
     for (what, seen) in table {
         let mut story = settled();
@@ -195,7 +195,7 @@ fn without_the_id_of_a_machine_the_uid_of_its_node_object_tells_whether_it_is_an
     assert_eq!(newcomers(&story.steps(10)), [(HEIR, VICTIM, "NodeGone")]);
 }
 
-/// What holds a replacement up, and whether a person's annotation does away with that.
+/// The gates of a replacement: the deferral reason, whether the replace annotation overrides it, and the setup.
 pub const GATES: [(Reason, bool, Change); 9] = [
     (Reason::Manual, true, |story| story.world.spec.failure_policy.mode = FailureMode::Manual),
     (Reason::Off, false, |story| story.world.spec.failure_policy.mode = FailureMode::Off),
@@ -212,7 +212,7 @@ pub const GATES: [(Reason, bool, Change); 9] = [
     }),
     (Reason::TooManyAway, true, |story| {
         story.seen = |observed| {
-            // Another machine is silent, on which there are no copies.
+            // A second machine is unreachable, but it holds no replicas.
             let name = observed.claims["db-c-1"].host.clone().unwrap().name;
             Arc::make_mut(observed.machines.as_mut().unwrap()).get_mut(&name).unwrap().ready = false;
             node(observed, "db-c-1").unwrap().health = Health::Suspect;
@@ -264,13 +264,13 @@ fn each_gate_is_asked_again_before_the_placement_is_changed() {
         let done = story.steps(40);
         assert!(commits(&done).is_empty(), "{reason:?}: {done:?}");
         let plan = story.step();
-        // If no node answers, nothing reports that it has joined.
+        // Without a response from the database, the operator cannot see that the replacement has joined.
         let reason = if story.observe().database.is_none() { Reason::Starting } else { reason };
         assert!(defers(&plan, VICTIM, reason), "{reason:?}: {:?}", plan.deferrals);
     }
 }
 
-/// The newcomer has not joined.
+/// Hides the replacement's database node, as if it had not joined yet.
 fn without_heir(observed: &mut Observed) {
     if let Some(database) = &mut observed.database {
         database.nodes.retain(|_, node| node.instance != HEIR);
@@ -324,7 +324,7 @@ fn another_group_waits_until_a_replacement_has_everything() {
     story.world.spec.failure_policy.max_concurrent_replacements = 2;
     story.destroy(VICTIM);
     story.until("the commit", |_, done| !commits(done).is_empty());
-    // It copies for ever, and its pod is said to be ready by what was read a moment ago.
+    // The replacement never finishes copying, while a stale read reports its pod as ready.
     story.seen = |observed| {
         if let Some(pod) = observed.pods.get_mut(HEIR) {
             pod.ready = Some(0);
@@ -363,7 +363,7 @@ fn no_more_of_a_group_are_replaced_at_a_time_than_the_policy_says() {
         let mut most = 0;
         while story.world.is_well().is_err() {
             story.step();
-            // One that has everything leaves its place to the next, though it is not called settled yet.
+            // A replacement that has finished copying no longer counts toward the limit, even if still annotated.
             let copying = |claim: &&Claim| {
                 let mut copies = story.world.db.shards.iter().flatten();
                 let is_own = |copy: &Copy| claim.node_id.as_ref() == Some(&copy.node);

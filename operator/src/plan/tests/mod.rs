@@ -1,4 +1,4 @@
-//! The plan against a toy of the world: ten thousand histories of everything that can go wrong, and the ones that are worth a name.
+//! Tests the planner against a simulated cluster, with random fault histories and with named scenarios.
 
 mod creation;
 mod disks;
@@ -14,7 +14,7 @@ mod world;
 use crate::api::{ClusterSpec, Span};
 use serde_json::json;
 
-/// A database of `nodes` nodes in each of three groups, with short graces.
+/// Returns a spec with three groups of `nodes` nodes each, and short grace periods.
 fn spec(nodes: u32) -> ClusterSpec {
     let group =
         |name: &str| json!({ "name": name, "nodes": nodes, "topology": { "key": "zone", "values": [name] } });

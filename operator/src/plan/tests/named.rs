@@ -1,4 +1,4 @@
-//! Histories that are worth a name, other than losses and creation: changes of the specification, the end.
+//! Scenarios for spec changes and cluster deletion.
 
 use super::super::*;
 use super::spec;
@@ -139,7 +139,7 @@ fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them(
         story.seen = seen;
         story.world.spec.resources = resources;
         story.world.spec.pod_template.node_selector = selector.map(labels).unwrap_or_default();
-        // What runs where it is needs no room.
+        // Running pods that are up to date are not checked against machine capacity.
         assert_eq!(story.step().status.phase, "Ready");
         story.world.version += 1;
         let done = story.steps(20);
@@ -149,7 +149,7 @@ fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them(
         assert_eq!(valid.status == "True", said.is_empty(), "{}", valid.message);
         assert!(valid.message.contains(said), "{}", valid.message);
     }
-    // A new one may go to any machine of its zone.
+    // A new pod may use any machine in its zone.
     for (memory, said) in [
         ("8Gi", ""),
         ("9Gi", "group a: no machine with zone=a would take a pod; the first has 8Gi of memory"),
@@ -187,7 +187,7 @@ fn volumes_grow_in_place_where_they_can_and_else_one_after_the_other_by_replacem
 fn who_does_not_answer_leaves_first_and_else_the_youngest() {
     for (away, leaves) in [(Some("db-a-1"), "db-a-1"), (Some("db-a-2"), "db-a-2"), (None, "db-a-2")] {
         let mut story = Story::settled(spec(2), 3);
-        // Each holds as much as the other.
+        // Give all instances the same number of replicas.
         story.seen = |observed| observed.database.as_mut().unwrap().shards.clear();
         let machine = story.machine(away.unwrap_or("db-a-1"));
         story.world.boxes.get_mut(&machine).unwrap().network = away.is_none();

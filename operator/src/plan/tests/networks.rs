@@ -1,4 +1,4 @@
-//! Volumes that can be used on another machine than the one that is lost: the pod is freed, and nothing is replaced.
+//! Tests network volumes: when a machine is lost, its pod is force-deleted and the instance is not replaced.
 
 use super::super::*;
 use super::losses::{GATES, VICTIM, comes_to_nothing};
@@ -8,7 +8,7 @@ use super::world::{TICK, World};
 use crate::api::ClusterSpec;
 use std::sync::Arc;
 
-/// All is well, and the volumes of all groups are of the network.
+/// Returns a healthy cluster in which all groups use network volumes.
 fn settled_with(spec: ClusterSpec, machines: usize, exclusive: bool) -> Story {
     let mut world = World::new(spec, machines);
     world.networks = ["a", "b", "c"].map(|group| (group.to_owned(), exclusive)).into();
@@ -19,7 +19,7 @@ fn settled() -> Story {
     settled_with(spec(1), 3, true)
 }
 
-/// The pods that were deleted, and whether by force.
+/// Returns the deleted pods, each with whether it was force-deleted.
 fn freed(done: &[Action]) -> Vec<(&str, bool)> {
     done.iter()
         .filter_map(|action| match action {
@@ -29,7 +29,7 @@ fn freed(done: &[Action]) -> Vec<(&str, bool)> {
         .collect()
 }
 
-/// Its machine is cut off, and everything on it lives.
+/// Partitions the instance's machine from the network, or reconnects it. Its processes keep running.
 fn cut_off(story: &mut Story, instance: &str, is_off: bool) {
     let machine = story.machine(instance);
     let on = story.world.boxes.get_mut(&machine).unwrap();
@@ -46,7 +46,7 @@ fn machine(observed: &mut Observed) -> &mut Machine {
     Arc::make_mut(observed.machines.as_mut().unwrap()).get_mut(&name).unwrap()
 }
 
-/// The Node object is gone.
+/// Removes the Node object of the victim's machine.
 fn gone(observed: &mut Observed) {
     let name = observed.pods[VICTIM].machine.clone().unwrap();
     Arc::make_mut(observed.machines.as_mut().unwrap()).remove(&name);
@@ -140,7 +140,7 @@ fn a_volume_that_could_be_used_on_both_machines_is_left_to_a_person() {
     assert!(defers(&plan, VICTIM, Reason::NetworkVolume), "{:?}", plan.deferrals);
     let blocked = plan.status.conditions.iter().find(|condition| condition.type_ == "ReplacementBlocked");
     assert_eq!(blocked.map(|blocked| blocked.reason.as_str()), Some("NetworkVolume"));
-    // Which switches it off, and deletes the pod.
+    // The user powers the machine off and deletes the pod.
     story.power(VICTIM, false);
     story.world.pods.remove(VICTIM);
     assert!(is_quiet(&story.until_well()));
@@ -155,7 +155,7 @@ fn each_gate_of_a_replacement_is_one_of_freeing_a_pod() {
         let done = story.steps(40);
         assert!(is_quiet(&done), "{reason:?}: {done:?}");
         let plan = story.step();
-        // If no node answers, nothing reports that the machine is more than slow.
+        // Without a response from the database, there is no evidence that the machine is more than slow.
         let is_told = defers(&plan, VICTIM, reason) || story.observe().database.is_none();
         assert!(is_told, "{reason:?}: {:?}", plan.deferrals);
     }
@@ -165,7 +165,7 @@ fn each_gate_of_a_replacement_is_one_of_freeing_a_pod() {
 fn of_two_machines_of_two_groups_none_is_freed_until_one_is_back() {
     let mut story = settled_with(spec(2), 3, true);
     story.world.spec.failure_policy.max_affected_nodes_percent = 100;
-    // They have copies of the same shards.
+    // The two instances share at least one shard.
     let both = |world: &World, copies: &[Copy]| {
         let is_at = |copy: &&Copy| ["db-a-1", VICTIM].contains(&world.db.nodes[&copy.node].instance.as_str());
         copies.iter().filter(is_at).count() == 2
@@ -190,7 +190,7 @@ fn machines_of_one_group_are_freed_one_after_the_other() {
     story.world.spec.failure_policy.max_affected_nodes_percent = 100;
     story.power(VICTIM, false);
     story.power("db-b-2", false);
-    // That there is no more than one of them in a plan is checked of every plan.
+    // `Story::step` checks that no plan deletes more than one pod.
     let mut done = story.until_well();
     assert_eq!((freed(&done).len(), newcomers(&done).len(), deleted(&done).len()), (2, 0, 0));
     done.retain(|action| !matches!(action, Action::DeletePod { .. }));
@@ -231,7 +231,7 @@ fn a_newcomer_whose_machine_is_lost_is_freed_and_not_abandoned() {
     story.until("the newcomer runs", |world, _| {
         world.claims.get("db-b-2").is_some_and(|claim| claim.node_id.is_some() && claim.host.is_some())
     });
-    // It has not joined yet, as far as is seen, so that nothing is committed.
+    // Hide the replacement's database node, so that the replacement is not committed.
     story.seen =
         |observed| observed.database.as_mut().unwrap().nodes.retain(|_, node| node.instance != "db-b-2");
     let machine = story.machine("db-b-2");

@@ -1,40 +1,40 @@
-//! A world with the operator at work in it, for histories that are told step by step.
+//! A harness that runs the planner against the simulated world, step by step.
 
 use super::super::*;
 use super::world::{Dice, World};
 use crate::api::ClusterSpec;
 use std::collections::BTreeSet;
 
-/// Moments in which anything must have happened that is waited for.
+/// Maximum number of steps to wait for a condition.
 const MOMENTS_MAX: usize = 400;
 
-/// A change of what is seen.
+/// A function that alters the operator's observation.
 pub type Seen = fn(&mut Observed);
-/// Something that happens.
+/// A function that changes the scenario.
 pub type Change = fn(&mut Story);
 
-/// A world, and what else the operator believes to see in it.
+/// A test scenario: a simulated world, and an override of the operator's view of it.
 pub struct Story {
     pub world: World,
     dice: Dice,
-    /// Changes what is seen: for what the world does not know of.
+    /// Alters each observation, to model states that the world does not simulate.
     pub seen: Seen,
 }
 
 impl Story {
-    /// A database of which all is well, with so many machines in each zone.
+    /// Returns a healthy cluster with `machines` machines in each zone.
     pub fn settled(spec: ClusterSpec, machines: usize) -> Story {
         Story::of(World::new(spec, machines))
     }
 
-    /// A world, from when all is well in it.
+    /// Runs `world` until it is healthy.
     pub fn of(world: World) -> Story {
         let mut story = Story::begun(world);
         story.until_well();
         story
     }
 
-    /// A world in which nothing has happened yet.
+    /// Wraps `world` without running any steps.
     pub fn begun(world: World) -> Story {
         Story { world, dice: Dice(7), seen: |_| {} }
     }
@@ -45,11 +45,11 @@ impl Story {
         observed
     }
 
-    /// A moment passes, and the operator does what it decides on. What every plan must keep to is checked.
+    /// Advances the world by one tick, then computes a plan, checks its invariants and executes it.
     pub fn step(&mut self) -> Plan {
         self.world.tick(&mut self.dice);
         let plan = plan(&self.observe());
-        // Healing takes nothing away from a node that answers.
+        // Heal requests are exempt, because they remove nothing from a reachable node.
         let heals = |action: &&Action| matches!(action, Action::Ask(Request::Heal { .. }));
         let destructive = plan.actions.iter().filter(|action| action.is_destructive() && !heals(action));
         assert!(destructive.count() <= 1, "more than one thing is taken away: {:?}", plan.actions);
@@ -62,12 +62,12 @@ impl Story {
         plan
     }
 
-    /// So many moments pass. All that was done.
+    /// Runs `count` steps and returns their actions.
     pub fn steps(&mut self, count: usize) -> Vec<Action> {
         (0..count).flat_map(|_| self.step().actions).collect()
     }
 
-    /// Goes on until something has been done, and returns all that was done.
+    /// Runs until `is_done` returns true, and returns all actions. Panics after `MOMENTS_MAX` steps.
     pub fn until(&mut self, what: &str, is_done: impl Fn(&World, &[Action]) -> bool) -> Vec<Action> {
         let mut done = Vec::new();
         for _ in 0..MOMENTS_MAX {
@@ -79,7 +79,7 @@ impl Story {
         panic!("never: {what}\n{:#?}\n{done:#?}", plan(&self.observe()).deferrals);
     }
 
-    /// Goes on until all is well and nothing is left to do.
+    /// Runs until the cluster is healthy and the plan is empty, and returns all actions.
     pub fn until_well(&mut self) -> Vec<Action> {
         let mut done = Vec::new();
         for _ in 0..MOMENTS_MAX {
@@ -93,12 +93,12 @@ impl Story {
         panic!("never well: {:?}\n{:#?}", self.world.is_well(), plan(&self.observe()).deferrals);
     }
 
-    /// The machine of an instance.
+    /// Returns the name of the instance's machine.
     pub fn machine(&self, instance: &str) -> String {
         self.world.pods[instance].machine.clone().expect("it runs")
     }
 
-    /// The machine of an instance burns down.
+    /// Permanently destroys the instance's machine and its local disks.
     pub fn destroy(&mut self, instance: &str) {
         let machine = self.machine(instance);
         self.world.boxes.remove(&machine);
@@ -109,19 +109,18 @@ impl Story {
         }
     }
 
-    /// Whether the machine of an instance has power.
+    /// Powers the instance's machine on or off.
     pub fn power(&mut self, instance: &str, power: bool) {
         let machine = self.machine(instance);
         self.world.boxes.get_mut(&machine).unwrap().power = power;
     }
 
-    /// The claim of an instance.
     pub fn claim(&mut self, instance: &str) -> &mut Claim {
         self.world.claims.get_mut(instance).unwrap()
     }
 }
 
-/// The newcomers that were made, with whose place they are to take and why.
+/// Returns the replacements that were started, as (new instance, old instance, reason).
 pub fn newcomers(done: &[Action]) -> Vec<(&str, &str, &str)> {
     done.iter()
         .filter_map(|action| match action {
@@ -133,19 +132,19 @@ pub fn newcomers(done: &[Action]) -> Vec<(&str, &str, &str)> {
         .collect()
 }
 
-/// Whether anything was done that begins, takes away or asks for something.
+/// Returns whether `done` contains no action that creates an instance, removes something or calls the database.
 pub fn is_quiet(done: &[Action]) -> bool {
     !done
         .iter()
         .any(|action| action.needs_certainty() || matches!(action, Action::Note { note: Note::Leave(_), .. }))
 }
 
-/// Whether a plan puts off something of an instance for a reason.
+/// Returns whether the plan has a deferral for `instance` with `reason`.
 pub fn defers(plan: &Plan, instance: &str, reason: Reason) -> bool {
     plan.deferrals.iter().any(|deferral| deferral.instance == instance && deferral.reason == reason)
 }
 
-/// Places that were taken in the placement: whether the old one counted as lost.
+/// Returns the `lost` flag of each replacement that was committed to the placement.
 pub fn commits(done: &[Action]) -> Vec<bool> {
     let lost = |action: &Action| match action {
         Action::Ask(Request::Replace { lost, .. }) => Some(*lost),
@@ -154,7 +153,8 @@ pub fn commits(done: &[Action]) -> Vec<bool> {
     done.iter().filter_map(lost).collect()
 }
 
-/// The pods that a plan deletes. None of them twice: the second time it would be gone, and the rest of the plan given up.
+/// Returns the pods that `actions` delete. Asserts that none is deleted twice, because the second deletion would fail
+/// and abort the rest of the plan.
 pub fn deleted_pods(actions: &[Action]) -> BTreeSet<&str> {
     let mut pods = BTreeSet::new();
     for action in actions {
@@ -165,7 +165,7 @@ pub fn deleted_pods(actions: &[Action]) -> BTreeSet<&str> {
     pods
 }
 
-/// The claims that were deleted.
+/// Returns the instances whose PVCs were deleted.
 pub fn deleted<'a>(done: &'a [Action]) -> Vec<&'a str> {
     let name = |action: &'a Action| match action {
         Action::DeleteClaim { instance, .. } => Some(instance.as_str()),
@@ -174,7 +174,7 @@ pub fn deleted<'a>(done: &'a [Action]) -> Vec<&'a str> {
     done.iter().filter_map(name).collect()
 }
 
-/// The node of an instance.
+/// Returns the instance's database node.
 pub fn node<'a>(observed: &'a mut Observed, instance: &str) -> Option<&'a mut Node> {
     observed.database.as_mut()?.nodes.values_mut().find(|node| node.instance == instance)
 }

@@ -1,6 +1,5 @@
-//! A toy of everything around the operator: machines, claims, volumes, pods, and a database that knows only which node holds which shard.
-//!
-//! It is cruder than the real ones, and harsher: it fails more often, answers older things, and checks at every step what must never happen.
+//! Simulates the operator's environment: machines, PVCs, volumes, pods, and a database that only tracks placement.
+//! It is cruder than the real system, fails more often and returns staler data. Each step checks the safety invariants.
 
 use super::super::*;
 use super::disks::{Disk, Network, Zombie};
@@ -8,11 +7,11 @@ use crate::api::{ClusterSpec, ClusterStatus, DeletePolicy, SarsenDrill};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Seconds between two moments.
+/// Simulated time per step, in milliseconds.
 pub const TICK: Ms = 20_000;
 const SHARDS: usize = 6;
 
-/// A small generator, so that a seed is a history.
+/// A small seeded random number generator, which makes each history reproducible.
 pub struct Dice(pub u64);
 
 impl Dice {
@@ -44,11 +43,11 @@ pub struct Box_ {
     pub object: bool,
     pub uid: String,
     pub machine: String,
-    /// Processes run.
+    /// Whether the machine is powered on.
     pub power: bool,
-    /// Its kubelet talks to the API server.
+    /// Whether the kubelet can reach the API server.
     pub kubelet: bool,
-    /// Its processes reach others.
+    /// Whether the machine's processes can reach other machines.
     pub network: bool,
     pub out_of_service: bool,
 }
@@ -67,9 +66,9 @@ pub struct Db {
     pub nodes: BTreeMap<String, Member>,
     pub gone: BTreeSet<String>,
     pub shards: Vec<Vec<Copy>>,
-    /// By the node that is emptied: the node that is filled, and the number of the job.
+    /// Replacements in progress: the new node and the job ID, by the node being drained.
     pub replacing: BTreeMap<String, (String, u64)>,
-    /// The voters. While a majority of them agrees, other nodes replace those that are away.
+    /// The control plane's voters. Unreachable voters are replaced while a majority is reachable.
     pub voters: BTreeSet<String>,
 }
 
@@ -77,7 +76,7 @@ pub struct Db {
 pub struct World {
     pub now: Ms,
     pub spec: ClusterSpec,
-    /// Stands for the image and the configuration.
+    /// Represents the image and the configuration. Changing it starts a rollout.
     pub version: u32,
     pub broken_version: bool,
     pub paused: bool,
@@ -86,25 +85,25 @@ pub struct World {
     pub disks: BTreeMap<String, Disk>,
     pub pods: BTreeMap<String, Pod>,
     pub zombies: Vec<Zombie>,
-    /// Groups whose disks are of the network, and whether they are attached to one machine at a time.
+    /// Groups that use network disks, each with whether its disks are exclusive.
     pub networks: BTreeMap<String, bool>,
     pub finalizer: bool,
     pub token: bool,
     pub status: ClusterStatus,
-    /// What was refused, until it is asked for again.
+    /// Rejected actions, kept until they are retried.
     pub refusals: BTreeMap<Subject, Refusal>,
     pub db: Db,
-    /// A readiness gate was open once: a client may have written.
+    /// Whether a readiness gate was ever open, so that a client may have written.
     pub let_in: bool,
     pub serial: u64,
-    /// Pods of ours that work and that we have deleted, until they are ready again.
+    /// Healthy pods that the operator deleted and that are not ready again yet, each with its group.
     pub disturbed: BTreeMap<String, String>,
     pub may_look: bool,
     pub expands: bool,
-    /// A drill, and how the database stood when the operator looked at it last.
+    /// The drill, if any. It uses `standing`, the health summary from the last reconcile.
     pub drill: Option<SarsenDrill>,
     pub standing: Option<drill::Standing>,
-    /// Every step is printed.
+    /// Whether to print every step.
     pub is_told: bool,
 }
 
@@ -148,7 +147,7 @@ impl World {
         world
     }
 
-    /// Prints a step, if this history is being traced.
+    /// Prints a step if tracing is enabled.
     pub fn tell(&self, what: impl std::fmt::Display) {
         if self.is_told {
             println!("{:>6} {what}", (self.now - 1_800_000_000_000) / 1000);
@@ -182,7 +181,7 @@ impl World {
         self.boxes.get(self.pods.get(instance)?.machine.as_deref()?)
     }
 
-    /// The process of an instance runs in its pod, with its data.
+    /// Returns whether the instance's process is running in its pod with access to its disk.
     pub fn runs(&self, instance: &str) -> bool {
         let Some(pod) = self.pods.get(instance) else { return false };
         let (Some(on), Some(disk)) = (self.box_of(instance), self.disk_of(instance)) else { return false };
@@ -195,7 +194,7 @@ impl World {
             && self.writers(&member.instance).iter().any(|on| on.network)
     }
 
-    /// Complete copies of a shard on disks that are there, whether they run or not.
+    /// Counts the shard's complete replicas on intact disks, running or not, excluding the node `without`.
     fn intact(&self, shard: usize, without: Option<&str>) -> usize {
         let complete = self.db.shards[shard].iter().filter(|copy| copy.state != CopyState::Initializing);
         complete
@@ -204,7 +203,7 @@ impl World {
             .count()
     }
 
-    /// The disk of a member is there, with its data.
+    /// Returns whether the node's disk exists and holds its data.
     pub fn is_intact(&self, node: &str) -> bool {
         let member = self.db.nodes.get(node);
         member.and_then(|member| self.disk_of(&member.instance)).is_some_and(|disk| {
@@ -213,13 +212,13 @@ impl World {
         })
     }
 
-    /// Whether nothing that a client wrote is lost for ever with the disks of this machine.
+    /// Returns whether the machine's disks can be destroyed without permanently losing client data.
     pub fn may_destroy(&self, machine: &str) -> bool {
         let is_founded = self.claims.values().any(|claim| matches!(claim.contents, Contents::Of(_)));
         !is_founded || self.may_lose(machine)
     }
 
-    /// Whether every shard keeps a majority of intact copies if the disks of this machine are lost.
+    /// Returns whether the voters and every shard keep an intact majority without the machine's disks.
     pub fn may_lose(&self, machine: &str) -> bool {
         let nodes: Vec<&String> = self
             .db
@@ -265,7 +264,7 @@ impl World {
         }
     }
 
-    /// What the operator sees.
+    /// Returns the operator's view of the world.
     pub fn observe(&self) -> Observed {
         let answers = self.is_heard();
         let machines = self.boxes.iter().filter(|(_, on)| on.object).map(|(name, on)| {
@@ -323,12 +322,12 @@ impl World {
             if silent {
                 (pod.containers_ready, pod.ready) = (false, None);
             }
-            // Those that are of no database are asked as long as there is no leader.
+            // As in the real operator, nodes report their own membership only while there is no leader.
             if self.runs(name) && !(self.is_heard() && self.has_leader()) {
                 pod.answer = Some(match self.disk_of(name).and_then(|disk| disk.data.as_ref()) {
                     Some(node) if !self.db.nodes.contains_key(node) => Answer::Belongs("another".into()),
                     Some(_) => Answer::Belongs(self.db.id.clone()),
-                    // It has heard of one from others.
+                    // An empty node has learned of the cluster from the other nodes.
                     None if self.is_heard() => Answer::Belongs(self.db.id.clone()),
                     None => Answer::Waiting,
                 });
@@ -379,7 +378,7 @@ impl World {
         }
     }
 
-    /// Everything but the operator goes on for a moment.
+    /// Advances Kubernetes and the database by one tick.
     pub fn tick(&mut self, dice: &mut Dice) {
         self.now += TICK;
         self.kubernetes(dice);
@@ -387,7 +386,7 @@ impl World {
     }
 
     fn kubernetes(&mut self, dice: &mut Dice) {
-        // The pods of machines that are no more are collected; those of silent ones hang.
+        // Pods on deleted machines are garbage-collected. Pods on unreachable machines are stuck.
         let names: Vec<String> = self.pods.keys().cloned().collect();
         for name in names {
             let pod = self.pods[&name].clone();
@@ -418,7 +417,7 @@ impl World {
         self.bury();
         self.attachments();
         for on in self.boxes.values_mut() {
-            // A machine that was set up anew, or comes back, registers itself.
+            // A reinstalled or returning machine registers a new Node object.
             if !on.object && on.power && on.kubelet {
                 on.object = true;
                 self.serial += 1;
@@ -428,7 +427,7 @@ impl World {
         let names: Vec<String> = self.claims.keys().cloned().collect();
         for name in names {
             let claim = self.claims.get_mut(&name).unwrap();
-            // Kubernetes says so of a claim whose volume is no more.
+            // Kubernetes marks a PVC as lost when its PersistentVolume is deleted.
             let volume = claim.volume.as_ref().and_then(|volume| self.disks.get(volume));
             if volume.is_some_and(|disk| !disk.object) {
                 claim.phase = ClaimPhase::Lost;
@@ -443,7 +442,7 @@ impl World {
         }
         let Self { disturbed, pods, .. } = self;
         disturbed.retain(|name, _| pods.get(name).is_none_or(|pod| pod.ready.is_none()));
-        // What could not run anyway is not away because of us any more.
+        // A pod that could not run anyway no longer counts as disrupted by the operator.
         let could_run = |name: &String| {
             let node = self.db.nodes.iter().find(|(_, member)| member.instance == *name).map(|(id, _)| id);
             let on = self.disk_of(name).and_then(|disk| self.boxes.get(&disk.machine));
@@ -500,7 +499,7 @@ impl World {
         (pod.machine, pod.unschedulable) = (Some(machine), None);
     }
 
-    /// A kubelet at work on a pod.
+    /// Simulates one kubelet sync of a pod.
     fn run(&mut self, name: &str, dice: &mut Dice) {
         let works = !(self.broken_version && self.pods[name].hash == format!("v{}", self.version));
         let machine_id = self.box_of(name).map(|on| on.machine.clone());
@@ -509,16 +508,16 @@ impl World {
             self.db.nodes.iter().find(|(_, member)| member.instance == *name).map(|(id, _)| id.clone());
         let now = self.now;
         let gone = self.db.gone.contains(name);
-        // Only a database with a leader knows that the instance had a node before.
+        // A wiped disk is detected only if a leader can tell that the instance had a node before.
         let is_decided_in = self.is_heard() && self.has_leader();
         let Some(disk) = self.disks.get_mut(&volume) else { return };
         if disk.network.is_some() {
-            // It has not been attached here yet.
+            // The disk is not attached to this machine yet.
             if machine_id.as_ref().is_none_or(|id| !disk.is_usable_at(id)) {
                 return;
             }
         } else if Some(&disk.machine_id) != machine_id.as_ref() {
-            // Another machine by the same name has an empty folder.
+            // A different machine with the same name has an empty directory.
             disk.machine_id = machine_id.unwrap_or_default();
             disk.data = None;
         }
@@ -554,7 +553,7 @@ impl World {
     }
 
     fn database(&mut self, dice: &mut Dice) {
-        // A pod that runs with an empty disk joins.
+        // A running pod with an empty disk joins the cluster.
         if self.has_leader() {
             let names: Vec<String> = self.pods.keys().cloned().collect();
             for name in names {
@@ -591,7 +590,7 @@ impl World {
         }
     }
 
-    /// Copies come and go until every shard has its copies on nodes that are up, in groups of their own.
+    /// Takes one step per shard toward a full set of replicas on active nodes in distinct groups.
     fn moves(&mut self, dice: &mut Dice) {
         for shard in 0..self.db.shards.len() {
             let copies = self.db.shards[shard].clone();
@@ -600,7 +599,7 @@ impl World {
             let enough = copies.iter().filter(live).count() >= self.majority().min(complete);
             let up = |node: &str| self.db.nodes.get(node).is_some_and(|member| member.state == NodeState::Up);
             let group = |node: &str| group_of("db", &self.db.nodes[node].instance).to_owned();
-            // New copies get what they lack.
+            // Finish or cancel an initializing replica.
             let coming = copies.iter().position(|copy| copy.state == CopyState::Initializing);
             if let Some(coming) = coming {
                 if !up(&copies[coming].node) {
@@ -612,10 +611,10 @@ impl World {
                 }
                 continue;
             }
-            // Surplus goes.
+            // Remove a surplus replica.
             let placed: Vec<&Copy> = copies.iter().filter(|copy| up(&copy.node)).collect();
             let domains: BTreeSet<String> = placed.iter().map(|copy| group(&copy.node)).collect();
-            // Of two in a group the one that does not answer; never one that is needed.
+            // Of two replicas in one group, prefer removing the unreachable replica. Always keep a majority.
             let is_surplus = |copy: &Copy| {
                 let twice = placed
                     .iter()
@@ -636,7 +635,7 @@ impl World {
                 }
                 continue;
             }
-            // What is missing is made: in a group of its own if one is there.
+            // Add a missing replica, in an unused group if possible.
             let load = |node: &str| self.db.shards.iter().flatten().filter(|copy| copy.node == node).count();
             let free = |node: &&String| {
                 up(node) && self.hears(node) && !copies.iter().any(|copy| copy.node == **node)
@@ -676,7 +675,7 @@ impl World {
         self.db.epoch += 1;
     }
 
-    /// Live and complete copies of each shard that a node has, without it.
+    /// Returns whether every shard on the node `without` has a majority of live, complete replicas on other nodes.
     fn others_hold(&self, without: &str) -> bool {
         self.db.shards.iter().filter(|copies| copies.iter().any(|copy| copy.node == without)).all(|copies| {
             let live = copies.iter().filter(|copy| {
@@ -686,7 +685,7 @@ impl World {
         })
     }
 
-    /// Does what was decided, if what it was decided on is still so, and checks that it is allowed.
+    /// Executes an action if its preconditions still hold, and asserts that it is safe.
     pub fn act(&mut self, action: &Action) {
         self.tell(action);
         match action {
@@ -783,7 +782,7 @@ impl World {
         let node =
             self.db.nodes.iter().find(|(_, member)| member.instance == *instance).map(|(id, _)| id.clone());
         if let Some(node) = node.filter(|node| {
-            // An older process may live on another machine while nothing is left of this pod's.
+            // A zombie may keep the node reachable from another machine after this pod has terminated.
             end != End::Over && self.let_in && self.hears(node) && !pod.deleting
         }) {
             assert!(
@@ -802,7 +801,7 @@ impl World {
         if force {
             let disk = self.disk_of(instance).filter(|_| !self.db.gone.contains(instance));
             if let Some(network) = disk.and_then(|disk| disk.network.as_ref()) {
-                // An instance that goes without ever having been a member is not run again.
+                // A leaving instance that is abandoned or is not a member never gets a new pod.
                 let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                 let goes = match self.claims[instance].leaving {
                     Some(Leaving::Abandoned) => true,
@@ -824,7 +823,7 @@ impl World {
         }
     }
 
-    /// The API server refuses something, for a while.
+    /// Simulates a temporary rejection of `action` by the API server.
     pub fn refuse(&mut self, action: &Action) {
         self.tell(format_args!("refused: {action}"));
         let refusal =
@@ -832,7 +831,7 @@ impl World {
         self.refusals.insert(action.subject(), refusal);
     }
 
-    /// Kubernetes ends a pod for good.
+    /// Simulates a kubelet eviction, which terminates the instance's pod permanently.
     pub fn end(&mut self, instance: &str) {
         let Some(pod) = self.pods.get_mut(instance) else { return };
         (pod.containers_ready, pod.ready) = (false, None);
@@ -845,7 +844,7 @@ impl World {
                 if !self.runs(instance) || self.disk_of(instance).is_some_and(|disk| disk.data.is_some()) {
                     return;
                 }
-                // A cluster that no client was allowed to write to may be begun anew, when nothing is left of it that could come back.
+                // Creation may start over only if no client could write and no node of the first cluster can return.
                 assert!(!self.let_in, "a second cluster is created");
                 let left = self.claims.keys().find(|name| {
                     let claim = &self.claims[*name];
@@ -951,7 +950,7 @@ impl World {
         }
     }
 
-    /// Everything is as it should be; why not, otherwise.
+    /// Checks that the cluster has reached its desired state. The error describes the first difference.
     pub fn is_well(&self) -> Result<(), String> {
         for group in &self.spec.groups {
             let there: Vec<&String> = self
