@@ -1,4 +1,5 @@
-//! How the operator gets into a node: with the Secrets that its pod mounts. During a rollout, pods of one database differ in that.
+//! Credentials and TLS for requests to nodes. They come from the Secrets that each pod mounts, because the pods of one
+//! database can use different Secrets during a rollout.
 
 use crate::api;
 use crate::render::names;
@@ -18,20 +19,20 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Secrets are not watched. They are read again when a request fails, but not more often than this.
+/// Minimum interval between reloads of a Secret. Secrets are not watched; they are reloaded when a request fails.
 const READ_AGAIN: Duration = Duration::from_secs(5);
 
-/// The Secrets that protect a node.
+/// Names of the credentials and TLS Secrets that a pod mounts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Protection {
-    /// The name in its certificate.
+    /// The host name in the node's certificate.
     host: String,
     credentials: Option<String>,
     pub tls: Option<String>,
 }
 
 impl Protection {
-    /// `None`: there are none.
+    /// Returns `None` if the pod mounts neither Secret.
     pub fn of(pod: &Pod) -> Option<Protection> {
         let volumes = pod.spec.as_ref()?.volumes.as_ref()?;
         let secret =
@@ -46,7 +47,7 @@ impl Protection {
     }
 }
 
-/// Connections, and the token to send on them.
+/// A connection pool, and the bearer token for its requests.
 pub(super) struct Session {
     pub http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     pub token: Option<String>,
@@ -65,7 +66,7 @@ impl Session {
             .enable_http1()
             .wrap_connector(tcp);
         let http = legacy::Client::builder(TokioExecutor::new())
-            // A pod's address may be another pod's soon.
+            // Close idle connections soon, because pod IP addresses are reused.
             .pool_idle_timeout(Duration::from_secs(30))
             .pool_max_idle_per_host(1)
             .build(connector);
@@ -73,7 +74,7 @@ impl Session {
     }
 }
 
-/// A session for each protection.
+/// A cache with one session per [`Protection`].
 pub(super) struct Sessions {
     secrets: Api<Secret>,
     unprotected: Arc<Session>,
@@ -108,7 +109,8 @@ impl Sessions {
         Ok(session)
     }
 
-    /// A request has failed, perhaps because a Secret has changed. Says whether it will be read again.
+    /// Drops the session after a failed request, in case a Secret has changed. Keeps a session younger than
+    /// `READ_AGAIN`. Returns whether the session was dropped.
     pub fn doubt(&self, protection: &Protection) -> bool {
         let mut all = self.protected();
         let is_old = all.get(protection).is_some_and(|session| session.made.elapsed() > READ_AGAIN);

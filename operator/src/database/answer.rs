@@ -1,7 +1,7 @@
-//! What nodes say, as the plan has it.
+//! Parses the database's responses into the planner's types.
 //!
-//! An answer comes from another process, maybe of another version: what is not there is left out, what is unknown is taken for the worse, and nothing is
-//! taken for granted.
+//! A response may come from another version of the database, so parsing is defensive: optional fields may be missing,
+//! and unknown values get the conservative interpretation.
 
 use super::client::{Error, Said};
 use crate::plan::{Answer, Copy, CopyState, Database, Health, Job, Node, NodeState, Trouble, TroubleKind};
@@ -11,19 +11,18 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Who holds which shard, under one epoch.
+/// The assignment of shards to nodes at one epoch.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
-    /// The epoch.
     pub epoch: u64,
-    /// By shard.
+    /// The replicas of each shard.
     pub shards: Vec<Vec<Copy>>,
 }
 
-/// Settings of a namespace by name.
+/// The settings of a database namespace, by setting name.
 pub type Settings = BTreeMap<String, String>;
 
-/// The `data` of an answer.
+/// Returns the `data` field of a successful response, or the error of a failed response.
 pub fn understand(url: &str, status: StatusCode, body: &[u8]) -> Said {
     let nonsense = |what: String| Error::Nonsense { url: url.to_owned(), what };
     let answer: Value = match serde_json::from_slice(body) {
@@ -44,7 +43,7 @@ pub fn understand(url: &str, status: StatusCode, body: &[u8]) -> Said {
     }
 }
 
-/// What a node says of itself (`/api/v1/status/node`) that is not, or not yet, part of a database that answers.
+/// Parses a node's cluster membership from its `/api/v1/status/node` response.
 pub fn reply(said: &Value) -> Option<Answer> {
     let status = api::NodeStatus::deserialize(said).ok()?;
     if let Some(cluster) = status.cluster.filter(|id| !id.is_empty()) {
@@ -53,21 +52,21 @@ pub fn reply(said: &Value) -> Option<Answer> {
     (status.state == api::Phase::Waiting).then_some(Answer::Waiting)
 }
 
-/// What a node says of its disk, if that has failed while it runs: it reads what it can, and does not end by itself.
+/// Detects a disk failure in a node's status. After such a failure the process keeps serving reads and does not exit.
 pub fn failed_disk(said: &Value) -> Option<Trouble> {
     let api::NodeStatus { state, reason, .. } = api::NodeStatus::deserialize(said).ok()?;
     (state == api::Phase::DiskFailed).then_some(Trouble { kind: TroubleKind::DiskFailed, message: reason })
 }
 
 impl Placement {
-    /// From `/api/v1/status/placement`.
+    /// Parses a `/api/v1/status/placement` response.
     pub fn read(said: &Value) -> Option<Placement> {
         let copy = |replica: api::Replica| {
             let state = match replica.state {
                 api::ReplicaState::Available => CopyState::Available,
                 api::ReplicaState::Leaving => CopyState::Leaving,
                 api::ReplicaState::Arrived => CopyState::Arrived,
-                // Whatever else there may be does not count as complete.
+                // A replica in an unknown state counts as incomplete.
                 api::ReplicaState::Initializing | api::ReplicaState::Unknown => CopyState::Initializing,
             };
             Copy { node: replica.node, state }
@@ -78,7 +77,8 @@ impl Placement {
     }
 }
 
-/// From `/api/v1/status/cluster` and the placement of the same epoch. `me` is who we are as the holder of the lease.
+/// Parses a `/api/v1/status/cluster` response. `placement` must be from the same epoch. `me` is this operator's name as
+/// a lease holder.
 pub fn database(said: &Value, placement: &Placement, me: &str) -> Option<Database> {
     let status = api::ClusterStatus::deserialize(said).ok()?;
     let gone = status.gone.iter().filter_map(|gone| instance_of_address(&gone.address));
@@ -122,7 +122,8 @@ fn node(member: api::Member) -> Option<(String, Node)> {
     Some((member.id, node))
 }
 
-/// Namespaces with their settings, from `GET /api/v1/admin/namespaces`. They are read as a map, since the operator compares settings by name.
+/// Parses a `GET /api/v1/admin/namespaces` response. Settings are kept as a map, because the operator compares them by
+/// name.
 pub fn namespaces(said: &Value) -> Option<BTreeMap<String, Settings>> {
     let namespace = |said: &Value| {
         let mut settings: Settings = said
@@ -135,7 +136,7 @@ pub fn namespaces(said: &Value) -> Option<BTreeMap<String, Settings>> {
     said.as_array()?.iter().map(namespace).collect()
 }
 
-/// A job at work.
+/// Converts a job, or returns `None` if it is no longer active.
 fn job(job: api::Job) -> Option<Job> {
     let api::Job { id, kind, state, leaving, coming, bytes, bytes_left, eta_s, .. } = job;
     state.is_active().then_some(Job { id, kind, leaving, coming, bytes, bytes_left, eta_s })
@@ -149,7 +150,7 @@ mod tests {
 
     const NODE: &str = "0a0b0c0d0e0f01020304050607080900";
 
-    /// As a node of the database says it (`server/src/http/overview.rs`).
+    /// Returns a cluster status in the format of `server/src/http/overview.rs`.
     fn status() -> Value {
         let address = |instance: &str| format!("{instance}.metrics-nodes.db.svc:7421");
         json!({
@@ -217,7 +218,7 @@ mod tests {
         };
         let b = Node {
             instance: "metrics-b-1".into(),
-            // What is agreed on, and not the worse of it and of what is believed.
+            // Taken from `member_state`, not from `state`, which also reflects the node's health.
             state: NodeState::Draining,
             health: Health::Down,
             heard_by: Some((0, 1)),
@@ -297,7 +298,7 @@ mod tests {
         assert_eq!(reply(&waiting), Some(Answer::Waiting));
         let starting = json!({ "state": "starting", "cluster": "00ff", "epoch": 4 });
         assert_eq!(reply(&starting), Some(Answer::Belongs("00ff".into())));
-        // It has found a cluster, and will make none.
+        // A node that has found a cluster will not create another.
         assert_eq!(
             reply(&json!({ "state": "waiting", "cluster": "00ff" })),
             Some(Answer::Belongs("00ff".into()))
@@ -363,7 +364,7 @@ mod tests {
         })
     }
 
-    /// A real answer with something else in one place.
+    /// Generates a valid response with one value replaced by arbitrary JSON.
     fn twisted(real: Value) -> impl Strategy<Value = Value> {
         let path = prop::collection::vec(any::<prop::sample::Index>(), 1..4);
         (any_json(), path).prop_map(move |(other, path)| {

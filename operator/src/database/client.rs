@@ -1,4 +1,4 @@
-//! A client of the database's admin API. It asks one node, at the address of its pod, and waits for no longer than a bound.
+//! A client for the database's admin API. Each request goes to one pod's IP address and has a timeout.
 
 use super::access::{Protection, Sessions};
 use crate::render::HTTP_PORT;
@@ -11,50 +11,45 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer may take.
+/// Default request timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest answer: 65,536 shards would be less.
+/// Maximum response size in bytes. It is large enough for the placement of 65,536 shards.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Why there is no answer, or which it is.
+/// The reason that a request to the database failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The node does not answer.
+    /// No complete response was received.
     #[error("{url}: {source}")]
     Silent {
-        /// What was asked.
         url: String,
-        /// Why not.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// It is refused: repeating it would be, too.
+    /// The node responded with an error status.
     #[error("{url}: {status}: {message}")]
     Refused {
-        /// What was asked.
         url: String,
-        /// 4xx or 5xx.
         status: StatusCode,
-        /// What the node says.
+        /// The error message from the response.
         message: String,
     },
-    /// There is no node to ask.
+    /// There is no ready node to send the request to.
     #[error("no node of the database answers: its pods do not run, or are not ready")]
     Nobody,
-    /// It cannot be understood.
+    /// The response cannot be parsed.
     #[error("{url}: an answer that makes no sense: {what}")]
     Nonsense {
-        /// What was asked.
         url: String,
-        /// What is wrong.
         what: String,
     },
 }
 
-/// What a node answers: the `data` of the answer.
+/// The `data` field of a response, or an error.
 pub type Said = Result<Value, Error>;
 
 impl Error {
-    /// Another node may answer otherwise: this one does not, cannot have anything agreed on, or has not seen a new token yet.
+    /// Returns whether the request may succeed on another node. This node is unreachable, cannot commit changes, or has
+    /// not loaded a new token yet.
     fn is_its_own(&self) -> bool {
         match self {
             Error::Silent { .. } => true,
@@ -66,18 +61,18 @@ impl Error {
     }
 }
 
-/// Asks nodes. Cheap to clone; connections are kept for a while.
+/// A client for database nodes. It is cheap to clone, and clones share their connection pools.
 #[derive(Clone)]
 pub struct Client {
     sessions: Arc<Sessions>,
-    /// By the address of a pod.
+    /// The Secrets that each pod mounts, by IP address.
     protections: BTreeMap<String, Protection>,
     port: u16,
     timeout: Duration,
 }
 
 impl Client {
-    /// A client that takes its credentials from these Secrets.
+    /// Creates a client that reads its credentials through `secrets`.
     pub fn new(secrets: kube::Api<Secret>) -> Client {
         Client {
             sessions: Sessions::new(secrets).into(),
@@ -87,19 +82,19 @@ impl Client {
         }
     }
 
-    /// The same client, with what it takes to get into these pods.
+    /// Returns a clone that uses the credentials and TLS settings of `pods`.
     pub fn of(&self, pods: &[Arc<Pod>]) -> Client {
         let protected = |pod: &Arc<Pod>| Some((pod.status.as_ref()?.pod_ip.clone()?, Protection::of(pod)?));
         Client { protections: pods.iter().filter_map(protected).collect(), ..self.clone() }
     }
 
-    /// The same client, for questions whose answer takes long.
+    /// Sets the request timeout.
     pub fn within(self, timeout: Duration) -> Client {
         Client { timeout, ..self }
     }
 
-    /// Asks one node after the other until one answers. Each hands on to the leader what must be agreed on. Asking twice must do no harm: one that says
-    /// nothing may have done it.
+    /// Tries each node in turn until one handles the request. Any node forwards changes to the leader. The request must
+    /// be idempotent, because a node that did not respond may have executed it.
     pub async fn any<'a>(
         &self,
         ips: impl IntoIterator<Item = &'a str>,
@@ -118,12 +113,11 @@ impl Client {
         Err(last)
     }
 
-    /// `GET`.
     pub async fn get(&self, ip: &str, path: &str) -> Said {
         self.send(Method::GET, ip, path, Bytes::new()).await
     }
 
-    /// `POST` of JSON.
+    /// Sends a `POST` request with a JSON body.
     pub async fn post(&self, ip: &str, path: &str, body: &Value) -> Said {
         self.send(Method::POST, ip, path, body.to_string().into()).await
     }
@@ -164,7 +158,7 @@ impl Client {
             .map_err(|error| silent(error.into()))?;
         let exchange = async {
             let response = session.http.request(request).await;
-            // With its causes, which say what is wrong with a certificate.
+            // Include the error's sources, which explain certificate problems.
             let response =
                 response.map_err(|error| silent(format!("{:#}", anyhow::Error::new(error)).into()))?;
             let status = response.status();
@@ -190,10 +184,11 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::net::TcpListener;
 
-    /// Longer than a test may take, unless it is the test's matter.
+    /// A timeout that should never expire, for tests that are not about timeouts.
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A node that gives the same answer to everything, and counts. It listens on another address of the loopback for each number.
+    /// Starts a mock node on `127.0.0.{number}` that sends a fixed response. Returns its port, its IP address and a
+    /// request counter.
     async fn node(
         number: u8,
         port: u16,
@@ -222,7 +217,7 @@ mod tests {
     }
 
     fn client(port: u16, timeout: Duration) -> Client {
-        // No Secret is read for nodes without protection.
+        // The Kubernetes client is never used, because the mock nodes need no Secrets.
         let unused = kube::Config::new(format!("http://127.0.0.1:{port}").parse().unwrap());
         Client { port, timeout, ..Client::new(kube::Api::default_namespaced(unused.try_into().unwrap())) }
     }
@@ -239,7 +234,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_waits_for_one_that_says_nothing() {
-        // Nothing accepts, and the operating system connects all the same.
+        // The kernel completes the connection even though the listener never accepts it.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = silent.local_addr().unwrap().port();
         let error = client(port, Duration::from_millis(50)).get("127.0.0.1", "/x").await.unwrap_err();
@@ -270,7 +265,7 @@ mod tests {
         let refused = ask(&[&refuses, &fine]).await.unwrap_err();
         assert!(matches!(refused, Error::Refused { status: StatusCode::CONFLICT, .. }), "{refused}");
         assert_eq!(fine_asked.load(Ordering::Relaxed), 1);
-        // The last that was heard says why.
+        // The error comes from the last node tried.
         assert!(ask(&[&busy]).await.unwrap_err().to_string().contains("no leader"));
         assert!(matches!(ask(&[]).await, Err(Error::Nobody)));
     }

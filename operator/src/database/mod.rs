@@ -1,4 +1,4 @@
-//! The database, asked over its HTTP API at one of its nodes.
+//! Access to the database through the HTTP API of its nodes.
 
 mod access;
 mod answer;

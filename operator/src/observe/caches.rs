@@ -1,4 +1,4 @@
-//! Caches of what is watched, and the streams that say when something changed.
+//! Watch caches, and the streams that trigger reconciles.
 
 use super::index::{self, Ended, Index, Object};
 use super::sight::Sight;
@@ -18,49 +18,44 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// What is known without asking.
+/// The watch caches. A cluster-scoped cache is `None` if the operator may not read its kind.
 pub struct Caches {
     pods: Index<Object<Pod>>,
     claims: Index<Object<PersistentVolumeClaim>>,
     configs: Index<Object<PartialObjectMeta<ConfigMap>>>,
     services: Index<Object<PartialObjectMeta<Service>>>,
     budgets: Index<Object<PodDisruptionBudget>>,
-    /// `None`: the operator may not look.
     pub machines: Option<Wide<Machine>>,
-    /// `None`: the operator may not look.
     pub volumes: Option<Wide<volumes::Known>>,
-    /// `None`: the operator may not look.
     pub classes: Option<Wide<Class>>,
-    /// Drivers whose volumes are used without being attached. `None`: the operator may not look.
+    /// Names of the CSI drivers that do not attach their volumes.
     pub attachless: Option<Wide<()>>,
 }
 
-/// What is read of objects that may concern any cluster.
+/// A cache of cluster-scoped objects, which can affect any `SarsenCluster`.
 pub struct Wide<V>(Index<V>);
 
-/// A cluster.
+/// Identifies a `SarsenCluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
-    /// The namespace.
     pub namespace: String,
-    /// The name.
     pub name: String,
 }
 
-/// Under which an [`Index`] has what may concern any cluster.
+/// The key under which an [`Index`] stores cluster-scoped objects.
 const ANY: Key = Key { namespace: String::new(), name: String::new() };
 
-/// The streams of all caches. They must be polled for the caches to fill.
+/// The change streams of all caches. The caches are updated only while these streams are polled.
 #[derive(Default)]
 pub struct Triggers {
-    /// Say which cluster to look at, since something has changed that belongs to it.
+    /// Streams that yield a cluster's key when one of its objects changes.
     pub owned: Vec<BoxStream<'static, Key>>,
-    /// Say that something has changed that may concern any cluster.
+    /// Streams that yield when a cluster-scoped object changes.
     pub any: Vec<BoxStream<'static, ()>>,
 }
 
 impl Caches {
-    /// Watches the namespace, and what there is outside of it if that is allowed.
+    /// Sets up watches for the namespace, and for the cluster-scoped kinds that `sight` permits.
     pub fn watch(client: &Client, namespace: &str, sight: Sight) -> (Caches, Triggers) {
         let mut triggers = Triggers::default();
         let caches = Caches {
@@ -81,32 +76,27 @@ impl Caches {
         (caches, triggers)
     }
 
-    /// The pods of a cluster.
     pub fn pods_of(&self, key: &Key) -> Vec<Arc<Pod>> {
         all_of(&self.pods, key)
     }
 
-    /// The claims of a cluster.
     pub fn claims_of(&self, key: &Key) -> Vec<Arc<PersistentVolumeClaim>> {
         all_of(&self.claims, key)
     }
 
-    /// The settings of a cluster.
     pub fn configs_of(&self, key: &Key) -> Vec<Arc<PartialObjectMeta<ConfigMap>>> {
         all_of(&self.configs, key)
     }
 
-    /// The services of a cluster.
     pub fn services_of(&self, key: &Key) -> Vec<Arc<PartialObjectMeta<Service>>> {
         all_of(&self.services, key)
     }
 
-    /// The budgets of a cluster.
     pub fn budgets_of(&self, key: &Key) -> Vec<Arc<PodDisruptionBudget>> {
         all_of(&self.budgets, key)
     }
 
-    /// Waits until all have been filled once.
+    /// Waits until every cache has completed its initial list.
     pub async fn filled(&self) -> Result<(), Ended> {
         self.pods.filled().await?;
         self.claims.filled().await?;
@@ -127,7 +117,7 @@ impl Caches {
 }
 
 impl<V> Wide<V> {
-    /// All that there is, by name.
+    /// Returns all objects by name.
     pub fn all(&self) -> Arc<BTreeMap<String, V>> {
         self.0.of(&ANY)
     }
@@ -138,7 +128,7 @@ fn all_of<K>(index: &Index<Object<K>>, key: &Key) -> Vec<Arc<K>> {
 }
 
 impl Triggers {
-    /// Watches what belongs to clusters.
+    /// Watches the objects that have the cluster label.
     fn keep<K>(&mut self, api: Api<K>) -> Index<Object<K>>
     where
         K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
@@ -146,7 +136,7 @@ impl Triggers {
         let read = |mut object: K| {
             let name = object.labels().get(names::CLUSTER).filter(|name| !name.is_empty())?.clone();
             let key = Key { namespace: object.namespace()?, name };
-            // It is large, and nothing reads it.
+            // Managed fields are large and unused.
             object.managed_fields_mut().clear();
             Some((key, object.name_any(), Object(Arc::new(object))))
         };
@@ -155,8 +145,8 @@ impl Triggers {
         index
     }
 
-    /// Watches what may concern any cluster. What is not read of it makes no difference: machines report every few minutes that all is as it was,
-    /// and each time all clusters would be looked at.
+    /// Watches a cluster-scoped kind. Only changes to the value extracted by `read` trigger reconciles. Otherwise each
+    /// periodic Node status update would reconcile every cluster.
     fn keep_wide<K, V>(&mut self, client: &Client, read: fn(&K) -> Option<(String, V)>) -> Wide<V>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
@@ -169,7 +159,7 @@ impl Triggers {
     }
 }
 
-/// The stream names clusters of which something differs.
+/// Returns an index, and a stream that updates it and yields the keys of the changed clusters.
 fn watch<K, V>(
     api: Api<K>,
     config: watcher::Config,
@@ -194,7 +184,7 @@ where
 }
 
 impl Key {
-    /// As the controller names it.
+    /// Converts the key to the reference type of kube's controller.
     pub fn object<K: Resource<DynamicType = ()>>(&self) -> ObjectRef<K> {
         ObjectRef::new(&self.name).within(&self.namespace)
     }

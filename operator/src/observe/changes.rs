@@ -1,14 +1,15 @@
-//! What of a pod is not as it is wanted now, in words.
+//! Describes how a pod differs from its desired spec.
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-/// How many differences are named.
+/// Maximum number of differences listed.
 const NAMED_MAX: usize = 3;
-/// How much of a value is shown.
+/// Maximum number of characters shown per value.
 const VALUE_CHARS_MAX: usize = 60;
 
-/// The differences, such as `containers.sarsen.image: sarsen:1 → sarsen:2`. What the API server has added to a pod is none.
+/// Returns the differences, such as `containers.sarsen.image: sarsen:1 → sarsen:2`. Ignores fields that only the
+/// existing pod has, such as those added by the API server.
 pub fn changes(there: &Pod, wanted: &Pod) -> String {
     let spec = |pod: &Pod| serde_json::to_value(&pod.spec).unwrap_or_default();
     let mut found = Vec::new();
@@ -31,7 +32,7 @@ fn compare(there: &Value, wanted: &Value, path: &str, found: &mut Vec<String>) {
         }
         (Value::Array(there), Value::Array(wanted)) => {
             for (place, wanted) in wanted.iter().enumerate() {
-                // Lists of Kubernetes are mostly of things with names.
+                // Most Kubernetes lists are keyed by name.
                 let name = wanted.get("name").and_then(Value::as_str);
                 let other = match name {
                     Some(_) => there.iter().find(|other| other.get("name") == wanted.get("name")),
@@ -47,7 +48,7 @@ fn compare(there: &Value, wanted: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// The same, or the same amount in other words: the API server writes `1` for `1000m`.
+/// Returns whether the values are equal, or are equal quantities. The API server normalizes `1000m` to `1`.
 fn is_same(there: &Value, wanted: &Value) -> bool {
     let amount = |value: &Value| {
         let text = value.as_str()?.to_owned();

@@ -1,4 +1,4 @@
-//! What a watch has said so far, sorted by cluster: a look at one cluster never goes through the objects of the others.
+//! A watch cache indexed by cluster, so that a reconcile never scans the objects of other clusters.
 
 use super::caches::Key;
 use kube::Resource;
@@ -9,26 +9,26 @@ use tokio::sync::watch;
 
 type Clusters<V> = HashMap<Key, Arc<BTreeMap<String, V>>>;
 
-/// Objects of one kind, or what is read of them, by cluster and name.
+/// Cached objects of one kind, or values extracted from them, by cluster and name.
 pub struct Index<V> {
     clusters: Arc<RwLock<Clusters<V>>>,
     is_filled: watch::Receiver<bool>,
 }
 
-/// The watch has ended, as it does when the process does.
+/// The watch has stopped because the process is shutting down.
 #[derive(Debug, thiserror::Error)]
 #[error("the operator is shutting down")]
 pub struct Ended;
 
-/// Keeps an [`Index`] as its watch says.
+/// Applies watch events to an [`Index`].
 pub struct Writer<V> {
     clusters: Arc<RwLock<Clusters<V>>>,
-    /// What a new list has brought so far. Until it is complete, the old one is shown.
+    /// Objects received so far in a relist. Readers see the previous contents until the relist completes.
     listed: Clusters<V>,
     is_filled: watch::Sender<bool>,
 }
 
-/// An object of a cluster. Two of them are the same if they are the same version.
+/// A cached object. Equality compares only the UID and the resource version.
 #[derive(Clone)]
 pub struct Object<K>(pub Arc<K>);
 
@@ -42,7 +42,7 @@ impl<K: Resource> PartialEq for Object<K> {
     }
 }
 
-/// An empty index, and what fills it.
+/// Returns an empty index and its writer.
 pub fn index<V>() -> (Index<V>, Writer<V>) {
     let (sender, receiver) = watch::channel(false);
     let clusters = Arc::new(RwLock::new(HashMap::new()));
@@ -51,19 +51,19 @@ pub fn index<V>() -> (Index<V>, Writer<V>) {
 }
 
 impl<V> Index<V> {
-    /// What a cluster has.
+    /// Returns the cluster's objects by name.
     pub fn of(&self, key: &Key) -> Arc<BTreeMap<String, V>> {
         self.clusters.read().expect("BUG: a holder panicked").get(key).cloned().unwrap_or_default()
     }
 
-    /// Waits until the first list is complete.
+    /// Waits until the initial list is complete.
     pub async fn filled(&self) -> Result<(), Ended> {
         self.is_filled.clone().wait_for(|is_filled| *is_filled).await.map(drop).map_err(|_| Ended)
     }
 }
 
 impl<V: Clone + PartialEq> Writer<V> {
-    /// Takes in what the watch says. Returns the clusters of which something differs now.
+    /// Applies a watch event and returns the keys of the clusters that changed.
     pub fn take<K>(&mut self, event: Event<K>, read: impl Fn(K) -> Option<(Key, String, V)>) -> Vec<Key> {
         match event {
             Event::Init => self.listed.clear(),
@@ -107,7 +107,7 @@ fn write<V>(clusters: &RwLock<Clusters<V>>) -> RwLockWriteGuard<'_, Clusters<V>>
     clusters.write().expect("BUG: a holder panicked")
 }
 
-/// Whether it differs from what was there.
+/// Inserts a value and returns whether that changed the index.
 fn insert<V: Clone + PartialEq>(clusters: &mut Clusters<V>, key: &Key, name: String, value: V) -> bool {
     let objects = clusters.entry(key.clone()).or_default();
     if objects.get(&name) == Some(&value) {
@@ -126,7 +126,7 @@ mod tests {
         Key { namespace: "n".into(), name: name.into() }
     }
 
-    /// An object is its cluster, its name and a value; a value of 0 is not read.
+    /// A test object: cluster, name and value. `read` ignores objects with the value 0.
     type Read = (&'static str, &'static str, u8);
 
     fn read((cluster, name, value): Read) -> Option<(Key, String, u8)> {
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!((take(Delete(("a", "1", 1))).as_str(), shown("a")), ("a", vec![3]));
         assert_eq!([take(Delete(("a", "1", 1))), take(Delete(("c", "1", 1)))], ["", ""]);
 
-        // The watch was cut off. What is not listed any more was deleted meanwhile; until the list is complete, the old one counts.
+        // A relist after a broken watch. Unlisted objects are removed, but only once the list is complete.
         assert_eq!([take(Init), take(InitApply(("b", "1", 2)))], ["", ""]);
         assert_eq!(shown("a"), [3]);
         assert_eq!((take(InitDone).as_str(), shown("a"), shown("b")), ("a", vec![], vec![2]));

@@ -1,4 +1,4 @@
-//! Looks at one cluster, from caches or anew, and asks the database.
+//! Observes one cluster: reads its Kubernetes objects, from the caches or the API server, and queries its database.
 
 use super::caches::{Caches, Key, Wide};
 use super::wanted::Rendered;
@@ -15,61 +15,56 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// For how long the database's own autopilot stands by when we have said so once.
+/// Duration of the database lease. The database's own autopilot stands by while the operator holds it.
 const LEASE: Duration = Duration::from_secs(60);
-/// How many nodes are asked at a time.
+/// Maximum number of nodes queried concurrently for the cluster status.
 const ASKED_MAX: usize = 4;
 
-/// Whether what is seen may be from caches.
+/// The source of an observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// It may.
+    /// The watch caches, which may be stale.
     Cached,
-    /// It is read now.
+    /// A fresh read from the API server.
     Anew,
 }
 
-/// What looking needs.
+/// The observer: the clients and caches needed to build an [`Observed`].
 pub struct Eyes {
-    /// To read anew.
     pub client: Client,
-    /// What is watched.
     pub caches: Caches,
-    /// To ask the database.
     pub database: Database,
-    /// The operator's name as the holder of the database's lease.
     pub me: String,
-    /// The kind ServiceMonitor is known here.
+    /// Whether the ServiceMonitor CRD is installed.
     pub has_monitors: bool,
-    /// What spares questions, by cluster. Nothing depends on it.
+    /// Cached results by cluster. Losing them only costs extra requests.
     pub memory: Mutex<HashMap<Key, Memory>>,
 }
 
-/// What spares questions.
+/// Results cached between the reconciles of one cluster, to avoid repeated requests.
 #[derive(Clone, Default)]
 pub struct Memory {
-    /// The placement of an epoch of a database does not change.
+    /// The last placement read. It is immutable for a given database and epoch.
     placement: Placement,
-    /// The id of that database.
+    /// Cluster ID of the database that `placement` belongs to.
     placed: Value,
-    /// The node that answered last.
+    /// IP address of the node that responded last.
     answered: Option<String>,
     /// When the lease was last renewed.
     lease: Option<Instant>,
-    /// By kind that is not watched, as far as it is known: the hash of the object, if there is one.
+    /// Applied hash of the object of each unwatched kind. `None` if there is no object; no entry if that is unknown.
     pub(super) unwatched: BTreeMap<String, Option<String>>,
-    /// Secrets that were found.
+    /// Names of the Secrets that are known to exist and have the required keys.
     pub(super) secrets: BTreeSet<String>,
-    /// What is rendered from the specification.
     pub(super) rendered: Option<Arc<Rendered>>,
-    /// Names that something else has, and what to say of it.
+    /// Objects with a name conflict, each with its error message.
     pub(super) taken: BTreeMap<Shared, String>,
-    /// The version of the program in each pod, by uid.
+    /// Software version by pod UID.
     versions: BTreeMap<String, String>,
 }
 
 impl Eyes {
-    /// Looks at a cluster. `problem` is why its specification cannot be read, if so.
+    /// Returns the current state of a cluster. The caller fills in `refusals`.
     pub async fn observe(&self, cluster: &SarsenCluster, look: Look) -> Result<Observed, kube::Error> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let key = Key { namespace: namespace.clone(), name: name.clone() };
@@ -108,7 +103,7 @@ impl Eyes {
         differ(cluster, &objects, &wanted, &mut pods);
         self.memory.lock().expect("BUG: a holder panicked").insert(key, memory);
         let secret = Api::<core::Secret>::namespaced(self.client.clone(), &namespace);
-        // Read until it is there once, and then it is told by the pods that use it.
+        // The Secret is read only until the first pod exists. Pods mount it, so they imply that it was created.
         let has_token =
             !pods.is_empty() || secret.get_metadata_opt(&render::names::secret(&name)).await?.is_some();
         Ok(Observed {
@@ -132,28 +127,29 @@ impl Eyes {
         })
     }
 
-    /// A client for the nodes of a cluster.
+    /// Returns a database client with the credentials for the cluster's pods.
     pub fn nodes(&self, key: &Key) -> Database {
         self.database.of(&self.caches.pods_of(key))
     }
 
-    /// A cluster that is no more.
+    /// Drops the cached results of a deleted cluster.
     pub fn forget(&self, key: &Key) {
         self.memory.lock().expect("BUG: a holder panicked").remove(key);
     }
 
-    /// A name turned out to be something else's. Whether that is news.
+    /// Records a name conflict and returns whether it is new.
     pub fn is_taken(&self, key: &Key, what: &Shared, why: &str) -> bool {
         let mut memory = self.memory.lock().expect("BUG: a holder panicked");
         memory.entry(key.clone()).or_default().taken.insert(what.clone(), why.to_owned()).is_none()
     }
 
-    /// Takes it out, for a placement is large. A caller that does not put it back has to ask again.
+    /// Removes and returns the cluster's cached results, which avoids cloning a large placement. If the caller does not
+    /// put them back, the next reconcile fetches them again.
     fn remember(&self, key: &Key) -> Memory {
         self.memory.lock().expect("BUG: a holder panicked").remove(key).unwrap_or_default()
     }
 
-    /// What is read of objects that are in no namespace, if the operator may look there.
+    /// Reads all objects of a cluster-scoped kind. Returns `None` if the operator may not read them.
     async fn wide<K, V>(
         &self,
         cache: Option<&Wide<V>>,
@@ -169,14 +165,15 @@ impl Eyes {
             Look::Cached => cache.all(),
             Look::Anew => match Api::<K>::all(self.client.clone()).list(&ListParams::default()).await {
                 Ok(list) => Arc::new(list.items.iter().filter_map(read).collect()),
-                // The ClusterRole was taken away: from now on it is as if it had never been there.
+                // The ClusterRole was revoked. Behave as if it had never been granted.
                 Err(kube::Error::Api(status)) if status.is_forbidden() => return Ok(None),
                 Err(error) => return Err(error),
             },
         }))
     }
 
-    /// Asks the database: first the node that answered last, then others.
+    /// Fetches the database's status and placement, and renews the database lease. Tries the node that responded last
+    /// before the others.
     async fn ask(
         &self,
         nodes: &Database,
@@ -193,7 +190,8 @@ impl Eyes {
         ips.sort_by_key(|ip| memory.answered.as_deref() != Some(*ip));
         let mut best: Option<(Value, &str)> = None;
         let mut rest = ips.as_slice();
-        // The first alone: it has answered the last time. If it does not now, a whole zone may be away, which is more nodes than can be waited for in turn.
+        // Try the first node alone. If it fails, a whole zone may be down, so query the rest concurrently to avoid
+        // waiting for each timeout in turn.
         let mut at_a_time = 1;
         while !rest.is_empty() {
             let (now, after) = rest.split_at(at_a_time.min(rest.len()));
@@ -202,7 +200,7 @@ impl Eyes {
                 nodes.get(ip, "/api/v1/status/cluster").await.ok().map(|said| (said, *ip))
             });
             for (said, ip) in futures_util::future::join_all(ask).await.into_iter().flatten() {
-                // One that has a leader knows what is agreed on; one that has none may be cut off.
+                // Prefer a node that knows a leader. A node without a leader may be partitioned and have stale state.
                 let rank = |said: &Value| (said["leader"].is_string(), said["epoch"].as_u64());
                 if best.as_ref().is_none_or(|(other, _)| rank(other) < rank(&said)) {
                     best = Some((said, ip));
@@ -219,7 +217,7 @@ impl Eyes {
         if !is_known || memory.placement.shards.is_empty() {
             memory.placed = said["cluster"].clone();
             memory.placement = Placement::read(&nodes.get(ip, "/api/v1/status/placement").await.ok()?)?;
-            // It has changed between the two questions: neither is worth anything without the other.
+            // The epoch changed between the two requests. The status and the placement must be from the same epoch.
             if Some(memory.placement.epoch) != epoch {
                 said = nodes.get(ip, "/api/v1/status/cluster").await.ok()?;
             }
@@ -233,7 +231,7 @@ impl Eyes {
         let due = memory.lease.is_none_or(|at| at.elapsed() > LEASE / 3) || !ours;
         let wanted = cluster.spec.failure_policy.mode != crate::api::FailureMode::Off
             && cluster.metadata.deletion_timestamp.is_none();
-        // Another operator that holds it is waited for, until its lease ends.
+        // If another operator holds the lease, wait for it to expire.
         if due && wanted && (ours || holder.is_none()) && said["leader"].is_string() {
             let body = json!({ "holder": self.me, "ttl_s": LEASE.as_secs() });
             if let Ok(told) = nodes.post(ip, "/api/v1/admin/cluster/lease", &body).await {
@@ -244,7 +242,7 @@ impl Eyes {
         database::database(&said, &memory.placement, &self.me)
     }
 
-    /// Which version each member runs. A pod is asked once: another version is another pod.
+    /// Fills in each node's software version. Each pod is queried once, because an upgrade creates a new pod.
     async fn versions(
         nodes: &Database,
         database: &mut plan::Database,
@@ -267,21 +265,22 @@ impl Eyes {
         }
     }
 
-    /// What nodes say of themselves: those that are not ready, and all while there is no database that decides.
+    /// Queries the node status of the unready pods, or of all pods if `all` is true. `all` is set while the database is
+    /// unreachable or has no leader.
     async fn ask_each(nodes: &Database, pods: &mut BTreeMap<String, Pod>, all: bool) {
         let asked = pods.values_mut().filter(|pod| all || !pod.containers_ready);
         let ask = asked.filter_map(|pod| Some((pod.ip.clone()?, pod)));
         let ask = ask.map(|(ip, pod)| async move {
             let Ok(said) = nodes.get(&ip, "/api/v1/status/node").await else { return };
             pod.answer = database::reply(&said).filter(|_| all);
-            // How its container ended before says less than what it says now.
+            // The node's current report takes precedence over the container's last exit status.
             pod.trouble = database::failed_disk(&said).or(pod.trouble.take());
         });
         futures_util::future::join_all(ask).await;
     }
 }
 
-/// Says of pods that are not as they are wanted what is different.
+/// Fills in `changes` for each outdated pod.
 fn differ(
     cluster: &SarsenCluster,
     objects: &[Arc<core::Pod>],
@@ -300,13 +299,13 @@ fn differ(
     }
 }
 
-/// As a cache has it.
+/// Wraps each object in an `Arc`, to match the type that the caches return.
 fn shared<K>(list: Vec<K>) -> Vec<Arc<K>> {
     list.into_iter().map(Arc::new).collect()
 }
 
-/// Where nodes are that run, those first that most likely answer: a machine that is not heard of has pods whose containers are said to be ready, but that
-/// are not.
+/// Returns the IP addresses of the pods whose containers are ready. Fully ready pods come first, because pods on an
+/// unreachable machine still report ready containers.
 pub fn ready_ips<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Vec<&'a str> {
     let mut pods: Vec<&Pod> = pods.into_iter().filter(|pod| pod.containers_ready).collect();
     pods.sort_by_key(|pod| pod.ready.is_none());

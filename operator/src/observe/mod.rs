@@ -1,4 +1,4 @@
-//! What there is: from caches for a first look, and read anew before anything is taken away.
+//! Observes Kubernetes and the database. Uses watch caches normally, and fresh reads before destructive actions.
 
 mod caches;
 mod changes;

@@ -1,4 +1,4 @@
-//! Why the containers of a pod are not created: Kubernetes says it in Events only.
+//! Detects volume mount failures, which Kubernetes reports only in Events.
 
 use super::seen;
 use crate::plan::{Claim, Ms, Pod, Trouble, TroubleKind};
@@ -7,12 +7,13 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use std::collections::BTreeMap;
 
-/// A pod that was made a moment ago is on its way.
+/// Minimum pod age before checking for mount failures, in milliseconds. A younger pod is probably still starting.
 const AGE_MIN: Ms = 15_000;
-/// The kubelet tries again, and says so, at least this often.
+/// Maximum age of a relevant Event, in milliseconds. The kubelet retries and reports a failure at least this often.
 const FRESH: Ms = 180_000;
 
-/// Finds out for the pods of which it is not known why they do not start. An operator that may not read Events does without.
+/// Sets `trouble` from `FailedMount` Events for scheduled pods that are stuck for no known reason. Does nothing if the
+/// operator may not read Events.
 pub async fn ask(
     client: &Client,
     namespace: &str,
@@ -32,7 +33,7 @@ pub async fn ask(
         let volume = claims.get(name).and_then(|claim| claim.volume.as_deref());
         let last = found.items.iter().filter_map(|event| Some((said_at(event)?, event.message.as_deref()?)));
         let last = last.filter(|(at, _)| now - at < FRESH);
-        // Kubernetes also says that it has waited in vain, which is no reason.
+        // Skip the kubelet's generic timeout message, which does not give the cause.
         let reasons = last.filter(|(_, message)| !message.starts_with("Unable to attach or mount volumes"));
         pod.trouble = reasons.max_by_key(|(at, _)| *at).map(|(_, message)| read(message, volume));
     });

@@ -1,4 +1,4 @@
-//! From Kubernetes' objects to what a plan knows of them.
+//! Converts PVCs, pods and Nodes into the planner's types.
 
 use crate::api::{Lose, names};
 use crate::plan::{
@@ -11,10 +11,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use std::collections::BTreeMap;
 
-/// The taint of a machine that is off for good.
+/// The taint that marks a machine as permanently shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// A claim of ours, with the instance that it makes.
+/// Returns the instance name and the parsed PVC, or `None` if the PVC lacks the operator's labels.
 pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
     let (labels, notes) = (object.labels(), object.annotations());
     let note = |name: &str| notes.get(name).filter(|text| !text.is_empty()).cloned();
@@ -44,7 +44,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
             .and_then(|why| Some(Suspect { since: instant(&note(names::SUSPECT_SINCE)?)?, why })),
         leaving: note(names::LEAVING).map(|why| match why == Leaving::Abandoned.word() {
             true => Leaving::Abandoned,
-            // A value that the operator has not written is never a reason to delete.
+            // An unknown value must not cause a deletion, so it is not treated as abandoned.
             false => Leaving::ScaleIn,
         }),
         retired: note(names::RETIRED).and_then(|text| instant(&text)),
@@ -58,7 +58,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         replace: note(names::REPLACE).is_some_and(|text| text != "false"),
         drill: note(names::DRILL).map(|by| Taken {
             by,
-            // A word that we do not know is no reason to call a volume lost.
+            // An unknown value must not cause the volume to be treated as lost.
             lose: match note(names::DRILL_LOSES) {
                 Some(word) if word == Lose::Node.to_string() => Lose::Node,
                 _ => Lose::Zone,
@@ -73,7 +73,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
     Some((labels.get(names::INSTANCE)?.clone(), claim))
 }
 
-/// A pod of ours, with its instance.
+/// Returns the instance name and the parsed pod, or `None` if the pod lacks the operator's labels.
 pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
     let labels = object.labels();
     let (spec, status) = (object.spec.as_ref()?, object.status.as_ref());
@@ -94,7 +94,7 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
         created: created(&object.metadata).unwrap_or(0),
         machine: spec.node_name.clone().filter(|name| !name.is_empty()),
         unschedulable: unschedulable.map(|condition| condition.message.clone().unwrap_or_default()),
-        // The address of one that has ended may be another's by now.
+        // The IP address of a terminated pod may have been reassigned.
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty() && !is_over),
         containers_ready: is("ContainersReady") && !is_over,
         ready: ready.map(|condition| {
@@ -111,7 +111,7 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
     Some((labels.get(names::INSTANCE)?.clone(), pod))
 }
 
-/// Why Kubernetes has ended a pod for good, if it has: it was evicted, its machine was shut down, or the machine has refused it.
+/// Returns the reason that a pod is in a terminal phase, such as eviction, machine shutdown or kubelet rejection.
 fn ended(status: &core::PodStatus) -> Option<String> {
     let phase = status.phase.as_deref().filter(|phase| matches!(*phase, "Failed" | "Succeeded"))?;
     let reason = status.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or(phase);
@@ -121,7 +121,7 @@ fn ended(status: &core::PodStatus) -> Option<String> {
     })
 }
 
-/// Why a container does not run: what it says in waiting, and how it ended last.
+/// Returns the reason that the database container is not running, from its waiting state or its last exit.
 fn trouble(status: &core::PodStatus) -> Option<Trouble> {
     let container = status.container_statuses.as_ref()?.iter().find(|status| status.name == "sarsen")?;
     let (state, last) = (container.state.as_ref(), container.last_state.as_ref());
@@ -134,7 +134,7 @@ fn trouble(status: &core::PodStatus) -> Option<Trouble> {
             return Some(Trouble { kind: TroubleKind::Image, message });
         }
     }
-    // One that runs again has got over it when it is ready.
+    // The previous exit is irrelevant once the restarted container is ready.
     let last = last.and_then(|last| last.terminated.as_ref()).filter(|_| !container.ready);
     let ended = ended.or(last)?;
     let kind = match ended.exit_code {
@@ -142,26 +142,27 @@ fn trouble(status: &core::PodStatus) -> Option<Trouble> {
         code => exit(code),
     };
     let said = ended.message.as_deref().unwrap_or_default().trim();
-    // The last line is the reason.
+    // The last line holds the error.
     let message = said.lines().last().unwrap_or_default();
     let message = format!("exit code {}: {message}", ended.exit_code);
     Some(Trouble { kind, message })
 }
 
-/// What the exit codes of `sarsen server` mean (docs/reference/errors.md).
+/// Classifies an exit code of `sarsen server` (see docs/reference/errors.md).
 fn exit(code: i32) -> TroubleKind {
     match code {
         10 => TroubleKind::Wiped,
-        // Another's data, or an old copy of its own: the right volume is not there.
+        // The volume holds another node's data, or an outdated copy of this node's data.
         11 | 12 => TroubleKind::Foreign,
         14 => TroubleKind::Removed,
         16 => TroubleKind::DiskFailed,
-        // A wrong token, or two of them on copies of one volume (13, 15), are a person's to put right: data made anew elsewhere would mend nothing.
+        // This includes two nodes on copies of one volume (13) and a wrong token (15). The user must fix those, and a
+        // replacement would not help.
         _ => TroubleKind::Crash,
     }
 }
 
-/// A machine.
+/// Returns the name and the parsed fields of a Node.
 pub fn machine(object: &core::Node) -> Option<(String, Machine)> {
     let (spec, status) = (object.spec.as_ref(), object.status.as_ref());
     let conditions = status.and_then(|status| status.conditions.as_ref());
@@ -182,7 +183,7 @@ pub fn machine(object: &core::Node) -> Option<(String, Machine)> {
     Some((object.name_any(), machine))
 }
 
-/// When an object was made.
+/// Returns the object's creation time.
 pub fn created(meta: &ObjectMeta) -> Option<Ms> {
     meta.creation_timestamp.as_ref().map(|time| time.0.as_millisecond())
 }
@@ -276,7 +277,7 @@ mod tests {
             object["metadata"]["annotations"] = json!({ format!("sarsen.dev/{note}"): value });
             assert_eq!(claim(&of(object.clone())).unwrap().1, wanted, "{note}");
         }
-        // A word that we do not know is never a reason to delete something.
+        // An unknown value must not cause a deletion.
         object["metadata"]["annotations"] = json!({ "sarsen.dev/leaving": "whatever" });
         assert_eq!(claim(&of(object.clone())).unwrap().1.leaving, Some(Leaving::ScaleIn));
         object["status"] = json!({ "phase": "Lost" });
@@ -285,7 +286,7 @@ mod tests {
         assert_eq!(claim(&of(object)), None);
     }
 
-    /// A pod that is ready.
+    /// Returns the JSON of a ready pod.
     fn ready() -> Value {
         let is = |kind: &str| json!({ "type": kind, "status": "True", "lastTransitionTime": "2026-01-01T00:01:00Z" });
         json!({
@@ -346,7 +347,7 @@ mod tests {
         assert_eq!(waits("SchedulingGated").unschedulable, None);
     }
 
-    /// The trouble of a pod whose container is in this state, and was in the other.
+    /// Returns the trouble of a pod whose container has the given current and last states.
     fn troubled(state: Value, last: Value) -> Option<Trouble> {
         let mut object = ready();
         let container = &mut object["status"]["containerStatuses"][1];
@@ -384,10 +385,10 @@ mod tests {
         let back_off = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off 5m0s restarting failed container" } });
         let kind = |trouble: Option<Trouble>| trouble.map(|trouble| trouble.kind);
         assert_eq!(kind(troubled(back_off.clone(), ended(10))), Some(TroubleKind::Wiped));
-        // The next attempt is under way.
+        // The container has restarted and is not ready yet.
         assert_eq!(kind(troubled(json!({ "running": {} }), ended(16))), Some(TroubleKind::DiskFailed));
         assert_eq!(troubled(back_off, json!({})), None);
-        // And has succeeded.
+        // The restarted container is ready.
         let mut object = ready();
         object["status"]["containerStatuses"][1]["lastState"] = ended(10);
         assert_eq!(pod(&of(object)).unwrap().1.trouble, None);

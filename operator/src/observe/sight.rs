@@ -1,4 +1,4 @@
-//! What the operator may see outside of its namespace, and which kinds are known. Both may change while it runs.
+//! Detects the operator's cluster-scoped permissions and the optional CRDs. Both can change at run time.
 
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Node;
@@ -9,40 +9,40 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// Between two looks at it.
+/// Interval between checks for changes.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// What the operator may read outside of its namespace, for which there is a ClusterRole, and what there is.
+/// The cluster-scoped kinds that the operator's ClusterRole lets it read, and the optional CRDs that are installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sight {
-    /// Machines, volumes and storage classes.
+    /// Whether Nodes, PersistentVolumes and StorageClasses are readable.
     pub machines: bool,
-    /// What attaches volumes.
+    /// Whether CSIDrivers are readable.
     pub drivers: bool,
-    /// The kind ServiceMonitor is known.
+    /// Whether the ServiceMonitor CRD is installed.
     pub monitors: bool,
 }
 
 impl Sight {
-    /// Asks the API server.
+    /// Probes the API server.
     pub async fn look(client: &Client) -> anyhow::Result<Sight> {
         let machines = may_list::<Node>(client).await?;
         let drivers = may_list::<CSIDriver>(client).await?;
         Ok(Sight { machines, drivers, monitors: has_monitors(client).await? })
     }
 
-    /// Waits until it is another one.
+    /// Polls until the result differs from `self`.
     pub async fn changed(self, client: &Client) {
         loop {
             tokio::time::sleep(AGAIN).await;
-            // An API server that does not answer says nothing about it.
+            // A failed probe does not count as a change.
             if Sight::look(client).await.is_ok_and(|now| now != self) {
                 return;
             }
         }
     }
 
-    /// Says in the log what is missing, and what that means.
+    /// Logs a warning about missing permissions and their consequences.
     pub fn tell(self) {
         if !self.machines {
             tracing::warn!(
@@ -59,7 +59,7 @@ impl Sight {
     }
 }
 
-/// Whether what is of no namespace may be read.
+/// Returns whether the operator may list the cluster-scoped kind `K`.
 async fn may_list<K>(client: &Client) -> anyhow::Result<bool>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,

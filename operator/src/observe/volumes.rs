@@ -1,4 +1,4 @@
-//! From volumes, their classes and their drivers to what a plan knows of them.
+//! Converts PersistentVolumes, StorageClasses and CSIDrivers into the planner's types.
 
 use crate::plan::{Class, Volume};
 use k8s_openapi::api::core::v1 as core;
@@ -6,10 +6,10 @@ use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use kube::ResourceExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// On the storage class that is taken where none is named.
+/// The annotation that marks the default storage class.
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// What is read of a volume. Whether it is exclusive may also depend on its driver.
+/// A parsed PersistentVolume and its CSI driver, which also determines whether the volume is exclusive.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Known {
     volume: Volume,
@@ -17,7 +17,8 @@ pub struct Known {
 }
 
 impl Known {
-    /// The volume, where these drivers attach nothing. `None`: which ones is not known, and none is trusted.
+    /// Returns the volume, given the drivers that do not attach their volumes. If `attachless` is `None`, the drivers
+    /// are unknown and no CSI volume counts as exclusive.
     pub fn volume(&self, attachless: Option<&BTreeMap<String, ()>>) -> Volume {
         let attaches =
             |driver: &String| attachless.is_some_and(|attachless| !attachless.contains_key(driver));
@@ -26,7 +27,7 @@ impl Known {
     }
 }
 
-/// A volume.
+/// Returns the name and the parsed fields of a PersistentVolume.
 pub fn volume(object: &core::PersistentVolume) -> Option<(String, Known)> {
     let spec = object.spec.as_ref();
     let affinity = spec.and_then(|spec| spec.node_affinity.as_ref());
@@ -41,13 +42,15 @@ pub fn volume(object: &core::PersistentVolume) -> Option<(String, Known)> {
     Some((object.name_any(), Known { volume, driver }))
 }
 
-/// What Kubernetes goes by is the volume, not the claim: it keeps one from being attached twice if none of the volume's modes is for several machines. And there must be
-/// something that attaches it: a share of a file server that says *ReadWriteOnce* can be mounted anywhere.
+/// Returns whether Kubernetes attaches the volume to only one machine at a time.
+///
+/// Kubernetes decides this from the access modes of the volume, not of the PVC. The volume type must also use
+/// attachment: a file share can be mounted anywhere, even if it is declared *ReadWriteOnce*.
 fn exclusive(spec: &core::PersistentVolumeSpec) -> bool {
     let modes = spec.access_modes.as_deref().unwrap_or_default();
     let one = !modes.is_empty()
         && modes.iter().all(|mode| matches!(mode.as_str(), "ReadWriteOnce" | "ReadWriteOncePod"));
-    // Disks of clouds from before there was CSI, which drivers that attach have taken over.
+    // In-tree cloud disk types, which have been migrated to CSI drivers that attach.
     let of_old = spec.aws_elastic_block_store.is_some()
         || spec.azure_disk.is_some()
         || spec.cinder.is_some()
@@ -56,12 +59,13 @@ fn exclusive(spec: &core::PersistentVolumeSpec) -> bool {
     one && (spec.csi.is_some() || of_old)
 }
 
-/// A driver whose volumes are used without being attached.
+/// Returns the driver's name if it does not attach its volumes.
 pub fn attachless(object: &CSIDriver) -> Option<(String, ())> {
     (object.spec.attach_required == Some(false)).then(|| (object.name_any(), ()))
 }
 
-/// A volume of a machine names it by a label that only it has. One that merely says its zone follows the pod within it; whether other labels are shared, the plan can see.
+/// Returns the label key and values that tie a volume to specific machines. Ignores zone and region labels, because the
+/// volume can follow its pod within a zone. The planner checks whether several machines share any other label.
 fn pinned(terms: &[core::NodeSelectorTerm]) -> Option<(String, BTreeSet<String>)> {
     let requirements = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
     let of_a_machine = |label: &str| {
@@ -84,7 +88,7 @@ fn pinned(terms: &[core::NodeSelectorTerm]) -> Option<(String, BTreeSet<String>)
     found
 }
 
-/// A storage class.
+/// Returns the name and the parsed fields of a StorageClass.
 pub fn class(object: &StorageClass) -> Option<(String, Class)> {
     let class = Class {
         expands: object.allow_volume_expansion.unwrap_or(false),
@@ -167,7 +171,7 @@ mod tests {
             (&disk, json!(["ReadWriteOnce"]), true),
             (&disk, json!(["ReadWriteOncePod"]), true),
             (&cinder, json!(["ReadWriteOnce"]), true),
-            // As Kubernetes does: the most that the volume can counts, not what the claim asks for.
+            // As in Kubernetes, the volume's most permissive access mode counts, not the mode that the PVC requests.
             (&disk, json!(["ReadWriteOnce", "ReadWriteMany"]), false),
             (&disk, json!(["ReadOnlyMany", "ReadWriteOnce"]), false),
             (&disk, json!([]), false),
@@ -178,7 +182,7 @@ mod tests {
             object["spec"]["accessModes"] = modes.clone();
             let (_, known) = volume(&of(object)).unwrap();
             assert_eq!(known.volume(Some(&attachless)).exclusive, exclusive, "{source} {modes}");
-            // Where drivers cannot be read, only those from before them are trusted.
+            // If CSIDrivers are unreadable, only in-tree volume types count as exclusive.
             let is_trusted = exclusive && source.get("cinder").is_some();
             assert_eq!(known.volume(None).exclusive, is_trusted, "{source} {modes}");
         }

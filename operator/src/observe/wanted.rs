@@ -1,4 +1,5 @@
-//! What follows from a specification, beside what there is of it: what is to be applied, what is of no use any more, which names something else has.
+//! Compares the shared objects rendered from the spec with the existing objects. Finds objects to apply, objects to
+//! delete, and name conflicts.
 
 use super::caches::Key;
 use super::look::{Eyes, Memory};
@@ -13,16 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const MONITOR: &str = "ServiceMonitor";
-/// Kinds that are not watched. A cluster has at most one of each, with its own name.
+/// Kinds that are not watched. A cluster has at most one object of each kind, named after the cluster.
 const UNWATCHED: [&str; 3] = [MONITOR, "NetworkPolicy", "Certificate"];
 
-/// What is rendered from a specification. It is the same until that is another one, or the budget.
+/// Cached results of rendering a spec. Valid until the cluster's UID, generation or disruption budget changes.
 #[derive(Debug)]
 pub(super) struct Rendered {
     of: (Option<String>, Option<i64>, Budget),
-    /// By group: the hash of its pods.
+    /// Hash of the pod spec, by group.
     hashes: BTreeMap<String, String>,
-    /// What instances share, each with its hash.
+    /// The shared objects, each with its hash.
     objects: Vec<(Shared, Option<String>)>,
     problems: Vec<String>,
 }
@@ -43,7 +44,7 @@ impl Rendered {
         }
     }
 
-    /// The names of what there is to be of a kind.
+    /// Returns the names of the desired objects of `kind`.
     fn names(&self, kind: &str) -> BTreeSet<String> {
         let of_kind = self.objects.iter().filter(|(shared, _)| shared.kind == kind);
         of_kind.map(|(shared, _)| shared.name.clone()).collect()
@@ -51,7 +52,7 @@ impl Rendered {
 }
 
 impl Eyes {
-    /// What follows from the specification of a cluster.
+    /// Returns the cluster's desired state, and how the shared objects differ from it.
     pub(super) async fn wanted(
         &self,
         cluster: &SarsenCluster,
@@ -77,7 +78,7 @@ impl Eyes {
                 "ConfigMap" => hash_of(&configs, name),
                 "Service" => hash_of(&services, name),
                 "PodDisruptionBudget" => {
-                    // A budget that was changed would let more pods go than the database can do without.
+                    // Compare the contents too, because an edited budget could allow unsafe evictions.
                     let kept = |one: &&Arc<_>| render::is_budget(one, cluster, budget);
                     hash_of(&budgets, name).filter(|_| budgets.iter().any(|one| kept(&one)))
                 }
@@ -110,7 +111,7 @@ impl Eyes {
         Wanted { budget, hashes: rendered.hashes.clone(), stale, surplus, problems }
     }
 
-    /// Forgets the names that are free, or ours, by now.
+    /// Drops the recorded name conflicts whose object is now deleted or belongs to this cluster.
     async fn still_taken(&self, cluster: &SarsenCluster, key: &Key, memory: &mut Memory) {
         for shared in memory.taken.keys().cloned().collect::<Vec<_>>() {
             let is_free = match self.meta(key, &shared.kind, &shared.name).await {
@@ -127,7 +128,7 @@ impl Eyes {
         }
     }
 
-    /// The Secrets of `spec.security` that the operator must make, and what is wrong with others.
+    /// Returns the Secrets of `spec.security` that the operator must create, and errors for other unusable Secrets.
     async fn check_secrets(
         &self,
         cluster: &SarsenCluster,
@@ -160,7 +161,7 @@ impl Eyes {
         (to_make, problems)
     }
 
-    /// Objects that are not watched, were made from an earlier specification, and are not wanted by this one.
+    /// Returns the unwatched objects that an earlier spec created and the current spec does not need.
     async fn surplus(
         &self,
         cluster: &SarsenCluster,
@@ -178,7 +179,7 @@ impl Eyes {
                 Ok(Some(found)) if is_owned(&found, cluster) => {
                     surplus.push(Shared { kind: kind.into(), name: key.name.clone() })
                 }
-                // It is asked for again, unless the kind is unknown or the Role is older than it.
+                // Retry on the next reconcile, unless the kind is not installed (404) or the Role predates it (403).
                 Err(error) if !matches!(&error, kube::Error::Api(status) if matches!(status.code, 403 | 404)) =>
                     {}
                 _ => drop(memory.unwatched.insert(kind.into(), None)),
@@ -187,7 +188,7 @@ impl Eyes {
         surplus
     }
 
-    /// An object that no cache has.
+    /// Fetches an object's metadata from the API server.
     async fn meta(
         &self,
         key: &Key,
@@ -206,7 +207,7 @@ fn hash_of<K: ResourceExt>(objects: &[Arc<K>], name: &str) -> Option<String> {
     found.annotations().get(APPLIED_HASH).cloned()
 }
 
-/// The settings that a pod was started with.
+/// Returns the names of the ConfigMaps that a pod mounts.
 fn configs_of(pod: &core::Pod) -> impl Iterator<Item = String> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| volume.config_map.as_ref().map(|config| config.name.clone()))
@@ -226,7 +227,7 @@ fn unneeded<K: Resource>(
     objects.into_iter().filter(is_surplus).map(|object| Shared { kind: kind.into(), name: object.name_any() })
 }
 
-/// Whether the cluster made it: what a person has made with our label is theirs.
+/// Returns whether the cluster owns the object. The label is not enough, because a user's own object may have it.
 fn is_owned<K: Resource>(object: &K, cluster: &SarsenCluster) -> bool {
     let uid = cluster.meta().uid.as_ref();
     uid.is_some() && object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)
@@ -266,7 +267,7 @@ mod tests {
         let surplus: Vec<String> =
             unneeded(all, &cluster, "ConfigMap", &used).map(|shared| shared.name).collect();
         assert_eq!(surplus, ["metrics-config-1"]);
-        // Those of an earlier cluster object of the same name are the garbage collector's.
+        // Objects owned by an earlier cluster with the same name are left to the garbage collector.
         let mut anew = cluster.clone();
         anew.metadata.uid = Some("another".into());
         assert_eq!(unneeded(vec![config("x", true)], &anew, "ConfigMap", &used).count(), 0);
