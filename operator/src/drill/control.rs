@@ -1,4 +1,4 @@
-//! Looks at each `SarsenDrill` when it changed, or when it is time, and does the one step that is due.
+//! The `SarsenDrill` controller. Each reconcile executes at most one step.
 
 use super::copies::agree;
 use crate::act::set_finalizer;
@@ -22,25 +22,24 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks while no run is at work. Nothing is asked for that, mostly.
+/// Reconcile interval while no run is active. Such a reconcile usually sends no requests.
 const IDLE: Duration = Duration::from_secs(5);
-/// While a run is at work.
+/// Reconcile interval during a run.
 const BUSY: Duration = Duration::from_secs(1);
-/// How long a node may take to read the samples that are compared. Other drills wait meanwhile, and the zone of one of them may be due to come back.
-/// Nodes remember what they have read, so that another try takes less.
+/// Timeout for a node to compute its digests. Other drills are blocked meanwhile, and one of them may be due to restore
+/// its zone. Nodes cache digests, so a retry is faster.
 const COMPARE: Duration = Duration::from_secs(30);
 
-/// The object may be one that this version cannot read.
+/// A `SarsenDrill` that may have failed to deserialize.
 type Guarded = DeserializeGuard<SarsenDrill>;
 
-/// What a look needs.
 struct Context {
     shared: Arc<controller::Context>,
-    /// All objects of the Kubernetes namespace.
+    /// All `SarsenDrill` objects in the Kubernetes namespace.
     all: Store<Guarded>,
 }
 
-/// Runs until `stop`. How databases stand is known from the controller of clusters.
+/// Runs the controller until `stop` completes. The cluster controller supplies the health of each database.
 pub async fn run(
     shared: Arc<controller::Context>,
     namespace: &str,
@@ -50,7 +49,7 @@ pub async fn run(
     let controller = Controller::new(objects, watcher::Config::default());
     let context = Context { all: controller.store(), shared };
     controller
-        // One after the other: each sees whether another has begun.
+        // Reconcile one drill at a time, so that each sees whether another has started.
         .with_config(Config::default().concurrency(1).debounce(controller::DEBOUNCE))
         .graceful_shutdown_on(stop)
         .run(reconcile, failed, Arc::new(context))
@@ -89,7 +88,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
         context.count(drill, &status);
         return Ok(Action::requeue(if is_held(drill) { BUSY } else { IDLE }));
     }
-    // A cache may not know yet what was said and done last: then a claim could be marked for a run that is over.
+    // A stale cache could cause a PVC to be marked for a run that has already ended.
     if !context.is_current(drill).await? {
         return Ok(Action::requeue(BUSY));
     }
@@ -109,7 +108,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
         }
         _ => {}
     }
-    // What is taken is said first, so that another operator can go on from here.
+    // Write the status before executing the step, so that another operator process can resume the run.
     context.say(drill, &status).await?;
     match step {
         Step::Nothing | Step::Begin(_) | Step::Verify => {}
@@ -132,7 +131,7 @@ impl Context {
         Ok(clusters.get_metadata_opt(&key.name).await?.is_some())
     }
 
-    /// Whether the object is still as it was seen.
+    /// Returns whether the cached drill has the latest resource version.
     async fn is_current(&self, drill: &SarsenDrill) -> Result<bool, Error> {
         let namespace = drill.namespace().unwrap_or_default();
         let api = Api::<SarsenDrill>::namespaced(self.shared.client.clone(), &namespace);
@@ -140,16 +139,16 @@ impl Context {
         Ok(found.is_some_and(|found| found.resource_version() == drill.resource_version()))
     }
 
-    /// Puts the finalizer on, or takes it off.
+    /// Adds or removes the finalizer.
     async fn hold(&self, drill: &SarsenDrill, on: bool) -> Result<(), Error> {
         match set_finalizer(&self.shared.client, drill, names::DRILL_FINALIZER, on).await {
-            // It is looked at again.
+            // The change or deletion triggers another reconcile.
             Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
             other => Ok(other?),
         }
     }
 
-    /// Another drill of the same cluster that has taken something, or is about to.
+    /// Returns the name of another drill on the same cluster that has marked PVCs or is about to.
     fn other(&self, drill: &SarsenDrill) -> Option<String> {
         let all = self.all.state();
         let is_running = |other: &&SarsenDrill| {
@@ -163,7 +162,7 @@ impl Context {
         others.filter(is_running).map(ResourceExt::name_any).next()
     }
 
-    /// Asks every node that is ready for the digests of a range.
+    /// Fetches the digests of a time range from every ready node. Returns the combined digest if all replicas agree.
     async fn compare(
         &self,
         key: &Key,
@@ -182,7 +181,7 @@ impl Context {
         agree(&answers.map_err(|error| error.to_string())?, standing.shards, standing.factor)
     }
 
-    /// Whether the latest run that came to its end has failed, as a metric.
+    /// Updates the metric that reports whether the latest completed run failed.
     fn count(&self, drill: &SarsenDrill, status: &DrillStatus) {
         let (namespace, name) = (drill.namespace().unwrap_or_default(), drill.name_any());
         let ended = status.runs.iter().find_map(|run| match run.result {
@@ -194,7 +193,7 @@ impl Context {
         self.shared.metrics.drilled(&namespace, &drill.spec.cluster, &name, ended.filter(|_| !is_going));
     }
 
-    /// Writes what is said, if it is something else than before, and what people should know.
+    /// Updates the drill's metric. If the status changed, writes it and publishes any resulting Event.
     async fn say(&self, drill: &SarsenDrill, status: &DrillStatus) -> Result<(), Error> {
         let (namespace, name) = (drill.namespace().unwrap_or_default(), drill.name_any());
         self.count(drill, status);
@@ -210,7 +209,8 @@ impl Context {
         Ok(())
     }
 
-    /// Marks the claims of instances, or takes all marks of the drill off. Read anew: a cache may not know of a mark yet.
+    /// Marks the PVCs of `instances`, or removes all of the drill's marks if it is `None`. Bypasses the cache, which
+    /// may not have a recent mark yet.
     async fn mark(&self, drill: &SarsenDrill, key: &Key, instances: Option<&[String]>) -> Result<(), Error> {
         let api = Api::<PersistentVolumeClaim>::namespaced(self.shared.client.clone(), &key.namespace);
         let ours = ListParams::default().labels(&format!("{}={}", names::CLUSTER, key.name));
@@ -227,7 +227,7 @@ impl Context {
                 None if is_mine => json!({ names::DRILL: null, names::DRILL_LOSES: null }),
                 _ => continue,
             };
-            // Another claim by this name does not take it: its uid cannot be changed.
+            // The UID is immutable, so the patch fails if the PVC was recreated under the same name.
             let patch = json!({ "metadata": { "uid": claim.uid, "annotations": notes } });
             match api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await
             {

@@ -1,9 +1,10 @@
-//! Whether all copies have the same samples.
+//! Checks that all replicas hold the same samples.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The digest of all shards together, if every shard has `factor` copies and they are equal; otherwise what is not so. Each answer is a node's, by shard.
+/// Returns the combined digest of all shards, or an error unless every shard has `factor` equal replicas. Each element
+/// of `answers` holds one node's digests by shard.
 pub fn agree(answers: &[Value], shards: usize, factor: usize) -> Result<String, String> {
     let mut copies: BTreeMap<&str, Vec<u128>> = BTreeMap::new();
     for (shard, digest) in answers.iter().filter_map(Value::as_object).flatten() {
@@ -21,7 +22,7 @@ pub fn agree(answers: &[Value], shards: usize, factor: usize) -> Result<String, 
             shards - sound.min(shards)
         ));
     }
-    // A digest is a sum over samples, so that of all shards is the sum of theirs.
+    // A digest is a sum over samples, so the digests of the shards can be added.
     let sum = copies
         .values()
         .filter_map(|copies| copies.first())

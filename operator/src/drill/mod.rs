@@ -1,10 +1,10 @@
-//! `SarsenDrill`: losses on purpose, and how the database took them.
+//! Runs `SarsenDrill` objects, which cause deliberate failures and record how the database recovered.
 //!
 //! ```text
-//! object, Standing of the cluster ─► plan::drill (pure) ─► status ─► one step: a mark on a claim, a comparison of all copies
+//! SarsenDrill, Standing ─► plan::drill (pure) ─► status ─► one step, such as marking PVCs or comparing replicas
 //! ```
 //!
-//! What a mark does is the cluster's own plan to decide.
+//! This controller only marks PVCs. The cluster's plan decides whether to delete the marked pods.
 
 mod control;
 mod copies;

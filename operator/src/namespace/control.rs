@@ -1,4 +1,4 @@
-//! Looks at each `SarsenNamespace` when it changed, or when it is time, and does the one step that is due.
+//! The `SarsenNamespace` controller. Each reconcile executes at most one step.
 
 use super::decide::{Database, Seen, Step, Verdict, decide, has_finalizer};
 use crate::act::set_finalizer;
@@ -21,26 +21,25 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at what is in force: a user may change it directly in the database.
+/// Interval between checks for drift, because a user can change settings directly in the database.
 const IDLE: Duration = Duration::from_secs(60);
-/// While there is no node to ask.
+/// Delay before retrying while the database is unavailable, or after an error.
 const WAIT: Duration = Duration::from_secs(5);
-/// Objects that are looked at at a time.
+/// Maximum number of concurrent reconciles.
 const CONCURRENCY: u16 = 2;
 
 const PATH: &str = "/api/v1/admin/namespaces";
 
-/// The object may be one that this version cannot read.
+/// A `SarsenNamespace` that may have failed to deserialize.
 type Guarded = DeserializeGuard<SarsenNamespace>;
 
-/// What a look needs.
 struct Context {
     shared: Arc<controller::Context>,
-    /// All objects of the Kubernetes namespace.
+    /// All `SarsenNamespace` objects in the Kubernetes namespace.
     all: Store<Guarded>,
 }
 
-/// Runs until `stop`. Pods are known from the caches, which the controller of clusters keeps going.
+/// Runs the controller until `stop` completes. Pods are read from caches that the cluster controller keeps updated.
 pub async fn run(
     shared: Arc<controller::Context>,
     namespace: &str,
@@ -75,7 +74,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
             let message =
                 format!("the specification cannot be read: {}; correct it with kubectl edit", invalid.error);
             let verdict = Verdict { applied: Some(false), reason: "SpecInvalid", message };
-            // What was said last cannot be read, either.
+            // The previous status is unavailable too, because the whole object failed to deserialize.
             context.say(guarded.meta(), &NamespaceStatus::default(), &verdict).await?;
             return Ok(Action::requeue(IDLE));
         }
@@ -87,12 +86,12 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let (step, verdict) = decide(&Seen { object, all: &all, database });
     let is_going = object.metadata.deletion_timestamp.is_some();
     let verdict = match step {
-        // The operator is no longer responsible for it.
+        // The object is being deleted and needs no cleanup.
         Step::Nothing if is_going && !has_finalizer(object) => return Ok(Action::await_change()),
         Step::Nothing => verdict,
         Step::AddFinalizer => {
             context.set_finalizer(object, true).await?;
-            // The object has changed: it is looked at again.
+            // Adding the finalizer triggers another reconcile.
             return Ok(Action::requeue(WAIT));
         }
         Step::RemoveFinalizer => {
@@ -114,7 +113,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
 }
 
 impl Context {
-    /// What the database says, and which nodes can be asked further.
+    /// Fetches the database's namespaces. Also returns the IP addresses of its ready nodes.
     async fn ask(&self, object: &SarsenNamespace) -> Result<(Database, Vec<String>), Error> {
         let (namespace, cluster) = (object.namespace().unwrap_or_default(), &object.spec.cluster);
         let clusters =
@@ -174,13 +173,13 @@ impl Context {
         let (path, ips) = (format!("{PATH}/{}", object.spec.name), ips.iter().map(String::as_str));
         match self.nodes(object).any(ips, Method::DELETE, &path, None).await {
             Ok(_) => Ok(()),
-            // Another client has deleted it.
+            // Another client has already deleted the namespace.
             Err(database::Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(()),
             Err(error) => Err(verdict(error)),
         }
     }
 
-    /// The object may go, or is not held any more.
+    /// Removes the finalizer. Publishes the verdict as an Event if the object is being deleted.
     async fn let_go(&self, object: &SarsenNamespace, is_going: bool, verdict: &Verdict) -> Result<(), Error> {
         if is_going {
             self.shared.event(&object.object_ref(&()), "", false, verdict.reason, &verdict.message).await;
@@ -190,13 +189,13 @@ impl Context {
 
     async fn set_finalizer(&self, object: &SarsenNamespace, on: bool) -> Result<(), Error> {
         match set_finalizer(&self.shared.client, object, names::NAMESPACE_FINALIZER, on).await {
-            // It is looked at again.
+            // The change or deletion triggers another reconcile.
             Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
             other => Ok(other?),
         }
     }
 
-    /// Writes the condition, if it is another one.
+    /// Writes the `Applied` condition if it has changed.
     async fn say(&self, meta: &ObjectMeta, last: &NamespaceStatus, verdict: &Verdict) -> Result<(), Error> {
         let status = status(meta.generation.unwrap_or(0), last, verdict, Timestamp::now());
         if status == *last {
@@ -208,7 +207,7 @@ impl Context {
     }
 }
 
-/// What a failure to have something done means for the condition.
+/// Converts a failed request into a verdict. Only a 4xx response counts as a rejection.
 fn verdict(error: database::Error) -> Verdict {
     match error {
         database::Error::Refused { message, status, .. } if status.is_client_error() => {
@@ -218,7 +217,7 @@ fn verdict(error: database::Error) -> Verdict {
     }
 }
 
-/// What was said last stays word by word if nothing is different, so that nothing is written.
+/// Builds the status. The result equals `last` if nothing has changed, so that the caller can skip the write.
 fn status(generation: i64, last: &NamespaceStatus, verdict: &Verdict, now: Timestamp) -> NamespaceStatus {
     let word = match verdict.applied {
         Some(true) => "True",
@@ -226,7 +225,7 @@ fn status(generation: i64, last: &NamespaceStatus, verdict: &Verdict, now: Times
         None => "Unknown",
     };
     let same = last.conditions.iter().find(|last| last.type_ == "Applied" && last.status == word);
-    // Whole seconds, as Kubernetes keeps times.
+    // Kubernetes stores times in whole seconds.
     let now = Timestamp::from_second(now.as_second()).unwrap_or_default();
     let condition = Condition {
         type_: "Applied".into(),
@@ -251,7 +250,7 @@ mod tests {
         assert_eq!(status(1, &first, &unknown, at(200)), first);
         let later = status(2, &first, &Verdict::silent("nobody at all".into()), at(200));
         assert_eq!((later.observed_generation, later.conditions.len()), (2, 1));
-        // Still unknown, for another reason: that is no transition.
+        // The status is still `Unknown`, so the new message is not a transition.
         assert_eq!(later.conditions[0].last_transition_time, Time(at(100)));
         let applied = status(2, &later, &Verdict::applied(), at(300));
         assert_eq!(

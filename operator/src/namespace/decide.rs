@@ -1,14 +1,14 @@
-//! What is to be done about the settings of a namespace: a pure function.
+//! The pure decision logic for a `SarsenNamespace`.
 
 use crate::api::{DeletePolicy, NamespaceSpec, SarsenNamespace, names};
 use crate::database::Settings;
 use kube::ResourceExt;
 use std::collections::BTreeMap;
 
-/// The one namespace that the database cannot be without.
+/// The default namespace, which cannot be deleted.
 const DEFAULT: &str = "default";
 const HOUR: u64 = 3_600_000;
-/// Units of a retention, as the database reads them.
+/// The retention units that the database accepts, in milliseconds.
 const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
     ("s", 1000),
@@ -19,74 +19,68 @@ const UNITS: [(&str, u64); 7] = [
     ("y", 8760 * HOUR),
 ];
 
-/// What there is.
+/// The inputs to [`decide`].
 #[derive(Clone, Debug)]
 pub struct Seen<'a> {
-    /// What a person wrote.
     pub object: &'a SarsenNamespace,
-    /// All objects of the Kubernetes namespace, this one among them or not.
+    /// All `SarsenNamespace` objects in the Kubernetes namespace. May include `object`.
     pub all: &'a [&'a SarsenNamespace],
-    /// What the database says.
     pub database: Database,
 }
 
-/// What the database says.
+/// The result of querying the database for its namespaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Database {
-    /// No `SarsenCluster` has that name.
+    /// The referenced `SarsenCluster` does not exist.
     Missing,
-    /// A person wants nothing to be done.
+    /// The cluster is paused.
     Paused,
-    /// It does not answer, or not in a way that helps.
+    /// The request failed or its response was unusable.
     Silent(String),
-    /// Its namespaces with their settings.
+    /// The settings of each namespace.
     Says(BTreeMap<String, Settings>),
 }
 
-/// What is to be done.
+/// The next step for the namespace controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing.
     Nothing,
-    /// The finalizer is put on: the namespace is to be deleted with the object.
+    /// Add the finalizer, so that the namespace is deleted with the object.
     AddFinalizer,
-    /// The finalizer is taken off.
     RemoveFinalizer,
-    /// These settings are other ones in the database.
+    /// Apply the given settings, which differ from the database's.
     Apply(Settings),
-    /// The namespace is deleted from the database, then the finalizer taken off.
+    /// Delete the namespace from the database, then remove the finalizer.
     Delete,
 }
 
-/// What is said: the condition `Applied`.
+/// The contents of the `Applied` condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether the settings are in force. `None`: it is not known.
+    /// Whether the settings are in effect. `None` if that is unknown.
     pub applied: Option<bool>,
-    /// In a word.
     pub reason: &'static str,
-    /// In a sentence.
     pub message: String,
 }
 
 impl Verdict {
-    /// The settings are in force.
+    /// Returns the verdict for settings that are in effect.
     pub fn applied() -> Verdict {
         Verdict { applied: Some(true), reason: "Applied", message: "the database has these settings".into() }
     }
 
-    /// The database says no; asked again it would say the same.
+    /// Returns the verdict for a request that the database rejected permanently.
     pub fn refused(why: String) -> Verdict {
         Verdict { applied: Some(false), reason: "Refused", message: why }
     }
 
-    /// There is no node to ask.
+    /// Returns the verdict for an unavailable database.
     pub fn silent(why: String) -> Verdict {
         Verdict { applied: None, reason: "DatabaseSilent", message: why }
     }
 }
 
-/// What to do, and what to say if that is done, or nothing is.
+/// Returns the next step, and the verdict to report if that step succeeds.
 pub fn decide(seen: &Seen) -> (Step, Verdict) {
     let object = seen.object;
     let has_finalizer = has_finalizer(object);
@@ -116,22 +110,22 @@ pub fn decide(seen: &Seen) -> (Step, Verdict) {
         (None, Database::Says(all)) => (apply(spec, all), Verdict::applied()),
     };
     match (deletes, has_finalizer) {
-        // Before anything else, so that there is no moment in which the object could go without the namespace.
+        // Add the finalizer first, so that the object can never be deleted without its namespace.
         (true, false) => (Step::AddFinalizer, verdict),
         (false, true) => (Step::RemoveFinalizer, verdict),
         _ => (step, verdict),
     }
 }
 
-/// Whether the object waits for us when it is deleted.
+/// Returns whether the object has the operator's finalizer.
 pub fn has_finalizer(object: &SarsenNamespace) -> bool {
     object.finalizers().iter().any(|finalizer| finalizer == names::NAMESPACE_FINALIZER)
 }
 
-/// What of the settings is not so yet.
+/// Returns the step that applies the settings that differ from the database's.
 fn apply(spec: &NamespaceSpec, all: &BTreeMap<String, Settings>) -> Step {
     let wanted = settings(spec);
-    // Whether there can be another namespace is the database's to say.
+    // Let the database decide whether the namespace can be created.
     let Some(now) = all.get(&spec.name) else { return Step::Apply(wanted) };
     let different: Settings = wanted
         .into_iter()
@@ -140,7 +134,7 @@ fn apply(spec: &NamespaceSpec, all: &BTreeMap<String, Settings>) -> Step {
     if different.is_empty() { Step::Nothing } else { Step::Apply(different) }
 }
 
-/// The object is deleted, and the namespace may be to go with it.
+/// Decides whether to delete the database namespace of an object that is being deleted.
 fn leave(seen: &Seen) -> (Step, Verdict) {
     let NamespaceSpec { name, cluster, deletion_policy, .. } = &seen.object.spec;
     let kept = |message: String| {
@@ -179,7 +173,7 @@ fn leave(seen: &Seen) -> (Step, Verdict) {
     }
 }
 
-/// Other objects about the same namespace of the same database, which are to stay.
+/// Returns the other objects for the same database namespace, excluding objects that are being deleted.
 fn others<'a>(seen: &Seen<'a>) -> impl Iterator<Item = &'a SarsenNamespace> {
     let object = seen.object;
     seen.all.iter().copied().filter(move |other| {
@@ -189,13 +183,13 @@ fn others<'a>(seen: &Seen<'a>) -> impl Iterator<Item = &'a SarsenNamespace> {
     })
 }
 
-/// The one of them that goes before this one, if any.
+/// Returns the name of an older object for the same database namespace, which takes precedence.
 fn older(seen: &Seen) -> Option<String> {
     let age = |object: &SarsenNamespace| (object.creation_timestamp(), object.name_any());
     others(seen).filter(|other| age(other) < age(seen.object)).map(ResourceExt::name_any).min()
 }
 
-/// The settings that are named, as the database calls them.
+/// Returns the settings that the spec sets, under the database's names for them.
 fn settings(spec: &NamespaceSpec) -> Settings {
     let all = [
         ("retention", &spec.retention),
@@ -206,7 +200,7 @@ fn settings(spec: &NamespaceSpec) -> Settings {
     all.into_iter().filter_map(|(setting, text)| Some((setting.to_owned(), text.clone()?))).collect()
 }
 
-/// The same words, or the same time in other units.
+/// Returns whether two values are equal, or are the same duration in different units.
 fn is_same(one: &str, other: &str) -> bool {
     one == other || span(one).is_some_and(|ms| span(other) == Some(ms))
 }
@@ -241,7 +235,7 @@ mod tests {
         object("one", "2026-01-01T00:00:00Z", spec)
     }
 
-    /// With its finalizer, and deleted.
+    /// Returns an object that has the finalizer and a deletion timestamp.
     fn going(spec: Value) -> SarsenNamespace {
         let mut object = namespace(spec);
         object.metadata.deletion_timestamp = object.metadata.creation_timestamp.clone();
@@ -325,12 +319,12 @@ mod tests {
         let (step, verdict) = of(&new);
         assert_eq!((step, verdict.applied, verdict.reason), (Step::Nothing, Some(false), "Conflict"));
         assert!(verdict.message.contains("SarsenNamespace z is older"), "{verdict:?}");
-        // One that goes does not count.
+        // An object that is being deleted causes no conflict.
         let mut left = old.clone();
         left.metadata.deletion_timestamp = old.metadata.creation_timestamp.clone();
         let seen = Seen { object: &new, all: &[&left, &new], database: says() };
         assert!(matches!(decide(&seen).0, Step::Apply(_)));
-        // Made in the same second: one of the two, and never both.
+        // Of two objects created in the same second, exactly one wins.
         let twin = object("y", "2026-01-01T00:00:00Z", json!({}));
         let both = [&old, &twin];
         let loses = |object| decide(&Seen { object, all: &both, database: says() }).1.reason == "Conflict";

@@ -1,10 +1,11 @@
-//! `SarsenNamespace`: the settings of a namespace of a database, kept as a person wrote them.
+//! Applies the settings in a `SarsenNamespace` to a database namespace.
 //!
 //! ```text
 //! object, database's settings ─► decide (pure) ─► one step ─► condition `Applied`
 //! ```
 //!
-//! The settings live in the database. Settings that the object does not name are left alone. A direct change of the others in the database is reverted at the next look.
+//! The settings are stored in the database. Settings that the object omits are left alone. If a user changes any other
+//! setting directly in the database, the next reconcile reverts it.
 
 mod control;
 mod decide;
