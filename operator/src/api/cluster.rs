@@ -1,4 +1,4 @@
-//! `SarsenCluster`: a database.
+//! The `SarsenCluster` resource, which describes one database.
 
 use super::{ClusterStatus, Grace, Security, Span, schema};
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, ResourceRequirements, Toleration};
@@ -8,18 +8,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-// Rules about changes of groups stand at the specification and find the old group by its name: what stands at an element of a list compares it with the
-// one of the same key at an API server, but with the one of the same index elsewhere. They compare what is in force for a group, its own storage or the
-// cluster's, so that moving the same words from one to the other is no change.
+// The rules on changes to groups are attached above the group list and look up the old group by name. A rule on a list
+// element would be matched to the old element by key in an API server, but by index in other validators. The storage
+// rules compare each group's effective storage (its own, or else the cluster's), so moving a value between the two is
+// not a change.
 
-// A group that nothing was ever made for, not even a claim, may still be corrected: where it is to be may have been mistyped.
+// A group that has never had an instance (`lastSerial == 0`) may still be changed, so that typos can be corrected.
 
-/// What is still being emptied is not forgotten either.
+/// CEL rule: a group can be removed only when it wants no nodes and has finished draining.
 const EMPTY_IF_REMOVED: &str = "oldSelf.spec.groups.all(o, self.spec.groups.exists(n, n.name == o.name) || (o.nodes == 0 \
 && (!has(oldSelf.status) || !has(oldSelf.status.groups) || !oldSelf.status.groups.exists(g, g.name == o.name \
 && (has(g.instances) && g.instances > 0 || has(g.leaving) && g.leaving > 0)))))";
 
-/// Both have none, or the same one.
+/// CEL rule: a group's topology is immutable, including whether it has a topology.
 const SAME_TOPOLOGY: &str = "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, \
 oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) \
 || oldSelf.spec.groups.all(o, n.name != o.name \
@@ -29,7 +30,8 @@ const NO_SMALLER_SIZE: &str = "oldSelf.groups.all(o, self.groups.all(n, n.name !
 || (has(n.storage) ? quantity(n.storage.size) : quantity(self.storage.size))\
 .compareTo(has(o.storage) ? quantity(o.storage.size) : quantity(oldSelf.storage.size)) >= 0))";
 
-/// `-` stands for none, which is the default class; a class of that name there cannot be. An empty name is something else: no class at all.
+/// CEL rule: a group's storage class is immutable. `-` is not a valid class name, so it can stand for an unset name,
+/// which selects the default class. An empty name is different: it means no class.
 const SAME_CLASS: &str = "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, \
 oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) \
 || oldSelf.spec.groups.all(o, n.name != o.name \
@@ -140,7 +142,7 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// The volume of the nodes of a group: its own, or what is said for all.
+    /// Returns the group's storage settings, or the cluster's if the group has none.
     pub fn storage_of(&self, group: &str) -> &Storage {
         let group = self.groups.iter().find(|found| found.name == group);
         group.and_then(|group| group.storage.as_ref()).unwrap_or(&self.storage)

@@ -1,4 +1,4 @@
-//! `SarsenDrill`: a loss on purpose, and how the database took it.
+//! The `SarsenDrill` resource, which describes a deliberate failure and records its results.
 
 #![expect(clippy::duplicated_attributes, reason = "columns of one type")]
 
@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Runs that the status keeps.
+/// Maximum number of runs kept in the status.
 pub const RUNS_MAX: usize = 10;
 
 /// Loses a node or a zone of a database on purpose, and reports how the database took it.

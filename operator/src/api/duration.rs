@@ -1,4 +1,4 @@
-//! Spans of time in a specification: `90s`, `15m`, `24h`, `1h30m`, `7d`.
+//! Durations in a spec, such as `90s`, `15m`, `24h`, `1h30m` and `7d`.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -6,28 +6,25 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-/// What [`Span`] accepts, for the API server.
+/// The syntax of [`Span`], as a pattern for the CRD schema.
 const PATTERN: &str = "^(0|([0-9]{1,9}(ms|s|m|h|d))+)$";
-/// So long that no number that fits is too large to be added up.
+/// Maximum length of a duration string. It is short enough that the sum of the parts cannot overflow.
 const LENGTH_MAX: usize = 32;
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// A span of time in milliseconds.
+/// A duration in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub u64);
 
 impl Span {
-    /// So many seconds.
     pub const fn seconds(seconds: u64) -> Span {
         Span(seconds * 1000)
     }
 
-    /// So many minutes.
     pub const fn minutes(minutes: u64) -> Span {
         Span::seconds(60 * minutes)
     }
 
-    /// So many hours.
     pub const fn hours(hours: u64) -> Span {
         Span::minutes(60 * hours)
     }
@@ -96,12 +93,11 @@ impl JsonSchema for Span {
     }
 }
 
-/// A span of time, or `Never`.
+/// A grace period: a duration, or `Never`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grace {
-    /// After so long.
     After(Span),
-    /// Not by itself.
+    /// The operator never acts automatically.
     Never,
 }
 

@@ -1,8 +1,8 @@
-//! The API: what a person writes, and what the operator answers.
+//! The operator's custom resources, in `sarsen.dev/v1alpha1`.
 //!
-//! Three kinds in `sarsen.dev/v1alpha1`: [`SarsenCluster`] is a database, [`SarsenNamespace`] the settings of one of its namespaces, [`SarsenDrill`] a loss on
-//! purpose. What must hold of a specification alone, or of a change of it, is a CEL rule that the API server checks; what depends on the rest of the world is
-//! found by the plan and said in the condition `SpecValid`.
+//! [`SarsenCluster`] describes a database, [`SarsenNamespace`] the settings of one of its namespaces, and
+//! [`SarsenDrill`] a deliberate failure. Constraints on a spec, or on a change to it, are CEL rules that the API server
+//! enforces. The planner checks constraints that depend on other objects and reports them in the `SpecValid` condition.
 
 #[cfg(test)]
 pub(crate) mod admission;
@@ -22,65 +22,67 @@ pub use schema::crds;
 pub use security::*;
 pub use status::*;
 
-/// The group of all kinds, and the prefix of labels and annotations.
+/// The API group, which is also the prefix of labels and annotations.
 pub const GROUP: &str = "sarsen.dev";
 
-/// Labels and annotations on what the operator makes. What is durable of its decisions is in the annotations of claims, and in the database's placement.
+/// Names of labels, annotations and finalizers. The operator persists its decisions only in PVC annotations and in the
+/// database's placement.
 pub mod names {
-    /// On everything: the name of the cluster.
+    /// Label on all of a cluster's objects: the cluster's name.
     pub const CLUSTER: &str = "sarsen.dev/cluster";
-    /// On claims and pods: the group, which is the failure domain.
+    /// Label on PVCs and pods: the group, which is the failure domain.
     pub const GROUP: &str = "sarsen.dev/group";
-    /// On claims and pods: the instance, whose name is never used again.
+    /// Label on PVCs and pods: the instance name, which is never reused.
     pub const INSTANCE: &str = "sarsen.dev/instance";
-    /// On pods: the hash of what they were made from.
+    /// Label on pods: the hash of the rendered pod template.
     pub const SPEC_HASH: &str = "sarsen.dev/spec-hash";
 
-    /// On claims: the instance that this one is to take the place of. Taken off when it has everything.
+    /// PVC annotation: the instance that this instance replaces. Removed when the replacement is complete.
     pub const REPLACES: &str = "sarsen.dev/replaces";
-    /// On claims: why it takes that place.
+    /// PVC annotation: the reason for the replacement.
     pub const REPLACES_WHY: &str = "sarsen.dev/replaces-reason";
-    /// On claims: when that was begun.
+    /// PVC annotation: the start time of the replacement.
     pub const REPLACES_SINCE: &str = "sarsen.dev/replaces-since";
-    /// On claims: since when there is evidence that the instance is lost, and of which kind.
+    /// PVC annotation: the time at which evidence of the instance's loss was first recorded.
     pub const SUSPECT_SINCE: &str = "sarsen.dev/suspect-since";
-    /// The kind.
+    /// PVC annotation: the kind of evidence of the instance's loss.
     pub const SUSPECT_WHY: &str = "sarsen.dev/suspect-reason";
-    /// On claims: the instance is to go, since the group has fewer nodes now.
+    /// PVC annotation that marks the instance for removal. The value is the reason: scale-in or abandonment.
     pub const LEAVING: &str = "sarsen.dev/leaving";
-    /// On claims: the instance is gone from the placement for ever, since then.
+    /// PVC annotation: the time at which the instance was recorded as permanently removed from the placement.
     pub const RETIRED: &str = "sarsen.dev/retired-since";
-    /// On claims: the database's name for the node.
+    /// PVC annotation: the ID of the database node.
     pub const NODE_ID: &str = "sarsen.dev/node-id";
-    /// On claims: the cluster that the data on it belongs to, or [`NO_CLUSTER`]. A claim without it was made by another hand, and may have anything on it.
+    /// PVC annotation: the ID of the database whose data the volume holds, or [`NO_CLUSTER`]. A PVC without this
+    /// annotation was not created by the operator and may hold any data.
     pub const CLUSTER_ID: &str = "sarsen.dev/cluster-id";
-    /// On a new claim, until there is a database that clients may write to.
+    /// Value of [`CLUSTER_ID`] on a new PVC, until its node is part of a database that clients may write to.
     pub const NO_CLUSTER: &str = "none";
-    /// On claims: this is the instance that creates the cluster. Written before it is told to.
+    /// PVC annotation that marks the instance that creates the cluster. Written before the create request is sent.
     pub const CREATES: &str = "sarsen.dev/creates-cluster";
-    /// On claims: the machine that the pod ran on, by name, uid and machine id.
+    /// PVC annotation: the name of the machine that last ran the pod.
     pub const HOST: &str = "sarsen.dev/host";
-    /// The uid.
+    /// PVC annotation: the Node UID of the machine that last ran the pod.
     pub const HOST_UID: &str = "sarsen.dev/host-uid";
-    /// The machine id.
+    /// PVC annotation: the machine ID of the machine that last ran the pod.
     pub const HOST_MACHINE: &str = "sarsen.dev/host-machine-id";
 
-    /// On claims: the `SarsenDrill` that has taken the instance. Its pod stays away until this is taken off.
+    /// PVC annotation: the `SarsenDrill` that marked the instance. The pod stays down until the annotation is removed.
     pub const DRILL: &str = "sarsen.dev/drill";
-    /// On claims: what that drill loses. With a node, its volume counts as lost.
+    /// PVC annotation: the kind of loss that the drill simulates. With `Node`, the volume counts as lost too.
     pub const DRILL_LOSES: &str = "sarsen.dev/drill-loses";
 
-    /// Set by people on a claim: replace this instance now.
+    /// PVC annotation, set by users, that requests the immediate replacement of the instance.
     pub const REPLACE: &str = "sarsen.dev/replace";
-    /// Set by people on a cluster: do nothing.
+    /// `SarsenCluster` annotation, set by users, that pauses reconciliation.
     pub const PAUSE: &str = "sarsen.dev/pause";
 
-    /// The readiness gate of pods: every copy that the instance is to have is there.
+    /// The pod readiness gate that reports whether the instance has its shard replicas.
     pub const GATE: &str = "sarsen.dev/shards-available";
-    /// The finalizer of clusters.
+    /// Finalizer on a `SarsenCluster` whose PVCs must be deleted with it.
     pub const FINALIZER: &str = "sarsen.dev/cluster";
-    /// The finalizer of drills that have taken something.
+    /// Finalizer on a `SarsenDrill` that may have marked PVCs.
     pub const DRILL_FINALIZER: &str = "sarsen.dev/drill";
-    /// The finalizer of namespaces that are to be deleted from the database with their object.
+    /// Finalizer on a `SarsenNamespace` whose database namespace must be deleted with it.
     pub const NAMESPACE_FINALIZER: &str = "sarsen.dev/namespace";
 }

@@ -1,4 +1,4 @@
-//! `SarsenNamespace`: the settings of a namespace of a database.
+//! The `SarsenNamespace` resource, which holds the settings of a database namespace.
 
 #![expect(clippy::duplicated_attributes, reason = "columns of one type")]
 

@@ -1,7 +1,8 @@
-//! What the API server lets through, in the parts that the types alone do not say.
+//! The parts of the CRD schemas that cannot be derived from the Rust types.
 //!
-//! **Invariant: what the schema accepts can be read.** One object that cannot would end the list of all of them, and with it the work on every other
-//! cluster. So there are bounds on all numbers, and whatever is another API's (tolerations, variables) is spelled out.
+//! **Invariant: every object that the schema accepts can be deserialized.** A single unparsable object would fail a
+//! list request, and so block work on all other clusters. All numbers therefore have bounds, and types from other APIs,
+//! such as tolerations and environment variables, have explicit schemas.
 
 use super::{SarsenCluster, SarsenDrill, SarsenNamespace};
 use k8s_openapi::api::core::v1::ResourceRequirements;
@@ -13,7 +14,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::{Value, json};
 
-/// The kinds, as they are installed.
+/// Returns the CRDs to install.
 pub fn crds() -> Vec<CustomResourceDefinition> {
     let mut crds = vec![SarsenCluster::crd(), SarsenNamespace::crd(), SarsenDrill::crd()];
     let versions = crds.iter_mut().flat_map(|crd| &mut crd.spec.versions);
@@ -23,7 +24,8 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
     crds
 }
 
-/// Takes off what is Rust's: formats that Kubernetes does not know and warns of, and `nullable`, so that a null is as good as nothing there, for rules, too.
+/// Removes Rust-specific details from a schema. Kubernetes warns about unknown formats such as `uint32`. Without
+/// `nullable`, a null field is treated as absent, also in CEL rules.
 fn clean(schema: &mut JSONSchemaProps) {
     schema.nullable = None;
     schema.format = schema.format.take().filter(|format| !format.starts_with("uint"));
@@ -37,12 +39,12 @@ fn clean(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// The size of a volume. No bare number: that would be bytes, which is a mistake.
+/// Returns the schema of a volume size. A unit is required, because a bare number would mean bytes and is a mistake.
 pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "maxLength": 32, "pattern": r"^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$" })
 }
 
-/// Compute resources, without the parts that only newer clusters know.
+/// Returns the schema of compute resources, without the fields that only newer Kubernetes versions support.
 pub fn resources(_: &mut SchemaGenerator) -> Schema {
     let amount = json!({
         "x-kubernetes-int-or-string": true,
@@ -54,7 +56,7 @@ pub fn resources(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "object", "properties": { "requests": amounts, "limits": amounts } })
 }
 
-/// Reads [`resources`]: `cpu: 2` is a number in YAML, and a person means what `cpu: "2"` says.
+/// Deserializes [`resources`]. Converts numbers to strings, so that YAML's `cpu: 2` means the same as `cpu: "2"`.
 pub fn amounts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ResourceRequirements>, D::Error> {
     let mut value = Value::deserialize(deserializer)?;
     for part in ["requests", "limits"] {
@@ -66,12 +68,11 @@ pub fn amounts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Reso
     serde_json::from_value(value).map_err(D::Error::custom)
 }
 
-/// When images are pulled.
 pub fn pull_policy(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "enum": ["Always", "IfNotPresent", "Never"] })
 }
 
-/// Secrets by name.
+/// Returns the schema of a list of Secret references.
 pub fn references(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
@@ -80,7 +81,6 @@ pub fn references(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Taints that pods stand.
 pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
@@ -98,7 +98,7 @@ pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Environment variables: a value, or where it stands.
+/// Returns the schema of a list of environment variables.
 pub fn variables(_: &mut SchemaGenerator) -> Schema {
     let key = json!({
         "type": "object",
@@ -127,7 +127,7 @@ pub fn variables(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Settings of the database, which knows them better.
+/// Returns the schema of `spec.config`. It accepts any key, because the database validates its own settings.
 pub fn settings(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "object", "maxProperties": 64, "x-kubernetes-preserve-unknown-fields": true })
 }

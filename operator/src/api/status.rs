@@ -1,5 +1,5 @@
-//! What the operator says of a cluster. Nothing of it is ever read back to decide something, but the highest serial number of an instance, and at the API server
-//! whether there ever was one.
+//! The status of a `SarsenCluster`. The operator's decisions depend on only one status field: each group's highest
+//! serial number. CEL rules also read the status, to check whether a group has or ever had instances.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
@@ -44,7 +44,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// The highest number that an instance of a group was ever named with, as far as it was said.
+    /// Returns the highest instance serial number recorded for `group`, or 0 if there is none.
     pub fn last_serial(&self, group: &str) -> u64 {
         self.groups.iter().find(|said| said.name == group).map_or(0, |said| said.last_serial)
     }
@@ -113,7 +113,7 @@ pub struct Waiting {
     pub message: String,
 }
 
-/// Kubernetes' usual conditions, one of each type.
+/// Returns the schema of a standard list of conditions, keyed by type.
 pub(super) fn conditions(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({
         "type": "array",

@@ -1,6 +1,6 @@
-//! The templates of the Helm chart: the printed objects, with placeholders for what can be chosen.
+//! Generates the Helm chart's templates from the manifests, with placeholders for configurable values.
 //!
-//! A value that is always there is a placeholder in its place. One that may be empty is a block, which is left out then:
+//! A required value becomes an inline placeholder. An optional value becomes a block that is omitted when it is empty:
 //!
 //! ```text
 //! {{- with .Values.nodeSelector }}
@@ -12,30 +12,30 @@
 use super::{Choices, Component, objects, rbac, yaml};
 use serde_json::Value;
 
-/// A value that may be empty.
+/// An optional chart value and its position in a manifest.
 struct Block {
-    /// The kind of object that it belongs to.
+    /// Kind of the object that contains the field.
     kind: &'static str,
-    /// The field in that object, as a JSON pointer.
+    /// JSON pointer to the field.
     field: &'static str,
     shape: Shape,
-    /// The value, as a template's expression.
+    /// Template expression for the value.
     value: &'static str,
 }
 
-/// How a block stands in its object.
+/// How a block's value is inserted into its field.
 #[derive(Clone, Copy, PartialEq)]
 enum Shape {
-    /// The field is this text.
+    /// The value is a string that replaces the field.
     Text,
-    /// The field is this map or list.
+    /// The value is a map or list that replaces the field.
     Whole,
-    /// The field is a map or list that has entries of its own, and these besides.
+    /// The value's entries are appended to the field's existing map or list.
     Entries,
 }
 
 const BLOCKS: [Block; 10] = [
-    // Values that are reused from an older release of the chart have no `serviceAccount`.
+    // Values reused from an older release of the chart have no `serviceAccount`.
     block(
         "ServiceAccount",
         "/metadata/annotations",
@@ -49,7 +49,7 @@ const BLOCKS: [Block; 10] = [
     block("Deployment", "/spec/template/spec/affinity", Shape::Whole, ".Values.affinity"),
     block("Deployment", "/spec/template/spec/tolerations", Shape::Entries, ".Values.tolerations"),
     block("Deployment", "/spec/template/spec/priorityClassName", Shape::Text, ".Values.priorityClassName"),
-    // `cpu`, `memory` and `memoryMax` are short names that stand beside `requests` and `limits`, and win.
+    // `cpu`, `memory` and `memoryMax` are shorthands that take precedence over `requests` and `limits`.
     block(
         "Deployment",
         "/spec/template/spec/containers/0/resources/requests",
@@ -68,10 +68,10 @@ const fn block(kind: &'static str, field: &'static str, shape: Shape, value: &'s
     Block { kind, field, shape, value }
 }
 
-/// Stands for a block while the objects are printed, with its number.
+/// Prefix of the marker that represents a block during serialization. The index into `BLOCKS` follows it.
 const MARK: &str = "BLOCK-";
 
-/// Each template's name and text.
+/// Returns the file name and contents of each template.
 pub fn templates() -> [(&'static str, String); 3] {
     let value = |name: &str| format!("{{{{ .Values.{name} }}}}");
     let choices = Choices {
@@ -100,7 +100,7 @@ fn template(mut objects: Vec<Value>) -> String {
     lines.collect()
 }
 
-/// Puts a mark where a block belongs.
+/// Inserts a marker at the block's field.
 fn mark(object: &mut Value, block: &Block, mark: String) {
     let (parent, field) = block.field.rsplit_once('/').expect("BUG: a block without a field");
     let parent = object.pointer_mut(parent).expect("BUG: a block in an object that is not there");
@@ -111,7 +111,7 @@ fn mark(object: &mut Value, block: &Block, mark: String) {
     }
 }
 
-/// The block whose mark is in a printed line.
+/// Expands a YAML line that contains a marker into its template block.
 fn unfold(line: &str) -> Option<String> {
     let (before, number) = line.split_once(MARK)?;
     let number: usize = number.trim_end_matches(": null").parse().expect("BUG: a mark without a number");

@@ -1,4 +1,4 @@
-//! The chart: what its values may be, and what comes of them.
+//! Tests the Helm chart's values schema and rendered output.
 
 use super::template::fill_in;
 use super::{Choices, Component, NAME, objects};
@@ -15,7 +15,8 @@ fn parse(text: &str) -> Value {
     serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// `values.yaml` with what `--set` says, as Helm reads it: whole numbers and `true` are no text, and `null` takes a value away.
+/// Returns `values.yaml` with `--set` overrides applied. As in Helm, integers and booleans are parsed, and `null`
+/// removes a value.
 fn values(settings: &str) -> Value {
     let mut values = parse(&read("values.yaml"));
     for setting in settings.split(',').filter(|setting| !setting.is_empty()) {
@@ -68,7 +69,7 @@ impl Schema {
     }
 }
 
-/// The objects that the chart installs.
+/// Renders the chart's templates and returns the objects.
 fn install(values: &Value, namespace: &str) -> Vec<Value> {
     let names = ["rbac.yaml", "cluster-role.yaml", "deployment.yaml"];
     let texts = names.map(|name| fill_in(&read(&format!("templates/{name}")), values, namespace));
@@ -76,7 +77,7 @@ fn install(values: &Value, namespace: &str) -> Vec<Value> {
     objects.map(parse).filter(|object| !object.is_null()).collect()
 }
 
-/// The pod that a `--set` gives.
+/// Returns the operator's pod template for the given `--set` overrides.
 fn pod(settings: &str) -> Value {
     install(&values(settings), "db").pop().expect("a deployment")["spec"]["template"].take()
 }
@@ -101,7 +102,7 @@ const GOOD: [&str; 20] = [
     "resources.cpu=1",
     "resources.cpu=100m,resources.memory=128Mi,resources.memoryMax=512Mi",
     "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchExpressions[0].key=pool",
-    // Helm gives these to every chart that another one is made of.
+    // Helm passes `global` values to every subchart.
     "global.region=eu",
 ];
 
@@ -137,7 +138,7 @@ fn what_is_mistyped_is_refused_by_name() {
         ("resources.requests.cpus=1", "cpus"),
         ("resources.requests.cpu=-1", "/resources/requests/cpu"),
         ("resources.cpu=fast", "/resources/cpu"),
-        // Bytes, where MiB are meant.
+        // This means 256 bytes, but the user probably meant MiB.
         ("resources.limits.memory=256", "/resources/limits/memory"),
         ("resources.memoryMax=256MB", "/resources/memoryMax"),
     ] {

@@ -1,9 +1,10 @@
-//! The operator's own pod.
+//! The operator's Deployment.
 
 use super::{Choices, NAME, PORT, metadata};
 use serde_json::{Value, json};
 
-/// One replica: with more, the others wait for the lease, and gain some seconds when the machine of the first is lost.
+/// Returns a Deployment with one replica. Extra replicas would wait for the Lease, and save only a few seconds when the
+/// leader's machine fails.
 pub fn deployment(choices: &Choices) -> Value {
     let labels = json!({ "app.kubernetes.io/name": NAME, "app.kubernetes.io/component": "operator" });
     let field =
@@ -26,7 +27,8 @@ pub fn deployment(choices: &Choices) -> Value {
             "capabilities": { "drop": ["ALL"] },
         },
     });
-    // The operator's machine may be the one that is lost. Kubernetes' five minutes would be added to every grace; a second operator does no harm.
+    // The operator's own machine may fail, and the default five-minute toleration would then delay every grace period.
+    // A second operator process does no harm.
     let away = |taint: &str| json!({ "key": format!("node.kubernetes.io/{taint}"), "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30 });
     json!({
         "apiVersion": "apps/v1",

@@ -1,4 +1,4 @@
-//! The files of `operator/deploy` that are printed: the kustomize base and the Helm chart.
+//! The generated files in `operator/deploy`: the kustomize base and the Helm chart.
 
 use super::{Choices, Component, chart, namespace, objects, rbac, yaml};
 use crate::api;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 const NOTE: &str = "# Printed by `cargo xtask manifests`.\n";
 
-/// Each file's path in the folder, and its text.
+/// Returns the relative path and contents of each generated file.
 pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(String, String)> = vec![
         ("namespace.yaml".into(), yaml(&[namespace(&choices.namespace)])),
@@ -19,7 +19,7 @@ pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
     for crd in api::crds() {
         let (name, text) = (&crd.spec.names.plural, yaml(&[super::value(&crd)]));
         files.push((format!("crds/{name}.yaml"), text.clone()));
-        // Helm installs what is in this folder before anything else, and takes no templates there.
+        // Helm installs the files in `crds/` first, and does not treat them as templates.
         files.push((format!("helm/sarsen-operator/crds/{name}.yaml"), text));
     }
     files.into_iter().map(|(path, text)| (path.into(), format!("{NOTE}{text}"))).collect()
@@ -55,7 +55,7 @@ mod tests {
         for (path, text) in &files {
             assert!(read(path) == *text, "{} is old: run `cargo xtask manifests`", path.display());
         }
-        // Nothing is left of what is printed no more.
+        // No obsolete generated files remain.
         for folder in ["crds", "helm/sarsen-operator/crds", "helm/sarsen-operator/templates"] {
             let there = std::fs::read_dir(self::folder().join(folder)).unwrap().count();
             assert_eq!(

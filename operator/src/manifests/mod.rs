@@ -1,13 +1,12 @@
-//! What has to be applied to install the operator.
+//! Generates the manifests that install the operator.
 //!
 //! ```text
-//! sarsen-operator manifests ─► Namespace, CustomResourceDefinitions,                        everything, in the order in which it is applied
-//!                              ServiceAccount, Roles and their bindings, (ClusterRole,)
-//!                              Deployment
-//! files ─────────────────────► operator/deploy: the same as a kustomize base and as a Helm chart
+//! sarsen-operator manifests ─► in apply order: Namespace, CustomResourceDefinitions, ServiceAccount,
+//!                              Roles and their bindings, ClusterRole (optional), Deployment
+//! files ─────────────────────► operator/deploy: the same objects as a kustomize base and as a Helm chart
 //! ```
 //!
-//! The chart's templates are the same objects with `{{ .Values… }}` for what can be chosen, so there is one place where anything can be forgotten.
+//! The chart's templates are the same objects with `{{ .Values… }}` placeholders, so all formats share one definition.
 
 mod chart;
 #[cfg(test)]
@@ -24,9 +23,9 @@ use crate::api;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Name of the operator and of everything that is its own.
+/// Name of the operator's own Kubernetes objects.
 pub const NAME: &str = "sarsen-operator";
-/// The lease of which one holder works.
+/// Name of the Lease for leader election.
 pub const LEASE: &str = "sarsen-operator";
 /// Port of /metrics, /healthz and /readyz.
 pub const PORT: u16 = 8080;
@@ -42,21 +41,18 @@ pub enum Component {
     Deployment,
 }
 
-/// What can be chosen. Text, so that it can be a template's placeholder.
+/// Installation options. All fields are strings, so that they can hold template placeholders.
 #[derive(Clone, Debug)]
 pub struct Choices {
-    /// Where the operator and the databases live.
+    /// Namespace of the operator and its databases.
     pub namespace: String,
-    /// The operator's image.
     pub image: String,
-    /// When it is pulled.
     pub pull_policy: String,
-    /// Least severe log lines.
     pub log_level: String,
 }
 
 impl Choices {
-    /// The usual ones.
+    /// Returns the default options for `namespace`. The image defaults to this version of the operator.
     pub fn new(namespace: &str, image: Option<&str>) -> Choices {
         let own = || format!("{NAME}:{}", env!("CARGO_PKG_VERSION"));
         Choices {
@@ -68,7 +64,7 @@ impl Choices {
     }
 }
 
-/// The objects of a part, or of all and the namespace that they are in.
+/// Returns the objects of one component, or of all components and the Namespace if `only` is `None`.
 pub fn objects(choices: &Choices, only: Option<Component>, cluster_scoped: bool) -> Vec<Value> {
     let is_wanted = |part| only.is_none_or(|only| only == part);
     let mut objects = vec![];
@@ -90,7 +86,7 @@ pub fn objects(choices: &Choices, only: Option<Component>, cluster_scoped: bool)
     objects
 }
 
-/// As YAML documents.
+/// Serializes the objects as a multi-document YAML stream.
 pub fn yaml(objects: &[Value]) -> String {
     let texts: Vec<String> = objects
         .iter()
@@ -99,7 +95,7 @@ pub fn yaml(objects: &[Value]) -> String {
     texts.join("---\n")
 }
 
-/// Pods of the operator and of databases keep the strictest of Kubernetes' standards, so it can be enforced.
+/// Returns the Namespace. It enforces the `restricted` Pod Security Standard, which operator and database pods meet.
 fn namespace(name: &str) -> Value {
     json!({
         "apiVersion": "v1",
@@ -130,7 +126,7 @@ mod tests {
     use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
     use serde::de::DeserializeOwned;
 
-    /// What Kubernetes makes of it: fields that it does not know are gone.
+    /// Round-trips an object through its Kubernetes type, which drops unknown fields.
     fn known<K: DeserializeOwned + Serialize>(object: &Value) -> Value {
         value(&serde_json::from_value::<K>(object.clone()).expect("of that kind"))
     }
@@ -180,7 +176,7 @@ mod tests {
         }
     }
 
-    /// Else the namespace, which enforces it, takes none of them.
+    /// The generated Namespace enforces this standard and would reject pods that violate it.
     #[test]
     fn pods_keep_the_restricted_standard() {
         let (cluster, group) = crate::render::sample::decorated();

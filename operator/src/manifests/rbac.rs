@@ -1,44 +1,44 @@
-//! What the operator may do: as little as it can work with.
+//! The operator's least-privilege RBAC rules.
 
 use super::{LEASE, NAME, metadata};
 use crate::api::GROUP;
 use serde_json::{Value, json};
 
 const READ: [&str; 3] = ["get", "list", "watch"];
-/// For what it makes and takes away. Changes are patches; nothing is ever replaced as a whole.
+/// Verbs for objects that the operator manages. It only patches objects, so it does not need `update`.
 const OWN: [&str; 6] = ["get", "list", "watch", "create", "patch", "delete"];
-/// The same for what it reads by name only.
+/// Verbs for managed objects that the operator reads only by name.
 const UNWATCHED: [&str; 4] = ["get", "create", "patch", "delete"];
 
 fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
     json!({ "apiGroups": [group], "resources": resources, "verbs": verbs })
 }
 
-/// The account, and what it may do in its namespace.
+/// Returns the ServiceAccount with its Roles and RoleBindings.
 pub fn namespaced(namespace: &str) -> Vec<Value> {
     let rules = json!([
-        // Finalizers are in the metadata of the object itself.
+        // `patch` is needed to change finalizers, which are in the object's metadata.
         rule(
             GROUP,
             &["sarsenclusters", "sarsennamespaces", "sarsendrills"],
             &["get", "list", "watch", "patch"]
         ),
         rule(GROUP, &["sarsenclusters/status", "sarsennamespaces/status", "sarsendrills/status"], &["patch"]),
-        // An owner that blocks its deletion must be one whose finalizers may be changed.
+        // Setting `blockOwnerDeletion` requires permission to update the owner's finalizers.
         rule(GROUP, &["sarsenclusters/finalizers", "sarsennamespaces/finalizers"], &["update"]),
         rule("", &["pods", "persistentvolumeclaims"], &OWN),
-        // The readiness gate.
+        // Needed to set the readiness gate.
         rule("", &["pods/status"], &["patch"]),
         rule("", &["pods/eviction"], &["create"]),
         rule("", &["services", "configmaps"], &OWN),
-        // Tokens and certificates: made once, never changed, never listed.
+        // Secrets are created once, and never changed or listed.
         rule("", &["secrets"], &["get", "create"]),
         rule("policy", &["poddisruptionbudgets"], &OWN),
         rule("monitoring.coreos.com", &["servicemonitors"], &OWN),
         rule("networking.k8s.io", &["networkpolicies"], &UNWATCHED),
         rule("cert-manager.io", &["certificates"], &UNWATCHED),
         rule("events.k8s.io", &["events"], &["create", "patch"]),
-        // Why a volume cannot be mounted is said nowhere else.
+        // Mount failures are reported only in Events.
         rule("", &["events"], &["list"]),
     ]);
     let lease = |verbs: &[&str], name: Option<&str>| {
@@ -59,7 +59,7 @@ pub fn namespaced(namespace: &str) -> Vec<Value> {
     ]
 }
 
-/// What it may read of the whole cluster: that a machine or a volume is gone can be seen nowhere else.
+/// Returns the read-only ClusterRole and its binding. The operator needs them to detect lost machines and volumes.
 pub fn cluster_scoped(namespace: &str) -> Vec<Value> {
     let mut definition = rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["get"]);
     definition["resourceNames"] = json!(["servicemonitors.monitoring.coreos.com"]);
@@ -68,7 +68,7 @@ pub fn cluster_scoped(namespace: &str) -> Vec<Value> {
         rule("storage.k8s.io", &["storageclasses", "csidrivers"], &READ),
         definition,
     ]);
-    // There may be one operator in each of several namespaces.
+    // The name includes the namespace, because each namespace can have its own operator.
     let name = format!("{NAME}-{namespace}");
     vec![role("ClusterRole", None, &name, &rules), binding("ClusterRole", None, &name, namespace)]
 }
@@ -82,7 +82,7 @@ fn role(kind: &str, namespace: Option<&str>, name: &str, rules: &Value) -> Value
     })
 }
 
-/// Gives the role of that name to the operator's account.
+/// Returns a binding of the role `name` to the operator's ServiceAccount.
 fn binding(kind: &str, namespace: Option<&str>, name: &str, account_namespace: &str) -> Value {
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",

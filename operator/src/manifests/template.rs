@@ -1,14 +1,14 @@
-//! Helm's templates, as far as ours go: enough to test the chart where there is no Helm.
+//! A minimal Helm template engine, for testing the chart without Helm.
 //!
-//! Values, `if` and `with` around lines, and the functions that [`call`] names. Anything else panics.
+//! It supports values, `if` and `with` blocks, and the functions in [`call`]. It panics on anything else.
 
 use serde_json::{Map, Value, json};
 
-/// A template as Helm fills it in.
+/// Renders a template as Helm would.
 pub fn fill_in(template: &str, values: &Value, namespace: &str) -> String {
     let root = json!({ "Values": values, "Release": { "Namespace": namespace } });
     let (mut text, mut rest) = (String::new(), template);
-    // What `.` is in each open block; `None`: the block is left out.
+    // The value of `.` in each open block, or `None` if the block is skipped.
     let mut blocks: Vec<Option<Value>> = vec![];
     while let Some((before, after)) = rest.split_once("{{") {
         let (action, after) = after.split_once("}}").expect("an end of the action");
@@ -52,7 +52,7 @@ fn is_true(value: &Value) -> bool {
     }
 }
 
-/// Calls that are joined by `|`: each gets what the one before gives as its last argument.
+/// Evaluates a pipeline. Each command receives the previous result as its last argument.
 fn evaluate(expression: &str, root: &Value, dot: &Value) -> Value {
     let mut piped = None;
     for part in expression.split(" | ") {
@@ -64,13 +64,13 @@ fn evaluate(expression: &str, root: &Value, dot: &Value) -> Value {
     piped.expect("an expression")
 }
 
-/// In reverse, so that the next one is popped.
+/// Splits `text` into tokens in reverse order, so that `pop` returns the next token.
 fn words(text: &str) -> Vec<String> {
     let spaced = text.replace('(', " ( ").replace(')', " ) ");
     spaced.split_whitespace().rev().map(str::to_owned).collect()
 }
 
-/// A function with its arguments, or a single value; up to the end or a closing bracket.
+/// Evaluates a function call or a single value, up to the end of the tokens or a closing parenthesis.
 fn command(words: &mut Vec<String>, root: &Value, dot: &Value, piped: Option<Value>) -> Value {
     let is_function = words.last().is_some_and(|word| word.starts_with(char::is_alphabetic));
     let function = is_function.then(|| words.pop()).flatten();

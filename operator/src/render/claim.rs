@@ -1,4 +1,4 @@
-//! The claim of an instance: what is durable of it.
+//! Renders an instance's PVC, which holds all of its persistent state.
 
 use super::{free, names};
 use crate::api::{self, Group, SarsenCluster};
@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::{
 };
 use std::collections::BTreeMap;
 
-/// The claim of a new instance, with these annotations and one that says that nothing is on it. It has no owner: it goes only when it is deleted explicitly.
+/// Returns the PVC for a new instance, with `annotations` and an annotation that marks it as empty. It has no owner
+/// reference, so it is never garbage-collected.
 pub fn claim(
     cluster: &SarsenCluster,
     group: &Group,
@@ -24,7 +25,7 @@ pub fn claim(
     PersistentVolumeClaim {
         metadata,
         spec: Some(PersistentVolumeClaimSpec {
-            // Not ReadWriteOncePod, which provisioners of local volumes without CSI do not know.
+            // Local volume provisioners without CSI do not support ReadWriteOncePod.
             access_modes: Some(vec!["ReadWriteOnce".into()]),
             storage_class_name: storage.storage_class_name.clone(),
             resources: Some(VolumeResourceRequirements {

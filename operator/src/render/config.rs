@@ -1,4 +1,4 @@
-//! The configuration file of the nodes.
+//! Renders the configuration files of the database nodes.
 
 use super::{hash, names, security};
 use crate::api::SarsenCluster;
@@ -6,14 +6,14 @@ use kube::ResourceExt;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The file's name in its ConfigMap.
+/// Name of the main configuration file in the ConfigMap.
 pub const FILE: &str = "sarsen.yaml";
-/// The web configuration beside it.
+/// Name of the web configuration file in the ConfigMap.
 const WEB_FILE: &str = "web.yaml";
-/// Where the ConfigMap is mounted.
+/// Mount path of the ConfigMap.
 pub const MOUNT: &str = "/etc/sarsen";
 
-/// Settings that are not a person's to make here, and what makes them.
+/// Settings that users may not put in `spec.config`, each with the reason.
 const TAKEN: [(&str, &str); 14] = [
     ("data_dir", "the operator sets it to where the volume is mounted"),
     ("http_listen", "the operator sets it, since probes and services rely on it"),
@@ -31,8 +31,8 @@ const TAKEN: [(&str, &str); 14] = [
     ("node_loss_percent_max", "spec.failurePolicy.maxAffectedNodesPercent says it"),
 ];
 
-/// What is wrong with the settings of a specification: one sentence for each key that something else sets, and for each list, which no key takes.
-/// Other keys and values are the database's to judge.
+/// Returns an error for each reserved key and for each value that contains a list, which no setting accepts. The
+/// database validates all other settings.
 pub fn invalid_settings(config: &BTreeMap<String, Value>) -> Vec<String> {
     let taken = TAKEN.iter().filter(|(key, _)| config.contains_key(*key));
     let taken = taken.map(|(key, why)| format!("spec.config.{key} cannot be set: {why}; remove it"));
@@ -50,27 +50,27 @@ fn has_list(value: &Value) -> bool {
     }
 }
 
-/// The text of the file.
+/// Returns the contents of the main configuration file.
 fn text(cluster: &SarsenCluster) -> String {
     let mut settings: Map<String, Value> = cluster.spec.config.clone().into_iter().collect();
-    // Whatever is refused has no effect either, for as long as it takes a person to notice.
+    // Drop reserved keys, so that they have no effect before the user notices the error.
     settings.retain(|key, _| !TAKEN.iter().any(|(taken, _)| taken == key));
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
     if security::web_config(cluster).is_some() {
         settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
-        // In place of the hook that asks `/drain`.
+        // Replaces the `preStop` hook that calls `/drain`, which cannot authenticate.
         settings.insert("shutdown_flush".into(), true.into());
     }
     serde_saphyr::to_string(&settings).expect("BUG: settings that are no YAML")
 }
 
-/// The files of the ConfigMap, by name.
+/// Returns the contents of the ConfigMap by file name.
 pub fn files(cluster: &SarsenCluster) -> BTreeMap<String, String> {
     let web = security::web_config(cluster).map(|web| (WEB_FILE.to_owned(), web));
     web.into_iter().chain([(FILE.to_owned(), text(cluster))]).collect()
 }
 
-/// The name of the ConfigMap with these files. Another text is another ConfigMap, so that a pod keeps the one it was started with.
+/// Returns the ConfigMap's name. It contains a hash of the contents, so a running pod keeps its original configuration.
 pub fn name(cluster: &SarsenCluster) -> String {
     names::config(&cluster.name_any(), &hash::of(&files(cluster).into_values().collect::<String>()))
 }

@@ -1,22 +1,24 @@
-//! Short hashes of objects: whether something is still what would be made now.
+//! Short content hashes, used to detect whether an object is up to date.
 
 use super::map;
 use highway::{HighwayHash, HighwayHasher, Key};
 use kube::api::DynamicObject;
 use serde::Serialize;
 
-/// On what is applied as a whole: the hash of it as it was made. Equal: nothing to apply, and no need to know what the API server has filled in.
+/// Annotation with the hash of an object as rendered. If it matches, the object need not be applied again, whatever
+/// defaults the API server has added.
 pub const APPLIED_HASH: &str = "sarsen.dev/applied-hash";
 
-/// 48 bits in hexadecimal digits. They are written into names and labels: the function must stay the same for ever, or all pods are restarted.
+/// Returns a 48-bit hash in hexadecimal. Hashes are stored in names and labels, so changing this function would restart
+/// all pods.
 pub fn of(value: &impl Serialize) -> String {
-    // By way of a `Value`, whose keys are sorted: the order of a struct's fields, which its crate may change, plays no part.
+    // A `Value` sorts its keys, so the hash does not depend on the field order of another crate's structs.
     let value = serde_json::to_value(value).expect("BUG: an object that is no JSON");
     let hash = HighwayHasher::new(Key([0; 4])).hash64(value.to_string().as_bytes());
     format!("{hash:016x}")[..12].to_owned()
 }
 
-/// The object with its own hash as an annotation.
+/// Returns the object with its hash in the [`APPLIED_HASH`] annotation.
 pub fn stamped(object: &impl Serialize) -> DynamicObject {
     let hash = of(object);
     let value = serde_json::to_value(object).expect("BUG: an object that is no JSON");

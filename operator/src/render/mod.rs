@@ -1,14 +1,17 @@
-//! What the operator makes: from a specification to Kubernetes objects, purely.
+//! Pure functions that render a `SarsenCluster` into Kubernetes objects.
 //!
 //! ```text
-//! SarsenCluster ─┬─ once ────────► Secrets                                             (no owner: outlive the cluster)
-//!                ├─ shared ──────► ConfigMap, 2 Services, PodDisruptionBudget, ServiceMonitor, NetworkPolicy, Certificate
-//!                └─ an instance ─► PersistentVolumeClaim (no owner: outlives everything), Pod
+//! SarsenCluster ─┬─ created once ─► Secrets (no owner)
+//!                ├─ shared ───────► ConfigMap, 2 Services, PodDisruptionBudget, ServiceMonitor, NetworkPolicy,
+//!                │                  Certificate
+//!                └─ per instance ─► PersistentVolumeClaim (no owner), Pod
 //! ```
 //!
-//! **Invariants:** the same specification gives the same objects, byte for byte, whichever version of the operator renders it, as long as nothing in
-//! them changes: [`spec_hash`] decides whether pods are restarted. What lives longer than its `SarsenCluster` has no owner, so that no garbage
-//! collector takes it away with that.
+//! # Invariants
+//!
+//! * The same spec renders to the same bytes in every operator version, unless an object must change. This matters
+//!   because a different [`spec_hash`] restarts the pods.
+//! * Objects that must outlive their `SarsenCluster` have no owner reference, so they are not garbage-collected.
 
 mod claim;
 mod config;
@@ -37,15 +40,15 @@ use kube::core::GroupVersionKind;
 use kube::{Resource, ResourceExt};
 use std::collections::BTreeMap;
 
-/// The operator's name in `app.kubernetes.io/managed-by`, and as the manager of fields.
+/// The operator's name in `app.kubernetes.io/managed-by`, and its field manager name.
 pub const MANAGER: &str = "sarsen-operator";
 
 /// Port of the HTTP API of each node.
 pub const HTTP_PORT: u16 = 7420;
-/// Port for the other nodes of the database.
+/// Port for traffic between database nodes.
 pub const CLUSTER_PORT: u16 = 7421;
 
-/// Where objects of a kind are that the operator makes.
+/// Returns the API resource of a kind that the operator creates. Panics for any other kind.
 pub fn resource(kind: &str) -> ApiResource {
     match kind {
         "Pod" => ApiResource::erase::<Pod>(&()),
@@ -65,12 +68,13 @@ pub fn resource(kind: &str) -> ApiResource {
     }
 }
 
-/// The labels that select all pods, or all claims, of a cluster.
+/// Returns the label selector for a cluster's pods and PVCs.
 pub fn selector(cluster: &SarsenCluster) -> BTreeMap<String, String> {
     map([(api::names::CLUSTER, &cluster.name_any())])
 }
 
-/// Labels of everything of a cluster. `component` tells the kinds of things apart: `database` (pods, claims), `nodes`, `client` (services).
+/// Returns the labels common to all of a cluster's objects. Values of `component` include `database` for pods and PVCs,
+/// and `nodes` or `client` for Services.
 fn labels(cluster: &SarsenCluster, component: &str) -> BTreeMap<String, String> {
     let name = cluster.name_any();
     map([
@@ -82,18 +86,18 @@ fn labels(cluster: &SarsenCluster, component: &str) -> BTreeMap<String, String> 
     ])
 }
 
-/// Metadata of what goes together with the cluster.
+/// Returns the metadata for an object that is garbage-collected with the cluster.
 fn owned(cluster: &SarsenCluster, name: String, component: &str) -> ObjectMeta {
     ObjectMeta { owner_references: owner(cluster).map(|owner| vec![owner]), ..free(cluster, name, component) }
 }
 
-/// What says that an object goes together with the cluster. `None` without a uid: there is no cluster yet that could own something.
+/// Returns a controller owner reference to the cluster, or `None` if the cluster has no UID yet.
 pub fn owner(cluster: &SarsenCluster) -> Option<OwnerReference> {
     let owner = cluster.controller_owner_ref(&())?;
     Some(OwnerReference { block_owner_deletion: Some(true), ..owner })
 }
 
-/// Metadata of what outlives the cluster.
+/// Returns the metadata for an object that outlives the cluster.
 fn free(cluster: &SarsenCluster, name: String, component: &str) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),

@@ -1,69 +1,70 @@
-//! Names of things. All are functions of the cluster's and the instance's name, so that they can be found again without any memory.
+//! Object names and addresses. They are derived from the cluster and instance names, so they need not be stored.
 
 use super::CLUSTER_PORT;
 use std::net::IpAddr;
 
-/// An instance, which is the name of its pod, too: `metrics-a-7`. Serial numbers only grow, so that no name is used twice.
+/// Returns the name of an instance and of its pod, such as `metrics-a-7`. Serial numbers only increase, so names are
+/// never reused.
 pub fn instance(cluster: &str, group: &str, serial: u64) -> String {
     format!("{cluster}-{group}-{serial}")
 }
 
-/// The serial number at the end of an instance's name.
+/// Parses the serial number at the end of an instance name.
 pub fn serial_of(instance: &str) -> Option<u64> {
     let serial = instance.rsplit_once('-')?.1;
-    // `parse` takes a sign, too, and zeros in front.
+    // `parse` would also accept a sign and leading zeros.
     serial.parse().ok().filter(|number: &u64| number.to_string() == serial)
 }
 
-/// The claim of an instance.
+/// Returns the name of an instance's PVC.
 pub fn claim(instance: &str) -> String {
     format!("data-{instance}")
 }
 
-/// The service whose name resolves to the addresses of all pods, ready or not.
+/// Returns the name of the headless Service, which resolves to all pods, including unready pods.
 pub fn headless(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// The service for clients that write and query: any pod that is ready.
+/// Returns the name of the client Service, which routes writes and queries to ready pods.
 pub fn client(cluster: &str) -> String {
     cluster.to_owned()
 }
 
-/// The DNS name of that service, which the certificate of every node has.
+/// Returns the DNS name of the client Service. Every node's certificate contains this name.
 pub fn host(cluster: &str, namespace: &str) -> String {
     format!("{}.{namespace}.svc", client(cluster))
 }
 
-/// The secret with the token that nodes must know to talk to each other.
+/// Returns the name of the Secret with the join token, which nodes need to talk to each other.
 pub fn secret(cluster: &str) -> String {
     format!("{cluster}-join-token")
 }
 
-/// The key in that secret.
+/// Key of the join token in its Secret.
 pub const SECRET_KEY: &str = "token";
 
-/// The PodDisruptionBudget.
+/// Returns the name of the PodDisruptionBudget.
 pub fn budget(cluster: &str) -> String {
     cluster.to_owned()
 }
 
-/// The ConfigMap with the settings whose hash is `hash`.
+/// Returns the name of the ConfigMap whose contents have the given hash.
 pub fn config(cluster: &str, hash: &str) -> String {
     format!("{cluster}-config-{hash}")
 }
 
-/// Where all nodes can be met: what `--join` says.
+/// Returns the `--join` address, which resolves to all nodes.
 pub fn join(cluster: &str, namespace: &str) -> String {
     format!("{}.{namespace}.svc:{CLUSTER_PORT}", headless(cluster))
 }
 
-/// Where other nodes reach an instance, as `--cluster-advertise` says, and the database as its node's address.
+/// Returns an instance's `--cluster-advertise` address, which the database reports as the node's address.
 pub fn address(cluster: &str, namespace: &str, instance: &str) -> String {
     format!("{instance}.{}", join(cluster, namespace))
 }
 
-/// Of a node's address the instance: the first label of its host. `None` for an address that is no name.
+/// Returns the instance name in a node's address, which is the first DNS label. Returns `None` for an IP address.
 pub fn instance_of_address(address: &str) -> Option<&str> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let is_number = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
@@ -93,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_longest_names_are_valid() {
-        // The longest that the API accepts. A pod's name is its host name, so it must be a DNS label.
+        // The longest names that the CRD accepts. A pod's name is its host name, so it must be a valid DNS label.
         let (cluster, group) = ("c".repeat(40), "g".repeat(15));
         assert!(instance(&cluster, &group, 999_999).len() <= 63);
         assert!(headless(&cluster).len() <= 63 && client(&cluster).len() <= 63);

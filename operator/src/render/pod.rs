@@ -1,4 +1,4 @@
-//! The pod of an instance.
+//! Renders an instance's pod.
 
 use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector};
 use crate::api::{self, Group, SarsenCluster};
@@ -11,14 +11,14 @@ use kube::ResourceExt;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Where the volume is mounted.
+/// Mount path of the data volume.
 const DATA: &str = "/var/lib/sarsen";
-/// The user that has no name: `nonroot` of the usual base images.
+/// User and group ID of `nonroot` in common base images.
 const USER: i64 = 65532;
-/// Stands for the instance in the template that is hashed.
+/// Placeholder instance name, used when hashing the pod template.
 const ANY: &str = "any";
 
-/// The pod of an instance of a group.
+/// Returns the pod of `instance`, labeled with its spec hash.
 pub fn pod(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     let mut pod = template(cluster, group, instance);
     let labels = pod.metadata.labels.get_or_insert_default();
@@ -26,7 +26,7 @@ pub fn pod(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     pod
 }
 
-/// The hash of what the pods of a group are made from. Not of what is an instance's own (its name), nor of the cluster object's identity (its uid).
+/// Returns the hash of a group's pod template. It excludes the instance name and the cluster's UID.
 pub fn spec_hash(cluster: &SarsenCluster, group: &Group) -> String {
     let Pod { metadata, spec, .. } = template(cluster, group, ANY);
     hash::of(&json!([metadata.labels, metadata.annotations, spec]))
@@ -35,7 +35,7 @@ pub fn spec_hash(cluster: &SarsenCluster, group: &Group) -> String {
 fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     let more = &cluster.spec.pod_template;
     let mut metadata = owned(cluster, instance.into(), "database");
-    // The operator finds pods by its own labels, so the user's labels cannot override them.
+    // The operator finds pods by its own labels, so user labels must not override them.
     let mut labels = more.labels.clone();
     labels.append(metadata.labels.get_or_insert_default());
     labels.insert(api::names::GROUP.into(), group.name.clone());
@@ -55,9 +55,9 @@ fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
         image_pull_secrets: some(&cluster.spec.image_pull_secrets),
         readiness_gates: Some(vec![PodReadinessGate { condition_type: api::names::GATE.into() }]),
         restart_policy: Some("Always".into()),
-        // Time for `/drain` to write what is in memory into blocks.
+        // Allows time for `/drain` to flush in-memory samples to blocks.
         termination_grace_period_seconds: Some(120),
-        // A service called `sarsen` would give variables that look like settings.
+        // A Service named `sarsen` would inject environment variables that look like database settings.
         enable_service_links: Some(false),
         automount_service_account_token: Some(false),
         security_context: Some(PodSecurityContext {
@@ -65,7 +65,7 @@ fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
             run_as_user: Some(USER),
             run_as_group: Some(USER),
             fs_group: Some(USER),
-            // Else the owner of every file is changed at each start, which takes long on a volume that is full.
+            // By default, every start changes the ownership of all files, which is slow on a full volume.
             fs_group_change_policy: Some("OnRootMismatch".into()),
             seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".into(), ..Default::default() }),
             ..PodSecurityContext::default()
@@ -100,24 +100,24 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Container {
         name: "sarsen".into(),
         image: Some(cluster.spec.image.clone()),
         image_pull_policy: cluster.spec.image_pull_policy.clone(),
-        // The image's entry point is the database's program.
+        // The image's entry point is the database binary.
         args: Some(arguments(cluster, group)),
         env: Some(environment(cluster)),
         ports: Some(vec![port("http", HTTP_PORT), port("cluster", CLUSTER_PORT)]),
         resources: group.resources.clone().or_else(|| cluster.spec.resources.clone()),
-        // A node that starts answers from its first moment, however long the replay of its log takes, and is ready after it. Half an hour is for
-        // volumes that are slow to be mounted and machines with more to do than they can.
+        // A starting node passes the health check immediately, and becomes ready after replaying its log. The 30-minute
+        // limit allows for slow volume mounts and overloaded machines.
         startup_probe: probe("/-/healthy", 2, 5, 900),
         readiness_probe: probe("/-/ready", 5, 5, 3),
-        // A node that is slow under load is not helped by a restart: only one that does not answer for a minute is stuck.
+        // Restarting does not help an overloaded node, so restart only after a minute without a response.
         liveness_probe: probe("/-/healthy", 10, 10, 6),
-        // A hook cannot take a token from a Secret. A protected node does the same work at SIGTERM.
+        // A hook cannot read a token from a Secret. With authentication or TLS, the node flushes on SIGTERM instead.
         lifecycle: security::web_config(cluster).is_none().then(|| Lifecycle {
             pre_stop: Some(LifecycleHandler { http_get: Some(http("/drain")), ..Default::default() }),
             ..Lifecycle::default()
         }),
         volume_mounts: Some(mounts),
-        // Why a process ended is in the status of its pod.
+        // Puts the reason for a crash into the pod's status.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),
@@ -129,7 +129,8 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Container {
     }
 }
 
-/// Every node of a database is started in the same way, the first one too: what they hold, and which one begins, is decided at run time.
+/// Returns the container arguments. The first node starts like all others: the shard assignment and the node that
+/// creates the cluster are decided at run time.
 fn arguments(cluster: &SarsenCluster, group: &Group) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let flags = [
@@ -168,12 +169,12 @@ fn environment(cluster: &SarsenCluster) -> Vec<EnvVar> {
         field("POD_NAME", "metadata.name"),
         field("POD_IP", "status.podIP"),
         token("SARSEN_JOIN_TOKEN", secret),
-        // There is no flag for it.
+        // This setting has no command-line flag.
         EnvVar { name: "SARSEN_STANDBY".into(), value: Some("yes".into()), ..EnvVar::default() },
     ];
     let previous = given.and_then(|given| given.previous_secret_name.clone());
     variables.extend(previous.map(|secret| token("SARSEN_JOIN_TOKEN_PREVIOUS", secret)));
-    // A variable twice is no pod: what the operator needs is not changed.
+    // Skip user variables that would duplicate the operator's own.
     let own: Vec<String> = variables.iter().map(|variable| variable.name.clone()).collect();
     let more = cluster.spec.pod_template.env.iter().filter(|variable| !own.contains(&variable.name));
     variables.extend(more.cloned());
@@ -216,8 +217,8 @@ fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Volume> {
     volumes
 }
 
-/// The group's machines only, and one machine for each node. Not by spread constraints: after an outage, with volumes that cannot move, these
-/// have no solution.
+/// Returns an affinity that restricts pods to the group's machines, with one pod per machine. Topology spread
+/// constraints are avoided, because they can become unsatisfiable after an outage when volumes cannot move.
 fn affinity(cluster: &SarsenCluster, group: &Group) -> Affinity {
     let node_affinity = group.topology.as_ref().map(|topology| NodeAffinity {
         required_during_scheduling_ignored_during_execution: Some(NodeSelector {
@@ -268,7 +269,7 @@ fn some<T: Clone>(list: &[T]) -> Option<Vec<T>> {
     (!list.is_empty()).then(|| list.to_vec())
 }
 
-/// Whether a pod asks for more of anything than another, as quotas count it.
+/// Returns whether any total request or limit of `pod` exceeds that of `than`, as a ResourceQuota counts them.
 pub fn asks_for_more(pod: &Pod, than: &Pod) -> bool {
     let asked = |pod: &Pod| {
         let mut sums = BTreeMap::<String, u128>::new();
@@ -305,7 +306,7 @@ mod tests {
         insta::assert_snapshot!(yaml(&pod(&cluster, &group, "metrics-c-3")));
     }
 
-    /// The hash decides about restarts of databases. If this fails, and the pod did not have to change, then the change must be taken back.
+    /// A changed hash restarts every database. If this test fails, revert the change unless the pod really must change.
     #[test]
     fn the_hash_of_the_sample_stays_the_same() {
         let cluster = sample::cluster();

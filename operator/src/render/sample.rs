@@ -1,10 +1,10 @@
-//! A cluster for tests.
+//! A sample cluster for tests.
 
 use crate::api::{Group, SarsenCluster};
 use serde::Serialize;
 use serde_json::json;
 
-/// Three groups of two nodes; the third one stands anywhere and has larger volumes.
+/// Returns a cluster with three groups of two nodes. The third group has no topology and larger volumes.
 pub fn cluster() -> SarsenCluster {
     let topology = |value: &str| json!({ "values": [value] });
     serde_json::from_value(json!({
@@ -26,7 +26,7 @@ pub fn cluster() -> SarsenCluster {
     .expect("a cluster")
 }
 
-/// The same with all that can be added to pods, and one of its groups.
+/// Returns the sample cluster with every pod customization set, and its third group.
 pub fn decorated() -> (SarsenCluster, Group) {
     let mut cluster = cluster();
     cluster.spec.image_pull_policy = Some("Always".into());
@@ -45,7 +45,7 @@ pub fn decorated() -> (SarsenCluster, Group) {
     (cluster, group)
 }
 
-/// As a person reads it.
+/// Serializes an object as YAML, for snapshots.
 pub fn yaml(object: &impl Serialize) -> String {
     let value = serde_json::to_value(object).expect("JSON");
     serde_saphyr::to_string(&value).expect("YAML")

@@ -1,32 +1,32 @@
-//! What `spec.security` adds: Secrets in the pods, the web configuration, a NetworkPolicy, a Certificate of cert-manager.
+//! Renders `spec.security`: Secret volumes, the web configuration, a NetworkPolicy and a cert-manager Certificate.
 
 use super::{CLUSTER_PORT, HTTP_PORT, MANAGER, names, owned, selector};
 use crate::api::{Clients, SarsenCluster};
 use kube::ResourceExt;
 use serde_json::{Map, Value, json};
 
-/// The pod's volume with the tokens of clients.
+/// Name of the pod volume with the client tokens.
 pub const CREDENTIALS_VOLUME: &str = "credentials";
-/// The pod's volume with the certificate.
+/// Name of the pod volume with the TLS certificate.
 pub const TLS_VOLUME: &str = "tls";
-/// Where these are mounted.
+/// Directory under which the Secret volumes are mounted.
 pub(super) const MOUNTS: &str = "/etc/sarsen-secrets";
 
-/// The operator's own key among the credentials. A key begins with its role.
+/// Key of the operator's token in the credentials Secret. Each key starts with the role that it grants.
 pub const OPERATOR_KEY: &str = "admin-operator";
-/// The key with which the ServiceMonitor scrapes.
+/// Key of the ServiceMonitor's token in the credentials Secret.
 pub const MONITOR_KEY: &str = "read-monitoring";
 
-/// Where a Secret comes from.
+/// The source of a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The operator draws tokens.
+    /// The operator generates random tokens.
     Tokens,
-    /// The operator makes an authority and a certificate.
+    /// The operator generates a CA and a certificate.
     SelfSigned,
-    /// cert-manager makes it.
+    /// cert-manager issues the certificate.
     Issued,
-    /// The user makes it.
+    /// The user provides the Secret.
     Given,
 }
 
@@ -34,7 +34,8 @@ fn credentials(cluster: &SarsenCluster) -> Option<String> {
     cluster.spec.security.authentication.as_ref().map(|_| format!("{}-credentials", cluster.name_any()))
 }
 
-/// Each origin has its own name, so that pods keep their certificate until a rollout gives them the other.
+/// Returns the name and origin of the TLS Secret. Each origin uses a different name, so that pods keep their
+/// certificate until a rollout replaces them.
 fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
     let tls = cluster.spec.security.tls.as_ref()?;
     Some(match (&tls.secret_name, &tls.issuer_ref) {
@@ -44,17 +45,15 @@ fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
     })
 }
 
-/// A Secret that pods need because of `spec.security`.
+/// A Secret that `spec.security` requires.
 pub struct Needed {
-    /// Its name.
     pub name: String,
-    /// Where it comes from.
     pub origin: Origin,
-    /// The keys without which a pod would not start, or the operator would not get into it.
+    /// Keys that the pod needs to start, or that the operator needs to connect to it.
     pub keys: &'static [&'static str],
 }
 
-/// All such Secrets of a cluster.
+/// Returns all Secrets that the cluster's `spec.security` requires.
 pub fn secrets(cluster: &SarsenCluster) -> Vec<Needed> {
     let tokens = cluster.spec.security.join_token.iter();
     let tokens = tokens.flat_map(|token| token.previous_secret_name.iter().chain([&token.secret_name]));
@@ -67,13 +66,13 @@ pub fn secrets(cluster: &SarsenCluster) -> Vec<Needed> {
     tokens.chain(credentials).chain(tls).collect()
 }
 
-/// Volumes, each with its Secret. The kubelet keeps them current, so a rotation restarts nothing.
+/// Returns pairs of volume name and Secret name. The kubelet updates mounted Secrets, so rotation needs no restart.
 pub(super) fn volumes(cluster: &SarsenCluster) -> impl Iterator<Item = (&'static str, String)> {
     let credentials = credentials(cluster).map(|name| (CREDENTIALS_VOLUME, name));
     credentials.into_iter().chain(tls(cluster).map(|(name, _)| (TLS_VOLUME, name)))
 }
 
-/// The text of the nodes' web configuration, if they need one.
+/// Returns the nodes' web configuration file, or `None` if neither authentication nor TLS is enabled.
 pub(super) fn web_config(cluster: &SarsenCluster) -> Option<String> {
     let mut file = Map::new();
     if let Some(authentication) = &cluster.spec.security.authentication {
@@ -91,7 +90,7 @@ pub(super) fn web_config(cluster: &SarsenCluster) -> Option<String> {
     (!file.is_empty()).then(|| serde_saphyr::to_string(&file).expect("BUG: settings that are no YAML"))
 }
 
-/// The names by which clients reach the database.
+/// Returns the DNS names that clients use for the database.
 pub fn dns_names(cluster: &SarsenCluster) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let (service, pods) =
@@ -134,7 +133,7 @@ pub(super) fn network_policy(cluster: &SarsenCluster) -> Option<Value> {
     }))
 }
 
-/// Gives the endpoint of a ServiceMonitor what it needs to be let in.
+/// Adds the credentials and TLS settings to a ServiceMonitor endpoint.
 pub(super) fn admit_scraper(cluster: &SarsenCluster, endpoint: &mut Value) {
     if let Some(name) = credentials(cluster) {
         endpoint["authorization"] = json!({ "credentials": { "name": name, "key": MONITOR_KEY } });

@@ -1,4 +1,4 @@
-//! What there is once in a cluster.
+//! Renders the objects that all instances of a cluster share.
 
 use super::{CLUSTER_PORT, HTTP_PORT, config, free, hash, map, names, owned, security, selector};
 use crate::api::SarsenCluster;
@@ -12,8 +12,8 @@ use kube::api::DynamicObject;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The objects of a cluster of which an eviction must leave so many pods, each stamped with its hash. A ServiceMonitor is of a kind that not every Kubernetes
-/// knows: then the caller leaves it out.
+/// Returns the cluster's shared objects, each annotated with its hash. The caller must skip the ServiceMonitor if its
+/// CRD is not installed.
 pub fn shared(cluster: &SarsenCluster, budget: Budget) -> Vec<DynamicObject> {
     let mut objects = vec![
         hash::stamped(&config_map(cluster)),
@@ -31,13 +31,14 @@ pub fn shared(cluster: &SarsenCluster, budget: Budget) -> Vec<DynamicObject> {
     objects
 }
 
-/// A Secret without an owner: clients keep their access when a cluster object is made anew around its claims.
+/// Returns a Secret without an owner, so that clients keep their access if the `SarsenCluster` is recreated for the
+/// same PVCs.
 pub fn secret(cluster: &SarsenCluster, name: String, data: BTreeMap<String, String>) -> Secret {
     Secret { metadata: free(cluster, name, "database"), string_data: Some(data), ..Secret::default() }
 }
 
-/// The secret with the token that nodes must know to talk to each other. It has no owner, since the claims that outlive a cluster are of
-/// no use without it.
+/// Returns the Secret with the join token. It has no owner, because PVCs that outlive the cluster are unusable without
+/// the token.
 pub fn token_secret(cluster: &SarsenCluster, token: &str) -> Secret {
     Secret {
         immutable: Some(true),
@@ -54,7 +55,7 @@ fn config_map(cluster: &SarsenCluster) -> ConfigMap {
     }
 }
 
-/// Nodes meet by it before any of them is ready, so it names all.
+/// Returns the headless Service. It includes unready pods, because nodes must find each other before they are ready.
 fn headless(cluster: &SarsenCluster) -> Service {
     Service {
         metadata: owned(cluster, names::headless(&cluster.name_any()), "nodes"),
@@ -92,8 +93,8 @@ fn port(name: &str, port: u16) -> ServicePort {
     }
 }
 
-/// A number of pods that must be there and not of those that may be away: for pods without a controller that has a scale,
-/// Kubernetes allows no eviction at all by `maxUnavailable`.
+/// Returns the PodDisruptionBudget. It uses `minAvailable`, because with `maxUnavailable` Kubernetes blocks all
+/// evictions of pods whose controller has no scale subresource.
 fn disruptions(cluster: &SarsenCluster, budget: Budget) -> PodDisruptionBudget {
     let policy = if budget.guards_unready { "IfHealthyBudget" } else { "AlwaysAllow" };
     PodDisruptionBudget {
@@ -111,13 +112,13 @@ fn disruptions(cluster: &SarsenCluster, budget: Budget) -> PodDisruptionBudget {
     }
 }
 
-/// Whether a budget says what that of this cluster is to say.
+/// Returns whether `found` has the name and spec of the cluster's desired PodDisruptionBudget.
 pub fn is_budget(found: &PodDisruptionBudget, cluster: &SarsenCluster, budget: Budget) -> bool {
     let wanted = disruptions(cluster, budget);
     found.metadata.name == wanted.metadata.name && found.spec == wanted.spec
 }
 
-/// By way of the headless service, so that nodes are watched that are not ready, too.
+/// Returns the ServiceMonitor. It selects the headless Service, so that unready nodes are scraped too.
 fn monitor(cluster: &SarsenCluster) -> Value {
     let monitoring = &cluster.spec.monitoring;
     let headless = headless(cluster);

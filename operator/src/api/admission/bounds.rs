@@ -1,4 +1,4 @@
-//! The schema and the types agree: about defaults, and about what can be read.
+//! Checks that the CRD schemas and the Rust types agree on defaults and on valid values.
 
 use super::{admit, check, cluster, drill, namespace, schema, with};
 use crate::api::{ClusterSpec, DrillSpec, FailurePolicy, NamespaceSpec, Rollout, crds};
@@ -15,7 +15,7 @@ fn what_the_schema_fills_in_is_what_the_types_fill_in() {
     assert_eq!(full["spec"]["failurePolicy"]["nodeNotReadyGrace"], "15m");
     assert_eq!(full["spec"]["groups"][0]["topology"]["key"], "topology.kubernetes.io/zone");
 
-    // Part by part, and each part as far as it is written.
+    // An empty or partly filled section gets the same defaults as an omitted section.
     for part in ["failurePolicy", "rollout", "disruptionBudget", "monitoring", "podTemplate"] {
         let empty = with(&cluster(), &format!("/spec/{part}"), json!({}));
         assert_eq!(admit(&empty, None).unwrap()["spec"], full["spec"], "{part}");
@@ -44,13 +44,14 @@ fn a_null_is_as_good_as_nothing() {
     assert!(!text.contains("nullable") && !text.contains("uint"), "{text}");
 }
 
-/// A server estimates what a rule costs from the bounds of what it looks at, and refuses the whole kind if that is too much.
+/// The API server estimates each rule's cost from the size limits of its inputs, and rejects the whole CRD if the cost
+/// is too high.
 #[test]
 fn rules_look_at_bounded_things_only() {
     let mut rules = 0;
     for kind in ["SarsenCluster", "SarsenNamespace", "SarsenDrill"] {
         walk(&schema(kind), &mut |schema| {
-            // The estimate looks for a list at the place of the rule: for rules about the whole object, that is in the specification.
+            // The estimator resolves lists relative to the given schema. Top-level rules use lists under `spec`.
             let place = schema["properties"].get("spec").unwrap_or(schema);
             let compiled = compile_schema(place);
             assert!(!compiled.has_errors(), "{:?}", compiled.compilation_errors());
@@ -60,7 +61,7 @@ fn rules_look_at_bounded_things_only() {
                 assert_eq!(estimate_rule_cost(rule, &compiled), [], "{rule}");
             }
         });
-        // Of a list, a map and a text in the specification, the server knows how large it can be.
+        // Every list, map and string in the spec must have a size limit.
         walk(&schema(kind)["properties"]["spec"], &mut |schema| {
             let bound = match schema["type"].as_str() {
                 Some("array") => "maxItems",
@@ -68,7 +69,7 @@ fn rules_look_at_bounded_things_only() {
                 Some("object") if schema["properties"].is_null() => "maxProperties",
                 _ => return,
             };
-            // Values of annotations are as long as they are; no rule looks at them.
+            // Map values, such as annotation values, need no limit because no rule reads them.
             let is_value_of_a_map = *schema == json!({ "type": "string" });
             assert!(schema[bound].is_u64() || is_value_of_a_map, "{bound} of {schema}");
         });
@@ -84,7 +85,7 @@ fn walk(schema: &Value, visit: &mut impl FnMut(&Value)) {
     }
 }
 
-/// Any value that the schema accepts.
+/// Generates arbitrary values that the schema accepts.
 fn any_of(schema: &Value) -> BoxedStrategy<Value> {
     let text = |schema: &Value| {
         let pattern = schema["pattern"].as_str().unwrap_or("[a-z]{1,8}").trim_matches(['^', '$']);
@@ -139,12 +140,12 @@ fn specs(kind: &str) -> BoxedStrategy<Value> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, max_local_rejects: 1 << 20, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Else one object would keep the operator from seeing any.
+    /// A single unparsable object would prevent the operator from listing any.
     #[test]
     fn what_the_schema_accepts_can_be_read(cluster in specs("SarsenCluster"), namespace in specs("SarsenNamespace"), drill in specs("SarsenDrill")) {
         let mut problems = vec![];
         check(&schema("SarsenCluster")["properties"]["spec"], &cluster, "", &mut problems);
-        // Names that happen to be equal say nothing about what can be read.
+        // Randomly generated duplicate names do not affect deserialization.
         problems.retain(|problem| !problem.contains("duplicate"));
         prop_assert_eq!(problems, [""; 0]);
         let read: Result<ClusterSpec, _> = serde_json::from_value(cluster);
@@ -156,7 +157,8 @@ proptest! {
     }
 }
 
-/// kubectl takes a category before a short name, and then no object of it can be named. `kubectl delete all --all` deletes what is in the category `all`.
+/// kubectl resolves a category before a short name, and objects in a category cannot be selected by name. Also,
+/// `kubectl delete all --all` deletes everything in the category `all`.
 #[test]
 fn the_kinds_are_in_no_category() {
     let names: Vec<_> = crds().into_iter().map(|crd| crd.spec.names).collect();
@@ -164,7 +166,7 @@ fn the_kinds_are_in_no_category() {
     assert!(names.iter().all(|names| names.categories.is_none()));
 }
 
-/// The rows of the page about a field that has a description, with its default.
+/// Collects the expected start of the manual's table row for each described field, including its default.
 fn rows(schema: &Value, path: &str, rows: &mut Vec<String>) {
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
@@ -177,12 +179,12 @@ fn rows(schema: &Value, path: &str, rows: &mut Vec<String>) {
             default if default.is_number() || default.is_boolean() => {
                 rows.push(format!("| `{path}` | `{default}` | "));
             }
-            // What consists of fields with defaults, and has no row of its own.
+            // A section whose fields have defaults has no row of its own.
             Value::Object(_) => {}
             _ if path == "storage" => {}
             _ => rows.push(format!("| `{path}` | ")),
         }
-        // The same as `storage`.
+        // The manual documents these fields once, under `storage`.
         if path != "groups.storage" {
             self::rows(inner, &path, rows);
         }

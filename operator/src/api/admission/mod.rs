@@ -1,4 +1,4 @@
-//! What an API server would let through: defaults, the schema, then the rules. For tests.
+//! Simulates the API server's admission for tests: applies defaults, validates the schema, then runs the CEL rules.
 
 mod bounds;
 mod rules;
@@ -8,20 +8,20 @@ use kube::core::cel::{Validator, apply_defaults};
 use regex::Regex;
 use serde_json::{Value, json};
 
-/// The schema of a kind, as it is installed.
+/// Returns the OpenAPI schema from the CRD of `kind`.
 pub fn schema(kind: &str) -> Value {
     let crd = crds().into_iter().find(|crd| crd.spec.names.kind == kind).expect("a kind");
     let schema = crd.spec.versions[0].schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     serde_json::to_value(schema.expect("a schema")).expect("JSON")
 }
 
-/// The object with defaults, or everything that is wrong with it. `old` is the one that it takes the place of.
+/// Returns the object with defaults applied, or all validation errors. For an update, `old` is the previous version.
 pub fn admit(object: &Value, old: Option<&Value>) -> Result<Value, Vec<String>> {
     let schema = schema(object["kind"].as_str().expect("a kind"));
     let object = apply_defaults_deep(&schema, object);
     let mut problems = vec![];
     check(&schema, &object, "", &mut problems);
-    // As at a server: rules are for objects that have the right shape.
+    // Like the API server, run CEL rules only on objects that match the schema.
     if problems.is_empty()
         && let Err(errors) = Validator::new().validate(&schema, &object, old)
     {
@@ -30,7 +30,7 @@ pub fn admit(object: &Value, old: Option<&Value>) -> Result<Value, Vec<String>> 
     if problems.is_empty() { Ok(object) } else { Err(problems) }
 }
 
-/// A default is completed by the defaults in it, too, as servers do.
+/// Applies defaults recursively, including inside default values, as the API server does.
 fn apply_defaults_deep(schema: &Value, object: &Value) -> Value {
     let (mut before, mut after) = (object.clone(), apply_defaults(schema, object));
     while after != before {
@@ -39,7 +39,7 @@ fn apply_defaults_deep(schema: &Value, object: &Value) -> Value {
     after
 }
 
-/// Adds what is wrong with a value by a schema.
+/// Validates `value` against `schema` and appends the errors to `problems`.
 pub fn check(schema: &Value, value: &Value, path: &str, problems: &mut Vec<String>) {
     let mut problem = |what: String| problems.push(format!("{path}: {what}"));
     let is_type = match (schema["type"].as_str(), value) {
@@ -125,7 +125,7 @@ pub fn cluster() -> Value {
             "groups": [group("a"), group("b"), group("c"), group("d")],
             "storage": { "size": "100Gi", "storageClassName": "local" },
         },
-        // For group d nothing was made yet.
+        // Group d has never had an instance.
         "status": { "groups": [made("a", 2), made("b", 2), made("c", 3), made("d", 0)] },
     })
 }
@@ -146,7 +146,7 @@ pub fn drill() -> Value {
     })
 }
 
-/// `object` with the value at `pointer` set, or taken away if it is null.
+/// Returns a copy of `object` with `value` at the JSON pointer. A null `value` removes the field or element.
 pub fn with(object: &Value, pointer: &str, value: Value) -> Value {
     let mut object = object.clone();
     let (parent, key) = pointer.rsplit_once('/').expect("a pointer");

@@ -1,12 +1,12 @@
-//! Every change that is forbidden, and those beside it that are not.
+//! Tests every forbidden change to a spec, along with similar changes that are allowed.
 
 use super::{admit, cluster, drill, namespace, with};
 use crate::api::SarsenCluster;
 use serde_json::{Value, json};
 
-/// What is wrong, in a line; empty if nothing is.
+/// Returns the validation errors joined into one line, or an empty string if the object is valid.
 fn problems(object: &Value, old: Option<&Value>) -> String {
-    // What is there now was let through before.
+    // The stored object has passed admission, so it has defaults applied.
     let old = old.map(|old| admit(old, None).unwrap_or_else(|why| panic!("the old one: {why:?}")));
     admit(object, old.as_ref()).err().unwrap_or_default().join("; ")
 }
@@ -23,7 +23,8 @@ fn check_problems(object: &Value, old: Option<&Value>, expected: &str) {
     assert!(is_so, "expected {expected:?}, found {found:?}");
 }
 
-/// The change is refused so, or let through if `expected` is empty; and never refused as a new object.
+/// Asserts that the update fails with an error containing `expected`, or succeeds if `expected` is empty. Also asserts
+/// that the changed object is valid as a new object.
 #[track_caller]
 fn check_change(old: &Value, pointer: &str, value: Value, expected: &str) {
     let new = with(old, pointer, value);
@@ -75,7 +76,7 @@ fn copies_are_an_odd_number_and_each_has_a_group_with_nodes() {
 fn the_number_of_copies_stays() {
     let old = cluster();
     check_change(&old, "/spec/replicationFactor", json!(1), "cannot be changed here");
-    // What was the default is the same when it is written.
+    // Setting the default explicitly is not a change.
     check_change(&old, "/spec/replicationFactor", json!(3), "");
     check_change(
         &with(&old, "/spec/replicationFactor", json!(1)),
@@ -147,7 +148,7 @@ fn what_was_mistyped_can_be_corrected_until_something_was_made() {
     check_change(&old, "/spec/groups/3/topology", topology.clone(), "");
     check_change(&old, "/spec/groups/3/storage", json!({ "size": "100Gi", "storageClassName": "other" }), "");
     check_change(&old, "/spec/groups/2/topology", topology.clone(), "topology of a group cannot");
-    // The operator has not looked at it yet.
+    // Without a status, the operator has not reconciled the cluster yet.
     let new = with(&old, "/status", Value::Null);
     check_change(&new, "/spec/groups/1/topology", topology, "");
     check_change(&new, "/spec/storage/storageClassName", json!("other"), "");
@@ -189,7 +190,7 @@ fn the_storage_of_a_group_counts_and_else_that_of_the_cluster() {
     check_change(&own, "/spec/storage/size", json!("150Gi"), "");
     check_change(&own, "/spec/storage/size", json!("50Gi"), "cannot shrink");
     check_change(&with(&own, "/spec/storage/size", json!("200Gi")), at, Value::Null, "");
-    // No group has the cluster's.
+    // The cluster's size may shrink if every group overrides it.
     let mut all = old.clone();
     for index in 0..4 {
         all = with(&all, &format!("/spec/groups/{index}/storage"), storage("200Gi"));
