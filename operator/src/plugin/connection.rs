@@ -1,4 +1,4 @@
-//! Reads objects with the person's kubeconfig.
+//! Reads Kubernetes objects with the user's kubeconfig.
 
 use super::args::Target;
 use super::known::{Known, Operator};
@@ -19,22 +19,20 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, ResourceExt};
 use std::time::Duration;
 
-/// What helps when an object cannot be read.
+/// Hint shown when an object cannot be parsed.
 const OTHER_VERSION: &str = "take the plugin of the operator's version, or correct it with kubectl edit";
 
-/// How long an answer may take. Nothing large is asked for.
+/// Read timeout for API requests. The responses are small.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// An API server, and a namespace in it.
+/// A Kubernetes client and the namespace of the databases.
 pub struct Connection {
-    /// For other requests.
     pub client: Client,
-    /// Where the databases are.
     pub namespace: String,
 }
 
 impl Connection {
-    /// Reads the kubeconfig. Nothing is asked yet.
+    /// Creates a client from the kubeconfig, without sending any request.
     pub async fn new(target: &Target) -> Result<Connection> {
         let kubeconfig = Kubeconfig::read().context("no kubeconfig; name one in KUBECONFIG")?;
         let options = KubeConfigOptions { context: target.context.clone(), ..KubeConfigOptions::default() };
@@ -49,7 +47,8 @@ impl Connection {
         Ok(Connection { client, namespace })
     }
 
-    /// The API server's clock, by which leases run out. The person's own may be wrong.
+    /// Returns the API server's time, or the local time as a fallback. Used to check Lease expiry, because the user's
+    /// clock may be wrong.
     async fn now(&self) -> Ms {
         let ask = Request::get("/version").body(Body::empty()).expect("BUG: a request that is none");
         let answer = self.client.send(ask).await.ok();
@@ -57,7 +56,7 @@ impl Connection {
         date.map_or_else(Timestamp::now, |date| date.timestamp()).as_millisecond()
     }
 
-    /// An API of the namespace.
+    /// Returns the API for kind `K` in the namespace.
     pub fn api<K>(&self) -> Api<K>
     where
         K: kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
@@ -65,13 +64,13 @@ impl Connection {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Cluster objects as they are, since one may be of another version.
+    /// Returns an untyped `SarsenCluster` API, which can also read objects from other operator versions.
     fn objects(&self) -> Api<DynamicObject> {
         let kind = ApiResource::erase::<SarsenCluster>(&());
         Api::namespaced_with(self.client.clone(), &self.namespace, &kind)
     }
 
-    /// All databases of the namespace.
+    /// Lists the clusters in the namespace.
     pub async fn clusters(&self) -> Result<Clusters> {
         let list = self.objects().list(&ListParams::default()).await;
         let list = list.map_err(|error| match error {
@@ -92,7 +91,7 @@ impl Connection {
         Ok(Clusters { namespace: self.namespace.clone(), items: rows.collect() })
     }
 
-    /// Everything about one database.
+    /// Fetches a cluster with its PVCs, its pods, the machines and the operator's Lease.
     pub async fn cluster(&self, name: &str) -> Result<Known> {
         let objects = self.objects();
         let ours = ListParams::default().labels(&format!("{}={name}", names::CLUSTER));
@@ -114,7 +113,8 @@ impl Connection {
         Ok(Known::new(cluster, &claims, &pods, machines?.as_deref(), operator?, now))
     }
 
-    /// The cluster that is called so, or that has the instance that is.
+    /// Resolves the name of a cluster or an instance. Returns the cluster's name, and the instance's name if `name` is
+    /// an instance.
     pub async fn find(&self, name: &str) -> Result<(String, Option<String>)> {
         let clusters = self.clusters().await?;
         if clusters.names().iter().any(|known| known == name) {
@@ -131,7 +131,7 @@ impl Connection {
         }
     }
 
-    /// Every instance of the namespace that has a claim, with its cluster.
+    /// Returns the instance name and cluster name of every instance PVC in the namespace.
     pub async fn instances(&self) -> Result<Vec<(String, String)>> {
         let ours = ListParams::default().labels(names::INSTANCE);
         let claims = self.api::<PersistentVolumeClaim>().list(&ours).await.context("listing claims")?;
@@ -142,12 +142,12 @@ impl Connection {
             .collect())
     }
 
-    /// All Events of the namespace.
+    /// Lists all Events in the namespace.
     pub async fn events(&self) -> Result<Vec<Event>> {
         Ok(self.api::<Event>().list(&ListParams::default()).await.context("listing Events")?.items)
     }
 
-    /// Whether an operator looks after the namespace now.
+    /// Returns whether an operator holds the namespace's Lease.
     pub async fn has_operator(&self) -> Result<Operator> {
         self.operator(self.now().await).await
     }
@@ -160,7 +160,7 @@ impl Connection {
         }
     }
 
-    /// `None` if the person may not see them.
+    /// Lists the Nodes, or returns `None` if the user may not read them.
     async fn machines(&self) -> Result<Option<Vec<Node>>> {
         match Api::<Node>::all(self.client.clone()).list(&ListParams::default()).await {
             Ok(list) => Ok(Some(list.items)),
@@ -170,7 +170,7 @@ impl Connection {
     }
 }
 
-/// A name that is none, and those there are.
+/// Formats a "not found" message that lists the known names.
 pub fn unknown(what: &str, name: &str, namespace: &str, known: &[String]) -> String {
     match known {
         [] => format!("no {what} {name} in namespace {namespace}, and no other; choose one with --namespace"),
@@ -178,7 +178,7 @@ pub fn unknown(what: &str, name: &str, namespace: &str, known: &[String]) -> Str
     }
 }
 
-/// A cluster object, if this version knows its fields.
+/// Parses an untyped object as a `SarsenCluster`.
 fn read(object: DynamicObject) -> Result<SarsenCluster> {
     let name = object.name_any();
     let cluster = serde_json::from_value(serde_json::to_value(object)?);

@@ -1,4 +1,4 @@
-//! Kubernetes' Events, in order of time.
+//! Selects and formats Kubernetes Events.
 
 use super::text::{age, table};
 use crate::plan::Ms;
@@ -6,24 +6,22 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use serde::Serialize;
 
-/// So many of the latest are shown.
+/// Maximum number of Events shown.
 const SHOWN_MAX: usize = 20;
 
-/// An Event, for people and programs.
+/// An Event in the plugin's text and JSON output.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EventReport {
-    /// When it happened last.
+    /// Time of the last occurrence.
     pub time: Timestamp,
-    /// `Pod/metrics-a-1`
+    /// Kind and name of the object, such as `Pod/metrics-a-1`.
     pub about: String,
-    /// In a word.
     pub reason: String,
-    /// In a sentence.
     pub message: String,
 }
 
-/// The latest Events about objects of these names, or that mention one of them.
+/// Returns the most recent Events whose object or message names one of `names`, oldest first.
 pub fn latest(events: &[Event], names: &[String]) -> Vec<EventReport> {
     let is_about = |event: &&Event| {
         let object = event.involved_object.name.as_deref().unwrap_or_default();
@@ -50,7 +48,7 @@ fn report(event: &Event) -> EventReport {
     }
 }
 
-/// Events under a header.
+/// Formats Events as a table.
 pub fn events_table(events: &[EventReport], now: Ms) -> String {
     let rows: Vec<_> = events
         .iter()

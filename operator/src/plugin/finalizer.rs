@@ -1,7 +1,7 @@
-//! `kubectl sarsen remove-finalizer`: lets a cluster object go that nothing looks after any more.
+//! `kubectl sarsen remove-finalizer`: allows deleting a cluster after the operator has been uninstalled.
 //!
-//! An object with our finalizer, such as a cluster whose claims are to be deleted with it, stays until an operator has taken the finalizer off. Without an operator it stays
-//! for ever, and so does its namespace.
+//! A cluster whose PVCs must be deleted with it has the operator's finalizer. Without an operator to remove the
+//! finalizer, the cluster and its namespace can never finish deleting.
 
 use super::args::Consent;
 use super::connection::Connection;
@@ -15,7 +15,7 @@ use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-/// Says what it does, asks, and does it.
+/// Asks for confirmation, then removes the operator's finalizers from the cluster and its `SarsenNamespace` objects.
 pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Result<()> {
     let namespace = &connection.namespace;
     match connection.has_operator().await? {
@@ -27,7 +27,7 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
             "whether there is an operator cannot be seen: you need the right to get the lease {LEASE} in namespace {namespace}"
         ),
     }
-    // By their metadata and as they are: an object that this version cannot read must go as well.
+    // Use untyped objects, so that this also works for objects that this version cannot parse.
     let of = |kind: ApiResource| {
         Api::<DynamicObject>::namespaced_with(connection.client.clone(), namespace, &kind)
     };
@@ -36,7 +36,7 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
     let settings = of(ApiResource::erase::<SarsenNamespace>(&()));
     let mut ours = settings.list(&ListParams::default()).await.context("listing SarsenNamespaces")?.items;
     ours.retain(|object| object.data["spec"]["cluster"] == name);
-    // Settings may be left of a cluster that is gone.
+    // `SarsenNamespace` objects may remain after their cluster is deleted.
     if cluster.is_none() && ours.is_empty() {
         bail!("{}", connection.clusters().await?.lacks(name));
     }
@@ -55,7 +55,7 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
     }
     for (api, object, finalizer) in held {
         let left: Vec<&String> = object.finalizers().iter().filter(|held| *held != finalizer).collect();
-        // With the version that was read: another finalizer may have come since.
+        // The resource version prevents dropping a finalizer that was added since the read.
         let patch = json!({ "metadata": { "resourceVersion": object.metadata.resource_version, "finalizers": left } });
         let params = PatchParams { dry_run: consent.dry_run, ..PatchParams::default() };
         let name = object.name_any();
@@ -69,7 +69,7 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
     }
 }
 
-/// What is left of a database, and how to be rid of it.
+/// Describes the objects that remain after the cluster is deleted, and how to delete them.
 fn what_stays(name: &str, namespace: &str, cluster: Option<&DynamicObject>) -> String {
     let deletes = match cluster.map(|cluster| &cluster.metadata.deletion_timestamp) {
         None => format!("{name} is gone already."),

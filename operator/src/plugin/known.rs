@@ -1,4 +1,4 @@
-//! All that Kubernetes knows of one cluster: what every answer is made from.
+//! A snapshot of one cluster's Kubernetes objects, from which the plugin builds its reports.
 
 use crate::api::{SarsenCluster, names};
 use crate::observe::seen;
@@ -10,33 +10,31 @@ use kube::ResourceExt;
 use serde::Serialize;
 use std::sync::Arc;
 
-/// The label by which most clusters know zones.
+/// The standard zone label, used for groups without a topology.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// One cluster at one moment.
+/// A snapshot of one cluster.
 pub struct Known {
-    /// The cluster object.
     pub cluster: SarsenCluster,
-    /// Claims, pods and machines, as a plan sees them.
+    /// PVCs, pods and machines, in the planner's types.
     pub observed: Observed,
-    /// Whether there is an operator.
     pub operator: Operator,
 }
 
-/// Whether an operator looks after the namespace.
+/// Whether an operator is running in the namespace, according to its Lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Operator {
-    /// This process holds the lease.
+    /// The named process holds the Lease.
     Holds(String),
-    /// None holds it.
+    /// The Lease is missing, released or expired.
     Gone,
-    /// The lease may not be read.
+    /// The user may not read the Lease.
     Unknown,
 }
 
 impl Operator {
-    /// From the lease, if there is one.
+    /// Derives the state from the Lease, if it exists.
     pub fn of(lease: Option<&Lease>, now: Ms) -> Operator {
         let held = lease.and_then(|lease| {
             let spec = lease.spec.as_ref()?;
@@ -48,64 +46,59 @@ impl Operator {
     }
 }
 
-/// An instance, for people and programs.
+/// An instance in the plugin's text and JSON output.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceReport {
-    /// Its name, which is its pod's.
+    /// Name of the instance and of its pod.
     pub name: String,
-    /// Its group.
     pub group: String,
-    /// The machine that it is on, or was on last.
+    /// The current machine, or else the last recorded machine.
     pub machine: Option<String>,
-    /// The zone of that machine.
+    /// Zone of the machine.
     pub zone: Option<String>,
-    /// Its pod is ready.
+    /// Whether the pod is ready.
     pub ready: bool,
-    /// What it is for.
     #[serde(flatten)]
     pub role: RoleReport,
-    /// Evidence that it is lost.
     pub evidence: Option<Evidence>,
-    /// Why its pod does not run.
+    /// The reason that the pod is not ready.
     pub trouble: Option<String>,
 }
 
-/// What an instance is for.
+/// An instance's role in the plugin's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "role", rename_all = "camelCase")]
 pub enum RoleReport {
-    /// It is one of those wanted.
+    /// Counts toward the desired size of its group.
     Member,
-    /// It takes the place of another.
+    /// Is replacing the instance `other`.
     Replaces {
-        /// The other one.
         other: String,
     },
-    /// Another takes its place.
+    /// Is being replaced by the instance `other`.
     ReplacedBy {
-        /// The other one.
         other: String,
     },
-    /// It is emptied, since fewer are wanted.
+    /// Is being drained because its group is scaling in.
     Leaving,
-    /// It was made and is not needed.
+    /// Turned out not to be needed, and is being deleted.
     Abandoned,
-    /// It is shut out for ever. Its claim is kept for a while.
+    /// Was permanently removed from the database. Its PVC is retained for a while.
     Gone,
 }
 
 /// Evidence that an instance is lost.
 #[derive(Clone, Debug, Serialize)]
 pub struct Evidence {
-    /// The kind.
+    /// The kind of evidence.
     pub reason: String,
-    /// Since when there is some (RFC 3339).
+    /// Time at which the evidence was first recorded. Serialized as RFC 3339.
     pub since: Timestamp,
 }
 
 impl Known {
-    /// Puts together what was read. `machines` is `None` if they may not be read.
+    /// Builds the snapshot. `machines` is `None` if the user may not read Nodes.
     pub fn new(
         cluster: SarsenCluster,
         claims: &[PersistentVolumeClaim],
@@ -133,7 +126,7 @@ impl Known {
         Known { cluster, observed, operator }
     }
 
-    /// Its instances, by name.
+    /// Returns a report for each instance, sorted by name.
     pub fn instances(&self) -> Vec<InstanceReport> {
         let instances = Instances::of(&self.observed);
         instances.all.values().map(|instance| self.report(&instances, instance)).collect()
@@ -158,7 +151,7 @@ impl Known {
         }
     }
 
-    /// What the group's label says of the machine.
+    /// Returns the value of the group's topology label on the instance's machine.
     fn zone(&self, instances: &Instances, instance: &Instance) -> Option<String> {
         let group = self.cluster.spec.groups.iter().find(|group| group.name == instance.group);
         let label = group.and_then(|group| group.topology.as_ref()).map_or(ZONE, |topology| &topology.key);
@@ -179,7 +172,7 @@ fn role(instances: &Instances, instance: &Instance) -> RoleReport {
     }
 }
 
-/// Why the pod of an instance does not run, in its own words.
+/// Returns the reason that the instance's pod is missing or not ready.
 fn trouble(instance: &Instance) -> Option<String> {
     let Some(pod) = instance.pod else {
         return (instance.role != Role::Retired).then(|| "there is no pod".into());

@@ -1,11 +1,12 @@
-//! `kubectl sarsen`: what a person asks about databases, and does to them by hand.
+//! `kubectl sarsen`: commands to inspect clusters and to intervene manually.
 //!
 //! ```text
 //! Kubernetes ─► connection ─► Known ─┬─► status, plan, why ─► text or JSON      (pure)
-//!                                    └─► replace, finalizer ─► one patch        (after it has been confirmed)
+//!                                    └─► replace, finalizer ─► patch            (after confirmation)
 //! ```
 //!
-//! Everything comes from objects in Kubernetes, with the rights of the person's kubeconfig. The database and the operator are never asked, so the plugin works when both are down.
+//! The plugin uses only the Kubernetes API, with the permissions of the user's kubeconfig. It never contacts the
+//! database or the operator, so it works when both are down.
 
 mod args;
 mod connection;
@@ -30,7 +31,7 @@ use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 
-/// Does what the command line says.
+/// Runs the given command.
 pub fn run(cli: Cli) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(answer(cli))
@@ -74,13 +75,13 @@ fn print(answer: &(impl Display + Serialize), output: Option<Format>) -> Result<
 
 fn say(text: &str) -> Result<()> {
     match io::stdout().lock().write_all(text.as_bytes()) {
-        // A reader that has seen enough (`| head`) is no failure.
+        // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.context("writing to standard output"),
     }
 }
 
-/// Asks the person at the terminal. A script has to have said `--yes`.
+/// Prompts for confirmation. Fails if standard input is not a terminal, so scripts must pass `--yes`.
 fn confirm(question: &str) -> Result<()> {
     if !io::stdin().is_terminal() {
         bail!("nothing was changed: standard input is no terminal at which it could be confirmed; add --yes");

@@ -1,4 +1,4 @@
-//! What the operator does, and what it puts off.
+//! `kubectl sarsen plan`: shows the operator's work in progress and its deferred work.
 
 use super::known::{Known, Operator};
 use super::reasons::way_out;
@@ -8,36 +8,36 @@ use crate::api::{GroupStatus, ReplacementStatus, Span};
 use serde::Serialize;
 use std::fmt::{self, Display, Formatter};
 
-/// What becomes of databases.
+/// The reports for several clusters.
 #[derive(Serialize)]
 #[serde(transparent)]
 pub struct Plans(pub Vec<Plan>);
 
-/// What becomes of one.
+/// The work in progress and the deferred work of one cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
     name: String,
     operator: Operator,
-    /// On its way.
+    /// Descriptions of the work in progress.
     does: Vec<String>,
     waits: Vec<Wait>,
 }
 
-/// Something that is put off.
+/// A deferral with its suggested fix.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Wait {
-    /// An instance, a group or the cluster.
+    /// Name of the affected instance, group or cluster.
     about: String,
-    /// Why it would be replaced, if that is what waits.
+    /// The kind of evidence of loss, if the deferred work is a replacement.
     evidence: Option<String>,
     reason: String,
     message: String,
     way_out: Option<String>,
 }
 
-/// What becomes of a database.
+/// Builds the report from the cluster's status.
 pub fn plan(known: &Known) -> Plan {
     let said = &known.observed.status;
     let (made, wanted): (Vec<_>, Vec<_>) = said.replacements.iter().partition(|one| !one.new.is_empty());
@@ -57,7 +57,7 @@ pub fn plan(known: &Known) -> Plan {
             evidence: wanted.iter().find(|one| one.old == *about).map(|one| one.reason.clone()),
             reason: waiting.reason.clone(),
             message: waiting.message.clone(),
-            // `why` and `replace` take no groups.
+            // The suggested `why` and `replace` commands do not accept group names.
             way_out: way_out(&waiting.reason, if is_group(about) { name } else { about }),
         }
     });

@@ -1,6 +1,7 @@
-//! What helps when the operator puts something off.
+//! Suggested fixes for deferrals.
 
-/// The way out for a [reason](crate::plan::Reason) to wait, in a sentence. `about` is the instance, group or cluster that waits.
+/// Returns the suggested fix for a deferral [reason](crate::plan::Reason). `about` names the affected instance, group
+/// or cluster.
 pub fn way_out(reason: &str, about: &str) -> Option<String> {
     let text = match reason {
         "Grace" => {

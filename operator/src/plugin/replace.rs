@@ -1,4 +1,4 @@
-//! `kubectl sarsen replace`: asks the operator for a new instance in the place of one.
+//! `kubectl sarsen replace`: asks the operator to replace an instance.
 
 use super::args::Consent;
 use super::connection::{Connection, unknown};
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-/// Says what it does, asks, and does it.
+/// Explains the replacement, asks for confirmation, and annotates the instance's PVC.
 pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Result<()> {
     let instances = connection.instances().await?;
     let Some((_, cluster)) = instances.iter().find(|(instance, _)| instance == name) else {
@@ -40,7 +40,7 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
     }
 }
 
-/// Whether there is something to replace.
+/// Fails if the instance is already being replaced, is leaving or has been removed.
 pub fn check(known: &Known, instance: &InstanceReport) -> Result<()> {
     let name = &instance.name;
     if known.observed.claims.get(name).is_some_and(|claim| claim.replace) {
@@ -56,7 +56,7 @@ pub fn check(known: &Known, instance: &InstanceReport) -> Result<()> {
     }
 }
 
-/// What a replacement does, and how the other copies are.
+/// Describes the effects of the replacement and the health of the other groups.
 pub fn explain(known: &Known, instance: &InstanceReport) -> String {
     let (name, group, said) = (&instance.name, &instance.group, &known.observed.status);
     let mut text = format!(

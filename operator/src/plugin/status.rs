@@ -1,4 +1,4 @@
-//! How databases are: all of a namespace in a line each, or one with its parts.
+//! `kubectl sarsen status`: lists all clusters in a namespace, or shows one cluster in detail.
 
 use super::connection::unknown;
 use super::known::{InstanceReport, Known, Operator, RoleReport};
@@ -10,30 +10,28 @@ use kube::ResourceExt;
 use serde::Serialize;
 use std::fmt::{self, Display, Formatter};
 
-/// All databases of a namespace.
+/// The summaries of all clusters in a namespace.
 #[derive(Serialize)]
 pub struct Clusters {
-    /// Of Kubernetes.
+    /// The Kubernetes namespace.
     pub namespace: String,
-    /// By name.
+    /// Rows sorted by cluster name.
     pub items: Vec<Row>,
 }
 
-/// A database in a line.
+/// A one-line summary of a cluster.
 #[derive(Serialize)]
 pub struct Row {
     name: String,
-    /// What goes on, in a word.
     pub phase: String,
     ready: String,
     shards: String,
     version: String,
-    /// The same in a sentence.
     pub message: String,
 }
 
 impl Row {
-    /// What its operator said last.
+    /// Builds the row from the cluster's last written status.
     pub fn new(cluster: &SarsenCluster) -> Row {
         let status = cluster.status.clone().unwrap_or_default();
         let is_new = status.phase.is_empty();
@@ -47,7 +45,7 @@ impl Row {
         }
     }
 
-    /// An object of another version.
+    /// Builds the row for an object that this version cannot parse.
     pub fn unreadable(name: String, message: String) -> Row {
         let unknown = String::new;
         Row {
@@ -62,12 +60,11 @@ impl Row {
 }
 
 impl Clusters {
-    /// What they are called.
     pub fn names(&self) -> Vec<String> {
         self.items.iter().map(|row| row.name.clone()).collect()
     }
 
-    /// That one is not among them.
+    /// Formats the error message for a cluster name that is not in the list.
     pub fn lacks(&self, name: &str) -> String {
         unknown("database", name, &self.namespace, &self.names())
     }
@@ -91,7 +88,7 @@ impl Display for Clusters {
     }
 }
 
-/// One database with its parts.
+/// The detailed status of one cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -106,7 +103,6 @@ pub struct Status {
     now: Ms,
 }
 
-/// How a database is.
 pub fn status(known: &Known) -> Status {
     let said = &known.observed.status;
     Status {
@@ -149,10 +145,10 @@ impl Display for Status {
     }
 }
 
-/// Said where it would explain why nothing goes on.
+/// Warning shown when no operator is running, to explain the lack of progress.
 pub const NO_OPERATOR: &str = "No operator holds the lease sarsen-operator in this namespace: what follows may be old, and nothing is repaired.";
 
-/// A table after an empty line, if there is something in it.
+/// Writes a blank line and the table, unless the table is empty.
 pub fn section(f: &mut Formatter, table: &str) -> fmt::Result {
     if table.is_empty() { Ok(()) } else { write!(f, "\n{table}") }
 }

@@ -1,4 +1,4 @@
-//! Answers about a made-up database of which a machine is gone and a pod cannot be placed.
+//! Tests the plugin's output for a sample cluster with a lost machine and an unschedulable pod.
 
 use super::args::Cli;
 use super::events::latest;
@@ -73,7 +73,7 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
     json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": "2026-01-01T11:58:00Z" })
 }
 
-/// One is being replaced, one may be lost, and a new pod cannot be placed.
+/// Returns a cluster with one replacement in progress and one suspect instance, whose pod is unschedulable.
 fn troubled() -> Known {
     let group = |name: &str, ready: u32, copying: u32| json!({ "name": name, "desired": 1, "instances": 1, "ready": ready, "updated": 1, "initializingShards": copying, "lastSerial": 2 });
     known(

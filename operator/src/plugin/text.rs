@@ -1,9 +1,9 @@
-//! Columns, sizes and spans of time for people.
+//! Formatting of tables, sizes and durations.
 
 use crate::api::Span;
 use crate::plan::Ms;
 
-/// Rows under a header, as kubectl prints them. Nothing without rows.
+/// Formats a table in kubectl's style. Returns an empty string if there are no rows.
 pub fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
     if rows.is_empty() {
         return String::new();
@@ -21,12 +21,12 @@ pub fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String 
     [&header].into_iter().chain(rows).map(line).collect()
 }
 
-/// A cell that says something even if it is empty.
+/// Returns the text, or `-` if it is missing or empty.
 pub fn cell(text: Option<&str>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or("-").to_owned()
 }
 
-/// `1536` as `1.5 KiB`.
+/// Formats a size in binary units, such as `1.5 KiB` for 1536.
 pub fn bytes(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let unit = (bytes.max(1).ilog2() / 10) as usize;
@@ -39,7 +39,7 @@ pub fn bytes(bytes: u64) -> String {
     }
 }
 
-/// How long ago, in its two largest units.
+/// Formats the time since `then`, using at most two units.
 pub fn age(now: Ms, then: Ms) -> String {
     let seconds = u64::try_from((now - then) / 1000).unwrap_or(0);
     let unit = match seconds {

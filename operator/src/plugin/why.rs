@@ -1,4 +1,4 @@
-//! Everything that explains an instance or a cluster.
+//! `kubectl sarsen why`: explains the state of an instance or a cluster.
 
 use super::events::{EventReport, events_table, latest};
 use super::known::{InstanceReport, Known, Operator};
@@ -11,15 +11,15 @@ use k8s_openapi::api::core::v1::Event;
 use serde::Serialize;
 use std::fmt::{self, Display, Formatter};
 
-/// The conditions that are `True` when all is well. The others are `False` then.
+/// Conditions that are `True` in a healthy cluster. All other conditions are `False` in a healthy cluster.
 const GOOD: [&str; 4] = ["Ready", "Available", "SpecValid", "MachinesVisible"];
 
-/// What explains an instance or a cluster.
+/// The report on an instance or a cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
     name: String,
-    /// In a sentence.
+    /// One-line summary.
     state: String,
     operator: Operator,
     findings: Vec<Finding>,
@@ -28,13 +28,12 @@ pub struct Why {
     now: Ms,
 }
 
-/// Something that is not as it should be.
+/// A problem in the report.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Finding {
-    /// An instance, a group or the cluster.
+    /// Name of the affected instance, group or cluster.
     about: String,
-    /// Where it was found.
     source: Source,
     reason: String,
     since: Option<Timestamp>,
@@ -43,15 +42,15 @@ struct Finding {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 enum Source {
-    /// What the operator has written on the claim.
+    /// Evidence of loss, recorded on the PVC.
     Evidence,
     Pod,
-    /// What the operator puts off.
+    /// A deferral in the cluster's status.
     Waits,
     Condition,
 }
 
-/// Explains a cluster, or one instance of it.
+/// Builds the report for `instance`, or for the whole cluster if it is `None`.
 pub fn why(known: &Known, instance: Option<&str>, events: &[Event]) -> Why {
     let cluster = &known.observed.name;
     let mut instances = known.instances();
@@ -60,7 +59,7 @@ pub fn why(known: &Known, instance: Option<&str>, events: &[Event]) -> Why {
     let mut findings: Vec<Finding> = instances.iter().flat_map(|one| of_instance(known, one)).collect();
     let concerns = |about: &str| match instance {
         None => true,
-        // What holds up the cluster or the group holds up the instance.
+        // Deferrals for the cluster or for the instance's group also affect the instance.
         Some(name) => about.is_empty() || about == name || Some(about) == group.as_deref(),
     };
     findings.extend(known.observed.status.waiting.iter().filter(|waiting| concerns(&waiting.about)).map(
@@ -111,7 +110,7 @@ fn of_instance(known: &Known, instance: &InstanceReport) -> Vec<Finding> {
     evidence.into_iter().chain(trouble).collect()
 }
 
-/// Conditions that are not as they should be.
+/// Returns a finding for each condition that does not have its healthy value.
 fn conditions(known: &Known) -> impl Iterator<Item = Finding> {
     let conditions = known.observed.status.conditions.iter();
     let is_wrong = |status: &str, kind: &str| status != if GOOD.contains(&kind) { "True" } else { "False" };
