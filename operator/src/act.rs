@@ -1,7 +1,7 @@
-//! Does what a plan says, one action at a time. Nothing is decided here.
+//! Executes the actions of a plan, one at a time. This module makes no decisions.
 //!
-//! Each action names what it was decided on: the uid of the object, or the epoch of the placement. If that is not so any more, the API server or the database
-//! refuses, and the next look finds out what is so.
+//! Actions carry the observed object UID or placement epoch as a precondition. If it is stale, the API server or the
+//! database rejects the request, and the next reconcile observes the new state.
 
 use crate::api::{SarsenCluster, names};
 use crate::database::{self, Client as Database};
@@ -22,36 +22,33 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-/// Why an action was not done.
+/// The reason that an action failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server.
     #[error(transparent)]
     Kube(#[from] kube::Error),
-    /// The database.
     #[error(transparent)]
     Database(#[from] database::Error),
-    /// A certificate could not be made.
+    /// Generating a self-signed certificate failed.
     #[error(transparent)]
     Certificate(#[from] rcgen::Error),
-    /// The API server does not know the kind Certificate.
+    /// The API server does not know the `Certificate` kind.
     #[error("cert-manager is not installed: install it, or remove spec.security.tls.issuerRef")]
     NoCertManager,
-    /// What it is about is not there any more.
+    /// The target of the action no longer exists.
     #[error("{0} is not there any more")]
     Gone(String),
-    /// Its name is something else's.
+    /// An object with the required name exists and does not belong to this cluster.
     #[error("{}", taken(what, whose))]
     Taken {
-        /// What.
         what: Shared,
-        /// Its owner, in words, if it is of another cluster.
+        /// Message fragment that names the owning cluster. Empty if no other cluster owns the object.
         whose: String,
     },
 }
 
 impl Error {
-    /// What it was decided on has changed: nothing is wrong, and the next look will show.
+    /// Returns whether the action failed because it was planned from stale state. The next reconcile resolves this.
     pub fn is_outdated(&self) -> bool {
         match self {
             Error::Kube(kube::Error::Api(status)) => {
@@ -70,7 +67,7 @@ impl Error {
 }
 
 impl Error {
-    /// Why, if the API server or the database has answered that it refuses, in its own words.
+    /// Returns the error message if the API server or the database responded with a rejection.
     pub fn refusal(&self) -> Option<String> {
         match self {
             Error::Kube(kube::Error::Api(status)) => Some(status.message.clone()),
@@ -79,19 +76,20 @@ impl Error {
         }
     }
 
-    /// Whether the same request would be refused again, until a person has changed something.
+    /// Returns whether the error is permanent: a retry would fail until the user changes something.
     pub fn lasts(&self) -> bool {
         matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
     }
 }
 
-/// A patch names the uid of the object that it is for. Of an object that has another by now, it asks for that to be changed, which cannot be.
+/// Returns whether a patch failed its UID precondition. If the object was recreated, the API server treats the UID in
+/// the patch as an attempt to change an immutable field.
 fn is_of_another(status: &kube::core::Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     status.code == 422 && causes.into_iter().any(|cause| cause.field == "metadata.uid")
 }
 
-/// What to say of a name that is something else's.
+/// Formats the message for a name conflict.
 pub fn taken(what: &Shared, whose: &str) -> String {
     let Shared { kind, name } = what;
     format!(
@@ -99,20 +97,17 @@ pub fn taken(what: &Shared, whose: &str) -> String {
     )
 }
 
-/// What doing needs.
+/// Executes actions for one cluster.
 pub struct Hands<'a> {
-    /// For Kubernetes.
     pub client: &'a Client,
-    /// For the database.
     pub database: &'a Database,
-    /// The cluster.
     pub cluster: &'a SarsenCluster,
-    /// What was seen.
+    /// The state that the actions were planned from.
     pub observed: &'a Observed,
 }
 
 impl Hands<'_> {
-    /// Does one thing.
+    /// Executes one action.
     pub async fn act(&self, action: &Action) -> Result<(), Error> {
         match action {
             Action::AddFinalizer => {
@@ -185,17 +180,17 @@ impl Hands<'_> {
         found.ok_or_else(|| Error::Gone(format!("group {name}")))
     }
 
-    /// Asks the API server whether it would take the pod that is to come after the one that there is.
+    /// Checks with a dry run that the API server would accept the instance's updated pod.
     async fn try_next(&self, instance: &str) -> Result<(), Error> {
         let known = self.observed.pods.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
         let next = render::pod(self.cluster, self.group(&known.group)?, instance);
         let params = PostParams { dry_run: true, ..PostParams::default() };
         match self.pods().create(&params, &next).await {
             Ok(_) => Ok(()),
-            // That there is one of the name is found out last.
+            // The API server checks for a name conflict last, so all other checks have passed.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(kube::Error::Api(status)) if status.message.contains("exceeded quota") => {
-                // What the old one has is free when it is gone.
+                // Deleting the old pod frees its quota, so only an increase is a problem.
                 let there = self.pods().get(instance).await?;
                 match render::asks_for_more(&next, &there) {
                     true => Err(kube::Error::Api(status).into()),
@@ -206,7 +201,7 @@ impl Hands<'_> {
         }
     }
 
-    /// Makes a Secret of `spec.security`.
+    /// Generates and creates a Secret for `spec.security`.
     async fn generate(&self, name: &str) -> Result<(), Error> {
         let needed = security::secrets(self.cluster).into_iter().find(|needed| needed.name == name);
         let data = match needed.map(|needed| needed.origin) {
@@ -222,7 +217,7 @@ impl Hands<'_> {
     async fn create_secret(&self, secret: &Secret) -> Result<(), Error> {
         let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace());
         match api.create(&PostParams::default(), secret).await {
-            // It outlives the cluster object: the claims of an earlier one are of no use without it.
+            // Keep the existing Secret. It outlives the `SarsenCluster`, because retained PVCs are unusable without it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             other => Ok(other.map(drop)?),
         }
@@ -235,7 +230,7 @@ impl Hands<'_> {
         });
         let Some(object) = wanted else { return Err(Error::Gone(format!("{kind} {name}"))) };
         let api = self.any(kind);
-        // The caches know only what has our label.
+        // The caches hold only objects with the cluster label, so check for a name conflict directly.
         if let Some(found) = api.get_metadata_opt(name).await? {
             self.check_ours(shared, &found.metadata)?;
         }
@@ -261,12 +256,13 @@ impl Hands<'_> {
         Api::namespaced_with(self.client.clone(), &self.namespace(), &render::resource(kind))
     }
 
-    /// The operator does not take over an object that it has not made.
+    /// Fails if the object does not belong to this cluster. The operator never takes over objects that it did not
+    /// create.
     fn check_ours(&self, what: &Shared, found: &ObjectMeta) -> Result<(), Error> {
         let label = found.labels.as_ref().and_then(|labels| labels.get(names::CLUSTER));
         let whose = match label {
             Some(name) if *name == self.cluster.name_any() => return Ok(()),
-            // It is ours and has lost its label.
+            // The cluster owns the object, but its label was removed.
             None if is_owner(self.cluster, found) => return Ok(()),
             Some(other) => format!(", but of SarsenCluster {other}"),
             None => String::new(),
@@ -274,7 +270,7 @@ impl Hands<'_> {
         Err(Error::Taken { what: what.clone(), whose })
     }
 
-    /// That there is one already may mean that the caches are old, or that the name is another's.
+    /// Interprets the result of a create request. `AlreadyExists` means either a stale cache or a name conflict.
     async fn made<K>(&self, made: Result<K, kube::Error>, kind: &str, name: &str) -> Result<(), Error> {
         let Err(error) = made else { return Ok(()) };
         if matches!(&error, kube::Error::Api(status) if status.is_already_exists())
@@ -310,7 +306,7 @@ impl Hands<'_> {
         notes: Vec<(&'static str, Option<String>)>,
     ) -> Result<(), Error> {
         let notes: BTreeMap<&str, Option<String>> = notes.into_iter().collect();
-        // Another object by this name does not take it: its uid cannot be changed.
+        // The UID is immutable, so the patch fails if the PVC was recreated under the same name.
         let patch = json!({ "metadata": { "uid": uid, "annotations": notes } });
         self.claims()
             .patch_metadata(&render::names::claim(instance), &PatchParams::default(), &Patch::Merge(patch))
@@ -336,14 +332,14 @@ impl Hands<'_> {
         let condition = json!({
             "type": names::GATE, "status": status, "reason": reason, "message": message, "lastTransitionTime": now(),
         });
-        // Strategic: the list is merged by type, so that the kubelet's conditions stay.
+        // A strategic merge patch merges conditions by type, which preserves the kubelet's conditions.
         let patch = json!({ "metadata": { "uid": uid }, "status": { "conditions": [condition] } });
         self.pods().patch_status(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
         Ok(())
     }
 
     async fn adopt(&self, instance: &str, uid: &str) -> Result<(), Error> {
-        // Strategic: other owners stay.
+        // A strategic merge patch preserves other owner references.
         let patch = json!({ "metadata": { "uid": uid, "ownerReferences": [render::owner(self.cluster)] } });
         self.pods().patch_metadata(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
         Ok(())
@@ -381,7 +377,7 @@ impl Hands<'_> {
     }
 }
 
-/// Puts a finalizer on an object, as it was seen, or takes it off.
+/// Adds or removes a finalizer. Fails with a conflict if `object` is stale.
 pub async fn set_finalizer<K>(client: &Client, object: &K, name: &str, on: bool) -> Result<(), kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -391,14 +387,14 @@ where
     if on {
         list.push(name.to_owned());
     }
-    // The resource version makes it a conflict if another client has changed the list meanwhile.
+    // The resource version prevents overwriting another client's change to the list.
     let patch = json!({ "metadata": { "finalizers": list, "resourceVersion": object.resource_version() } });
     let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await?;
     Ok(())
 }
 
-/// Whether an object was made for this very cluster object.
+/// Returns whether the object has an owner reference to the UID of `cluster`.
 fn is_owner(cluster: &SarsenCluster, of: &ObjectMeta) -> bool {
     let owners = of.owner_references.iter().flatten();
     owners.into_iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
@@ -408,7 +404,7 @@ fn only(uid: &str) -> Option<Preconditions> {
     Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None })
 }
 
-/// What a note is on the claim: keys with what they are set to, or taken off.
+/// Returns the annotations to set for `note`. A value of `None` removes the annotation.
 fn annotations(note: &Note) -> Vec<(&'static str, Option<String>)> {
     match note {
         Note::Suspect(why) => {
@@ -434,11 +430,11 @@ fn known(facts: &Facts) -> Vec<(&'static str, Option<String>)> {
         (names::HOST_UID, host.map(|host| host.uid.clone())),
         (names::HOST_MACHINE, host.map(|host| host.machine.clone())),
     ];
-    // What is not known now may be known from before.
+    // Omit unknown values, so that previously recorded values are kept.
     all.into_iter().filter(|(_, value)| value.is_some()).collect()
 }
 
-/// Whole seconds would start the clocks of evidence too early.
+/// Returns the current time with sub-second precision. Truncating it would shorten grace periods.
 fn now() -> String {
     Timestamp::now().to_string()
 }

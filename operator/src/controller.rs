@@ -1,8 +1,8 @@
-//! Looks at each cluster when something changed, or when it is time, and does what the plan says.
+//! The `SarsenCluster` controller. Reconciles a cluster on watch events and on a timer.
 //!
 //! ```text
-//! watches ─► which cluster? ─► observe (cached) ─► plan ─┬─ takes nothing away ───────────────────► act, one after the other ─► status, Events
-//!                                                        └─ does ─► observe (anew) ─► plan again ─►
+//! watch ─► observe (cached) ─► plan ─┬─ safe on stale state ───────────────────┬─► act in order ─► Events, status
+//!                                    └─ otherwise ─► observe (fresh) ─► plan ──┘
 //! ```
 
 use crate::act::{self as doing, Hands, set_finalizer};
@@ -31,57 +31,53 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Between two looks at a cluster of which nothing changes.
+/// Reconcile interval for a cluster that is ready, paused or invalid.
 const IDLE: Duration = Duration::from_secs(10);
-/// Between two looks at one that is not as it should be.
+/// Reconcile interval for a cluster that has not reached its desired state.
 const BUSY: Duration = Duration::from_secs(2);
-/// After something was done: to see what came of it.
+/// Delay before the next reconcile after actions were executed.
 const SOON: Duration = Duration::from_millis(500);
-/// After something failed.
+/// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// Clusters that are looked at at a time.
+/// Maximum number of concurrent reconciles.
 const CONCURRENCY: u16 = 4;
-/// Changes that come in one go are one.
+/// Time window in which watch events are merged into one reconcile.
 pub const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// What helps if the API server does not know our kinds.
+/// Log hint for a failed watch, in case the CRDs are not installed.
 pub const KINDS: &str = "if they are not known, apply `sarsen-operator manifests --only crds`";
-/// The longest note of an Event; the API server takes 1024 bytes.
+/// Maximum number of characters in an Event's note. The API server's limit is 1024 bytes.
 const NOTE_CHARS_MAX: usize = 1000;
 
-/// What a look needs.
+/// State shared by all reconciles.
 pub struct Context {
-    /// For Kubernetes.
     pub client: Client,
-    /// What there is.
+    /// The observer of Kubernetes objects and databases.
     pub eyes: Eyes,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
-    /// For Events.
     pub events: Events,
-    /// What was put off last, by cluster, so that an Event is written once.
+    /// Each cluster's deferrals from the previous reconcile, so that a deferral produces only one Event.
     pub put_off: Mutex<HashMap<Key, BTreeSet<(String, &'static str)>>>,
-    /// What was refused.
+    /// Retry state of rejected actions.
     pub refusals: Arc<Refusals>,
-    /// How each database stood when it was looked at last, for drills.
+    /// The latest health summary of each database, for the drill controller.
     pub standings: Mutex<HashMap<Key, Standing>>,
 }
 
-/// The object may be one that this version cannot read.
+/// A `SarsenCluster` that may have failed to deserialize.
 type Guarded = DeserializeGuard<SarsenCluster>;
 
-/// Why a look came to nothing. It is tried again.
+/// The reason that a reconcile failed. Failed reconciles are retried.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server could not be asked, or told.
     #[error(transparent)]
     Kube(#[from] kube::Error),
-    /// The watches have ended, as they do when the process does.
+    /// The watches have stopped because the process is shutting down.
     #[error(transparent)]
     Ended(#[from] Ended),
 }
 
-/// Runs until `stop`.
+/// Runs the controller until `stop` completes.
 pub async fn run(
     context: Arc<Context>,
     namespace: &str,
@@ -99,7 +95,7 @@ pub async fn run(
         .for_each(|looked| {
             use kube::runtime::controller::Error::{ObjectNotFound, QueueError};
             match looked {
-                // Something that belonged to a cluster was touched, and the cluster is no more.
+                // An owned object triggered a reconcile, but its cluster has been deleted.
                 Err(ObjectNotFound(gone)) => {
                     let namespace = gone.namespace.unwrap_or_default();
                     context.forget(&Key { namespace, name: gone.name });
@@ -107,7 +103,7 @@ pub async fn run(
                 Err(QueueError(error)) => {
                     tracing::warn!(%error, "SarsenClusters cannot be watched, trying again; {KINDS}");
                 }
-                // Each failure is told where it is handled.
+                // Other errors are logged where they are handled.
                 _ => {}
             }
             std::future::ready(())
@@ -116,7 +112,7 @@ pub async fn run(
 }
 
 impl Context {
-    /// A cluster that is no more.
+    /// Drops all in-memory state and gauges of a deleted cluster.
     fn forget(&self, key: &Key) {
         self.eyes.forget(key);
         self.put_off.lock().expect("BUG: a holder panicked").remove(key);
@@ -125,7 +121,7 @@ impl Context {
         self.metrics.forget(&key.namespace, &key.name);
     }
 
-    /// How a database stands now. One that does not answer stands as it did.
+    /// Stores a database's health summary. Keeps the previous summary if the database did not respond.
     fn stands(&self, key: &Key, standing: Option<Standing>) {
         let Some(standing) = standing else { return };
         let mut standings = self.standings.lock().expect("BUG: a holder panicked");
@@ -133,8 +129,8 @@ impl Context {
         standings.insert(key.clone(), standing);
     }
 
-    /// Writes an Event about an object, and about an instance or another part of it; empty: all of it. Events of one reason and text about the same part are merged.
-    /// Nothing depends on Events: one that cannot be written is none.
+    /// Publishes an Event about `object`. `part` names an instance or another part of it, and may be empty. Events with
+    /// the same part, reason and note are merged. Errors are only logged, because nothing depends on Events.
     pub async fn event(&self, object: &ObjectReference, part: &str, warning: bool, reason: &str, note: &str) {
         let event = Event {
             type_: if warning { EventType::Warning } else { EventType::Normal },
@@ -166,13 +162,13 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let key = Key { namespace: guarded.namespace().unwrap_or_default(), name: guarded.name_any() };
     let is_going = guarded.meta().deletion_timestamp.is_some();
     if is_going && !guarded.finalizers().iter().any(|finalizer| finalizer == names::FINALIZER) {
-        // Nothing is ours to do, or to say, any more.
+        // The cluster is being deleted and needs no cleanup.
         context.forget(&key);
         return Ok(Action::await_change());
     }
     let cluster = match &guarded.0 {
         Ok(cluster) => cluster,
-        // Whether its claims were to be deleted cannot be known: they stay.
+        // The delete policy cannot be read, so keep the PVCs.
         Err(_) if is_going => {
             set_finalizer(&context.client, &*guarded, names::FINALIZER, false).await?;
             return Ok(Action::requeue(SOON));
@@ -184,7 +180,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
             return Ok(Action::requeue(IDLE));
         }
     };
-    // A cache that is not filled yet would say that there is nothing.
+    // An unsynced cache would make all objects appear to be missing.
     context.eyes.caches.filled().await?;
     let look = async |look| {
         let observed = context.eyes.observe(cluster, look).await?;
@@ -193,19 +189,19 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let mut observed = look(Look::Cached).await?;
     let mut plan = plan::plan(&observed);
     if plan.needs_certainty() {
-        // What takes something away is decided on what is so now, not on what a cache says.
+        // Destructive actions must be planned from a fresh read, because the caches may be stale.
         observed = look(Look::Anew).await?;
         plan = plan::plan(&observed);
     }
     let (outcome, done) = act(&context, &key, cluster, &observed, &plan).await;
     tell(&context, &key, cluster, &plan, &done).await;
     context.stands(&key, plan.standing.take());
-    // A request without an answer may have been done.
+    // A request that got no response may have succeeded, so its instance name stays reserved.
     if outcome != Outcome::Failed {
         plan.take_names_back(&done);
     }
     if is_going && plan.actions.contains(&plan::Action::RemoveFinalizer) {
-        // The object may be gone by now.
+        // Skip the status update, because the object may already be gone.
         return Ok(Action::requeue(if outcome == Outcome::Failed { RETRY } else { SOON }));
     }
     if cluster.status.as_ref() != Some(&plan.status) {
@@ -215,20 +211,21 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     Ok(Action::requeue(again(&plan, observed.now, outcome)))
 }
 
-/// What came of the actions of a plan, from well to worst.
+/// The result of executing a plan, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    /// There were none.
+    /// No action was executed.
     Nothing,
-    /// Each is done, or was refused and has its own time to be tried again.
+    /// Every action either succeeded, or was rejected and will be retried with its own backoff.
     Done,
-    /// What one was decided on has changed; the rest was not done.
+    /// An action was planned from stale state. The remaining actions were skipped.
     Outdated,
-    /// The API server or the database does not answer; the rest was not done.
+    /// A request got no usable response, which skips the remaining actions, or there was a name conflict.
     Failed,
 }
 
-/// Does what the plan says. What was refused is left out of it, with what would be the same request again.
+/// Executes the plan. Returns the outcome and the indices of the successful actions. After a rejection, skips later
+/// actions with the same subject.
 async fn act(
     context: &Context,
     key: &Key,
@@ -250,7 +247,7 @@ async fn act(
                 done.insert(place);
                 worst = worst.max(Outcome::Done);
             }
-            // A person has to do something about it. It is said until they have, and the rest is done meanwhile.
+            // Only the user can resolve a name conflict. Report it until then, and continue with the other actions.
             Err(doing::Error::Taken { what, whose }) => {
                 let why = doing::taken(&what, &whose);
                 if context.eyes.is_taken(key, &what, &why) {
@@ -283,7 +280,7 @@ async fn act(
     (worst, done)
 }
 
-/// When to look again at the latest.
+/// Returns the delay before the next reconcile.
 fn again(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
     let usual = match outcome {
         Outcome::Failed => RETRY,
@@ -295,7 +292,7 @@ fn again(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
     usual.min(due).max(DEBOUNCE)
 }
 
-/// Writes the status of an object. One that is gone needs none.
+/// Writes an object's status. Succeeds if the object no longer exists.
 pub async fn write_status<K>(
     client: &Client,
     namespace: &str,
@@ -313,10 +310,10 @@ where
     }
 }
 
-/// A specification that this version cannot read: whatever runs goes on running, and a person is told.
+/// Reports an unparsable spec in the cluster's status. Running pods are left alone.
 async fn unreadable(context: &Context, guarded: &Guarded, why: String) -> Result<(), Error> {
     let (namespace, name) = (guarded.namespace().unwrap_or_default(), guarded.name_any());
-    // What was said of it before is still so, as far as it can be read.
+    // Preserve the previous status if it can be parsed.
     let kind = ApiResource::erase::<SarsenCluster>(&());
     let objects = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &kind);
     let known = objects.get_opt(&name).await?.and_then(|object| {
@@ -338,7 +335,7 @@ async fn unreadable(context: &Context, guarded: &Guarded, why: String) -> Result
     write_status::<SarsenCluster>(&context.client, &namespace, &observed.name, &status).await
 }
 
-/// Writes Events: of what was decided, and of what is put off and was not before.
+/// Publishes the plan's Events, and an Event for each new deferral.
 async fn tell(context: &Context, key: &Key, cluster: &SarsenCluster, plan: &Plan, done: &BTreeSet<usize>) {
     let now: BTreeSet<(String, &'static str)> =
         plan.deferrals.iter().map(|deferral| (deferral.instance.clone(), deferral.reason.word())).collect();
@@ -383,7 +380,7 @@ mod tests {
             assert_eq!(at("Ready", None, outcome), SOON);
         }
         assert_eq!(at("Degraded", None, Outcome::Failed), RETRY);
-        // A grace that ends before that is not overslept, one that has ended long ago is no reason to spin, and one that ends later is one to wait for.
+        // An earlier deadline shortens the delay, a past deadline causes no busy loop, and a later one has no effect.
         assert_eq!(at("Ready", Some(1_003_000), Outcome::Nothing), Duration::from_secs(3));
         assert_eq!(at("Ready", Some(0), Outcome::Nothing), DEBOUNCE);
         assert_eq!(at("Ready", Some(9_000_000), Outcome::Nothing), IDLE);

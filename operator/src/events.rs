@@ -1,6 +1,7 @@
-//! Writes Events: what is said again is counted, and what has another text is an Event of its own.
+//! Publishes Kubernetes Events. A repeated Event increments a count, and a changed message creates a new Event.
 //!
-//! kube's recorder tells Events apart by everything but their text. Alone, it would show the first cause of a refusal for all that come after it.
+//! kube's recorder ignores the message when it deduplicates Events. Used directly, it would show the first error
+//! message for all later errors with the same reason.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
@@ -8,27 +9,25 @@ use kube::runtime::events::{Event, Recorder, Reporter};
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-/// Topics that are remembered. A text that is forgotten is written once more.
+/// Maximum number of cached topics. When the cache is cleared, a repeated message creates a new Event.
 const TOPICS_MAX: usize = 10_000;
 
-/// The uid of an object, a part of it, and a reason.
+/// The deduplication key: object UID, name of the related object, and reason.
 type Topic = (Option<String>, Option<String>, String);
 
-/// Writes Events for one process.
+/// The Event publisher of this process.
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    /// What was said last about a topic, with what counts it.
+    /// The last message of each topic, and the recorder that counts its repetitions.
     last: Mutex<HashMap<Topic, (Option<String>, Recorder)>>,
 }
 
 impl Events {
-    /// Events that come from there.
     pub fn new(client: Client, reporter: Reporter) -> Events {
         Events { client, reporter, last: Mutex::default() }
     }
 
-    /// Writes one.
     pub async fn publish(&self, event: &Event, about: &ObjectReference) -> Result<(), kube::Error> {
         let part = event.secondary.as_ref().and_then(|part| part.name.clone());
         let topic = (about.uid.clone(), part, event.reason.clone());

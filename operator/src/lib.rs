@@ -1,4 +1,4 @@
-//! The Kubernetes operator: a lost node or volume heals without manual work.
+//! The Kubernetes operator for Sarsen. It replaces lost nodes and volumes automatically.
 //!
 //! ```text
 //! observe ─► plan (pure) ─► act

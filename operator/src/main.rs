@@ -28,7 +28,7 @@ fn run(args: RunArgs) -> Result<()> {
         format!("--log-level {:?}; it is error, warn, info, debug or trace", args.log_level)
     })?;
     tracing_subscriber::fmt().with_max_level(level).with_ansi(false).with_writer(io::stderr).init();
-    // It waits most of the time: two threads are plenty.
+    // The operator mostly waits for I/O, so two threads are enough.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(operator::run::run(args))
 }
@@ -49,7 +49,7 @@ fn print_manifests(args: &ManifestsArgs) -> Result<()> {
 
 fn print(text: &str) -> Result<()> {
     match io::stdout().lock().write_all(text.as_bytes()) {
-        // A reader that has seen enough (`| head`) is no failure.
+        // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.context("writing to standard output"),
     }

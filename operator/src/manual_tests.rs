@@ -1,4 +1,4 @@
-//! Whatever the operator says by a word is explained in its manual.
+//! Checks that the manual documents every reason and metric that the operator reports.
 
 use crate::api::{GroupStatus, ReplacementStatus};
 use crate::metrics::Metrics;
@@ -16,7 +16,7 @@ fn page() -> String {
     ["../docs/reference/operator-status.md", "../docs/operate/operator-losses.md"].map(read).concat()
 }
 
-/// What is found in all files of a folder, without their tests.
+/// Returns the first capture group of every match of `pattern` in the folder's Rust files, excluding test modules.
 fn found(folder: &str, pattern: &str) -> Vec<String> {
     let pattern = Regex::new(pattern).unwrap();
     let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
@@ -49,7 +49,7 @@ fn every_reason_is_on_the_page() {
         found("src/plan/drill", r#"Some\(\(\s*"(\w+)""#),
     ];
     let of_taken = found("src", r#"\.event\([^;]*?,\s*"(\w+)""#);
-    // What is looked for is found.
+    // Guard against patterns that no longer match the source.
     assert!(
         of_waiting.len() >= 15 && of_evidence.len() >= 6 && of_events.len() >= 8,
         "{of_waiting:?} {of_evidence:?} {of_events:?}"
@@ -67,7 +67,7 @@ fn every_reason_is_on_the_page() {
 
 #[test]
 fn every_metric_is_on_the_page() {
-    // A family without members is not shown.
+    // A metric family without series is not exported, so populate every family.
     let metrics = Metrics::default();
     let mut plan = Plan::default();
     plan.status.groups.push(GroupStatus { name: "a".into(), ..GroupStatus::default() });

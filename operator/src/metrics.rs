@@ -1,4 +1,4 @@
-//! What the operator says of itself: `/metrics`, `/healthz`, `/readyz`.
+//! The operator's `/metrics`, `/healthz` and `/readyz` endpoints.
 
 use crate::plan::{Action, Plan};
 use bytes::Bytes;
@@ -20,13 +20,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// A label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Kind {
     kind: String,
 }
 
-/// A cluster, and something of it.
+/// Labels of a per-cluster metric. Depending on the metric, `what` is a reason, phase, step, group or drill.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Of {
     namespace: String,
@@ -34,7 +33,6 @@ struct Of {
     what: String,
 }
 
-/// The metrics.
 pub struct Metrics {
     registry: Registry,
     looks: Counter,
@@ -46,9 +44,9 @@ pub struct Metrics {
     steps: Family<Of, Gauge>,
     initializing: Family<Of, Gauge>,
     drills: Family<Of, Gauge>,
-    /// What was said of each cluster last, to take away what is not so any more.
+    /// The gauge series last exported for each cluster, used to remove stale series.
     said: Mutex<BTreeMap<(String, String), BTreeSet<String>>>,
-    /// This process is the one that acts.
+    /// Whether this process is the elected leader.
     pub leads: AtomicBool,
 }
 
@@ -107,7 +105,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// A look at a cluster and what came of it.
+    /// Records a reconcile and updates the cluster's gauges from its plan.
     pub fn look(&self, namespace: &str, cluster: &str, plan: &Plan, took: Duration) {
         self.looks.inc();
         self.seconds.observe(took.as_secs_f64());
@@ -137,7 +135,7 @@ impl Metrics {
         self.take_back(before.difference(&now), &of);
     }
 
-    /// A cluster that is no more.
+    /// Removes the gauges of a deleted cluster.
     pub fn forget(&self, namespace: &str, cluster: &str) {
         let of = |what: &str| Of { namespace: namespace.into(), cluster: cluster.into(), what: what.into() };
         let key = (namespace.to_owned(), cluster.to_owned());
@@ -156,7 +154,8 @@ impl Metrics {
         }
     }
 
-    /// Whether a drill has failed. `None`: no run has come to its end, or there is no such drill any more.
+    /// Records whether a drill's latest completed run failed. `None` removes the series, for a drill that is deleted or
+    /// has no completed run.
     pub fn drilled(&self, namespace: &str, cluster: &str, drill: &str, failed: Option<bool>) {
         let of = Of { namespace: namespace.into(), cluster: cluster.into(), what: drill.into() };
         match failed {
@@ -165,17 +164,17 @@ impl Metrics {
         }
     }
 
-    /// Something was done.
+    /// Counts a successful action.
     pub fn acted(&self, action: &Action) {
         self.actions.get_or_create(&Kind { kind: action.kind().into() }).inc();
     }
 
-    /// Something failed.
+    /// Counts an error of the given kind.
     pub fn failed(&self, what: &str) {
         self.errors.get_or_create(&Kind { kind: what.into() }).inc();
     }
 
-    /// As a scrape gets it.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub fn text(&self) -> String {
         let mut out = String::new();
         text::encode(&mut out, &self.registry).expect("BUG: a string takes everything");
@@ -183,11 +182,11 @@ impl Metrics {
     }
 }
 
-/// Serves until the process ends.
+/// Serves the endpoints until the process exits.
 pub async fn serve(listener: TcpListener, metrics: Arc<Metrics>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // Out of files, say: not a reason to spin.
+            // Avoid a busy loop on errors such as running out of file descriptors.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -197,7 +196,7 @@ pub async fn serve(listener: TcpListener, metrics: Arc<Metrics>) {
                 let (status, body) = match request.uri().path() {
                     "/metrics" => (StatusCode::OK, metrics.text()),
                     "/healthz" => (StatusCode::OK, "ok\n".into()),
-                    // One that stands by is ready as well: it takes over at any moment.
+                    // A standby process is also ready, because it can take over at any time.
                     "/readyz" if metrics.leads.load(Ordering::Relaxed) => (StatusCode::OK, "leads\n".into()),
                     "/readyz" => (StatusCode::OK, "stands by\n".into()),
                     _ => (StatusCode::NOT_FOUND, "/metrics, /healthz and /readyz are here\n".into()),

@@ -1,20 +1,21 @@
-//! What the API server or the database has refused, and when it is asked for again.
+//! Exponential backoff for actions that the API server or the database rejected.
 //!
-//! Each subject has a clock of its own, so that what is refused holds up nothing else. Nothing depends on it: an operator that starts anew asks at once.
+//! Each subject has its own backoff, so a rejected action does not delay other actions. The state is kept only in
+//! memory: a restarted operator retries immediately.
 
 use crate::observe::Key;
 use crate::plan::{Action, Ms, Refusal, Subject};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};
 
-/// Until the second try. It doubles with each.
+/// Initial retry delay in milliseconds. It doubles after each rejection.
 const FIRST: Ms = 1_000;
-/// The longest time between two.
+/// Maximum retry delay in milliseconds.
 const LONGEST: Ms = 300_000;
-/// What may pass by itself is told when it has failed so many times.
+/// Number of consecutive rejections before a transient error is reported to the user.
 const TRIES_TOLD: u32 = 3;
 
-/// What was refused, by cluster.
+/// Rejected actions by cluster.
 #[derive(Default)]
 pub struct Refusals(Mutex<HashMap<Key, BTreeMap<Subject, Tried>>>);
 
@@ -28,14 +29,15 @@ impl Refusals {
         self.0.lock().expect("BUG: a holder panicked")
     }
 
-    /// What was refused of a cluster.
+    /// Returns the cluster's rejected actions.
     pub fn of(&self, key: &Key) -> BTreeMap<Subject, Refusal> {
         let all = self.all();
         let known = all.get(key).into_iter().flatten();
         known.map(|(subject, tried)| (subject.clone(), tried.refusal.clone())).collect()
     }
 
-    /// An action was refused under a specification. `lasts`: the same request would be refused again. Whether that is news.
+    /// Records a rejection and returns whether it is the first for this subject and spec generation. `lasts` is true
+    /// for a permanent error.
     pub fn add(
         &self,
         key: &Key,
@@ -61,7 +63,7 @@ impl Refusals {
         tries == 1
     }
 
-    /// Forgets what was done since, or is not wanted any more.
+    /// Drops the rejections whose subject is not in `wanted`, because the action succeeded or is no longer planned.
     pub fn keep(&self, key: &Key, wanted: &BTreeSet<Subject>) {
         let mut all = self.all();
         if let Some(known) = all.get_mut(key) {
@@ -72,7 +74,7 @@ impl Refusals {
         }
     }
 
-    /// A cluster that is no more.
+    /// Drops all rejections of a deleted cluster.
     pub fn forget(&self, key: &Key) {
         self.all().remove(key);
     }
@@ -94,7 +96,7 @@ mod tests {
             refusals.add(&key, action, (generation, 0), "quota", false);
             refusals.of(&key)[&action.subject()].again
         };
-        // The next one of the group has another name, and is the same wish.
+        // Each attempt uses a different instance name, but all attempts have the same subject.
         let one: Vec<Ms> = (1..12).map(|n| waits(&claim(&format!("metrics-a-{n}")), 1)).collect();
         assert_eq!(one[..4], [1_000, 2_000, 4_000, 8_000]);
         assert_eq!(one.last(), Some(&LONGEST));

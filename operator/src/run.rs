@@ -1,4 +1,4 @@
-//! `sarsen-operator run`: one process of possibly several, of which one acts.
+//! `sarsen-operator run`: leader election and startup of the controllers.
 
 use crate::args::RunArgs;
 use crate::controller::{self, Context};
@@ -23,16 +23,16 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The lease of the process that acts.
+/// Name of the Lease for leader election.
 const LEASE: &str = "sarsen-operator";
-/// How long it lasts, and how long before its end it is renewed, in seconds.
+/// Duration of the Lease, and how long before expiry it is renewed, in seconds.
 const LEASE_SECONDS: (u64, u64) = (15, 5);
-/// Until Kubernetes is asked again that does not answer.
+/// Delay before retrying when the API server is unreachable.
 const AGAIN: Duration = Duration::from_secs(5);
-/// How long a look that is under way may take when the process is told to end.
+/// Timeout for each shutdown step: finishing running reconciles, and releasing the Lease.
 const STOP: Duration = Duration::from_secs(10);
 
-/// Runs until it is told to end, or is not the one that acts any more.
+/// Runs the operator until it receives a termination signal or loses leadership.
 pub async fn run(args: RunArgs) -> anyhow::Result<()> {
     let listener = TcpListener::bind(&args.listen).await.with_context(|| {
         format!("listening on {} for /metrics and probes; choose another address with --listen", args.listen)
@@ -45,7 +45,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
     config
         .headers
         .push((USER_AGENT, HeaderValue::from_static(concat!("sarsen-operator/", env!("CARGO_PKG_VERSION")))));
-    // What fails is decided anew, on what is so then.
+    // A failed request is not retried as is. The next reconcile plans again from the current state.
     config.default_retry = false;
     let client = Client::try_from(config).context("making a client for Kubernetes")?;
     let mut stopped = told_to_end()?;
@@ -82,11 +82,11 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
         () = lost => false,
     };
     begin_end.send_replace(true);
-    // What is under way finishes. If it does not, it is no worse than if the machine had failed: nothing rests on being alone.
+    // Let running reconciles finish. A timeout is as safe as a crash: correctness does not rely on a single leader.
     let _ = tokio::time::timeout(STOP, acting).await;
     drop(leads);
     if was_told {
-        // The next one need not wait for the lease to run out.
+        // Release the Lease, so that the next leader need not wait for it to expire.
         let _ = tokio::time::timeout(STOP, leasing).await;
         return Ok(());
     }
@@ -97,7 +97,7 @@ async fn wait(mut watched: watch::Receiver<bool>) {
     let _ = watched.wait_for(|is| *is).await;
 }
 
-/// SIGTERM and SIGINT.
+/// Returns a channel that becomes true on SIGTERM or SIGINT.
 fn told_to_end() -> anyhow::Result<watch::Receiver<bool>> {
     let (sender, receiver) = watch::channel(false);
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -111,7 +111,8 @@ fn told_to_end() -> anyhow::Result<watch::Receiver<bool>> {
     Ok(receiver)
 }
 
-/// Looks after the databases until the end. What the operator may see can change meanwhile: then it begins anew with that.
+/// Runs the controllers until `ended` is true. Restarts them when the operator's permissions or the installed kinds
+/// change.
 async fn act(client: Client, args: RunArgs, metrics: Arc<Metrics>, ended: watch::Receiver<bool>) {
     let refusals = Arc::new(Refusals::default());
     while !*ended.borrow() {

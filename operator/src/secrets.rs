@@ -1,4 +1,4 @@
-//! The contents of the Secrets that the operator makes. Each is made once; after that it is the user's to change.
+//! Generates the contents of the operator's Secrets. Each Secret is created once, and the user may change it later.
 
 use crate::render::security::{MONITOR_KEY, OPERATOR_KEY};
 use rcgen::{
@@ -8,7 +8,7 @@ use rcgen::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a certificate that the operator makes is valid. Nothing renews it.
+/// Validity of a generated certificate, in days. It is never renewed.
 const DAYS: u64 = 3650;
 
 fn random() -> String {
@@ -17,17 +17,17 @@ fn random() -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A node never offers a token of this form to an address that does not speak TLS.
+/// Returns a random join token. A node sends a token with the `tls-` prefix only over TLS.
 pub fn join_token() -> String {
     format!("tls-{}", random())
 }
 
-/// A token for each role, for the operator and for the ServiceMonitor.
+/// Returns a random token for each role, for the operator and for the ServiceMonitor.
 pub fn tokens() -> BTreeMap<String, String> {
     ["read", "write", "admin", OPERATOR_KEY, MONITOR_KEY].map(|key| (key.to_owned(), random())).into()
 }
 
-/// A certificate for these names, and its authority. The authority's key is not kept.
+/// Returns a server certificate for `names`, its key, and a new CA certificate. The CA's key is discarded.
 pub fn certificate(mut names: Vec<String>, now_ms: i64) -> Result<BTreeMap<String, String>, rcgen::Error> {
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms.unsigned_abs());
     let params = |common_name: &str, names: Vec<String>| {
