@@ -13,7 +13,7 @@ use model::{Labels, Samples, SeriesId, SeriesKey, TimeRange, varint};
 use std::collections::hash_map::Entry;
 use std::path::{Path, PathBuf};
 
-/// Writes the series of one block to its file as they come. Memory: the labels and places of its series.
+/// Streams series into a block file. Sample data is written as it is added; labels and offsets stay in memory.
 pub struct Builder<'a> {
     header: Header,
     path: PathBuf,
@@ -22,7 +22,7 @@ pub struct Builder<'a> {
     columns: Columns,
     extras: Waiting<'a>,
     symbols: HashMap<Box<str>, u32>,
-    /// Labels as numbers of `symbols`, in the order of first appearance.
+    /// Labels and offsets of each series. Symbols are numbered in order of first appearance until `finish` sorts them.
     series: Vec<(Vec<Pair>, Places)>,
     last: Option<Labels>,
     span: TimeRange,
@@ -35,17 +35,18 @@ pub struct Builder<'a> {
     lengths: Vec<u8>,
 }
 
-/// The columns so far, each found by a keyed hash of 128 bits, as ids of series are: those of a long block are too large to be kept and compared.
+/// Deduplicates timestamp columns by a keyed 128-bit hash, like series ids. The columns of a long block are too large
+/// to keep in memory for comparison.
 struct Columns {
     key: SeriesKey,
     places: HashMap<SeriesId, usize>,
     bytes: Vec<u8>,
-    /// The column of the series before, which is most often that of the next as well.
+    /// Timestamps and offset of the previous series' column, which the next series usually shares.
     last: (Vec<i64>, usize),
 }
 
 impl<'a> Builder<'a> {
-    /// A block without series, which is to lie in the folder `dir` and has a digest for each window of this length.
+    /// Starts an empty block in `dir` that stores a digest for each window of `window_ms` milliseconds.
     pub fn new(vfs: &'a dyn Vfs, dir: &Path, header: Header, window_ms: i64) -> Result<Builder<'a>> {
         let path = dir.join(header.file_name());
         let mut output = Output::new(vfs, path.with_extension("tmp"), header.id);
@@ -78,8 +79,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Adds the next series in [`order`]; `id` is the hash of its labels. Samples are sorted by time, one a timestamp, inside the header's range; a
-    /// series without samples is left out.
+    /// Adds the next series in [`order`]. `id` is the hash of its labels. Timestamps must be strictly ascending and
+    /// within the header's range. A series without samples is skipped.
     pub fn add(&mut self, id: SeriesId, labels: &Labels, samples: &Samples) -> Result<()> {
         assert!(
             self.last.as_ref().is_none_or(|last| order(last, labels).is_lt()),
@@ -124,7 +125,6 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Whether no series was added.
     pub fn is_empty(&self) -> bool {
         self.series.is_empty()
     }
@@ -138,7 +138,7 @@ impl<'a> Builder<'a> {
         self.span = TimeRange::new(self.span.min.0.min(first), self.span.max.0.max(last));
     }
 
-    /// Lengths of all chunks but the last, then the chunks.
+    /// Writes the lengths of all value chunks but the last, then the chunks. Returns their range in the section.
     fn add_values(&mut self, values: &[f64]) -> Result<std::ops::Range<usize>> {
         let Builder { output, chunk: chunks, lengths, .. } = self;
         let at = output.len() as usize - HEAD_LEN;
@@ -168,8 +168,7 @@ impl<'a> Builder<'a> {
         Ok(number)
     }
 
-    /// Completes the file, durably: when this returns, it will be found after any crash. An interrupted call leaves at most files that end in
-    /// `.tmp`.
+    /// Completes the file and makes it durable. An interrupted call leaves only `.tmp` files or the complete block.
     pub fn finish(self) -> Result<Meta> {
         let Builder { header, path, mut output, times, extras, symbols, series, .. } = self;
         let mut ends = vec![output.len()];
@@ -178,7 +177,7 @@ impl<'a> Builder<'a> {
         extras.move_to(&mut output)?;
         ends.push(output.len());
 
-        // Symbols get their final numbers: sorted, so that similar ones are neighbours.
+        // Renumber the symbols in sorted order, so that similar symbols are adjacent.
         let mut sorted: Vec<(&str, u32)> = symbols.iter().map(|(text, &number)| (&**text, number)).collect();
         sorted.sort_unstable();
         let mut numbers = vec![0; sorted.len()];
@@ -225,7 +224,7 @@ impl<'a> Builder<'a> {
 }
 
 impl Columns {
-    /// Where the column of these timestamps is; appends it if it is new.
+    /// Returns the offset of the column with these timestamps, appending the column if it is new.
     fn place(&mut self, timestamps: &[i64], base: i64, times: &mut Waiting<'_>) -> Result<usize> {
         if self.last.0 == timestamps {
             return Ok(self.last.1);
@@ -243,7 +242,7 @@ impl Columns {
     }
 }
 
-/// The sections `shapes`, `series` and `groups`; `None` if the table is too long for 32-bit places.
+/// Encodes the `shapes`, `series` and `groups` sections. Returns `None` if an offset exceeds 32 bits.
 fn series_table(labels: &[Vec<Pair>], places: &[Places]) -> Option<(Vec<u8>, Vec<u8>, Vec<u8>)> {
     let (mut shapes, mut table, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     let mut known: HashMap<Vec<u32>, usize> = HashMap::new();

@@ -1,12 +1,12 @@
-//! Columns of timestamps, each kept once for all series that were scraped together.
+//! Timestamp columns. Series that were scraped together share one column.
 //!
 //! ```text
 //! column  := count: varint | first - range.min: zigzag varint | (first of the next chunk - first of this): varint, for
 //!            each chunk but the last | last - first of the last chunk: varint | len: varint x chunks | chunks
-//! chunk   := times with the chunk's first timestamp as base; 480 of them, what is left in the last
+//! chunk   := times with the chunk's first timestamp as base; 480 timestamps, the remainder in the last chunk
 //! ```
 //!
-//! The chunks of a series' values are those of its column, so the column alone says which of them a query needs.
+//! A series' value chunks align with its column's chunks, so the column alone determines which chunks a query needs.
 
 use crate::codec::{CHUNK_MAX, Input, times};
 use model::{TimeRange, varint};
@@ -37,10 +37,10 @@ pub(super) fn encode(timestamps: &[i64], base: i64, out: &mut Vec<u8>) {
 pub(super) struct Chunk {
     /// First timestamp, exact.
     pub first: i64,
-    /// No timestamp is later; exact for the last chunk.
+    /// Upper bound of the timestamps; exact for the last chunk.
     pub last: i64,
     pub count: usize,
-    /// Where its bytes start, after the column's directory.
+    /// Byte offset, relative to the end of the column's directory.
     pub at: usize,
     pub len: usize,
 }
@@ -49,7 +49,7 @@ pub(super) struct Chunk {
 #[derive(Default, Debug)]
 pub(super) struct Column {
     pub chunks: Vec<Chunk>,
-    /// Length of the directory: where the chunks start.
+    /// Length of the directory in bytes. The chunks follow it.
     pub directory: usize,
 }
 
@@ -57,7 +57,7 @@ impl Column {
     /// Reads the directory of the column at the front of `bytes`.
     pub fn decode(bytes: &[u8], base: i64) -> Option<Column> {
         let mut input = Input(bytes);
-        // A chunk takes at least a byte here and a few behind.
+        // Each chunk takes at least one byte, so the input length bounds the count.
         let count = input.count(bytes.len().saturating_mul(CHUNK_MAX))?;
         let chunk_count = count.div_ceil(CHUNK_MAX);
         let mut first = base.wrapping_add(input.signed()?);
@@ -85,20 +85,20 @@ impl Column {
         (count > 0).then_some(Column { chunks, directory })
     }
 
-    /// The chunks that may have timestamps in `range`.
+    /// Returns the indices of the chunks that may have timestamps in `range`.
     pub fn overlapping(&self, range: TimeRange) -> Range<usize> {
         let from = self.chunks.partition_point(|chunk| chunk.last < range.min.0);
         let to = self.chunks.partition_point(|chunk| chunk.first <= range.max.0);
         from..to.max(from)
     }
 
-    /// From the first timestamp to the last.
+    /// Returns the range from the first to the last timestamp.
     pub fn span(&self) -> Option<TimeRange> {
         Some(TimeRange::new(self.chunks.first()?.first, self.chunks.last()?.last))
     }
 }
 
-/// Appends the timestamps of `chunk`, whose bytes these are. `None`, with nothing appended, if they make no sense.
+/// Decodes `chunk` from `bytes` and appends its timestamps. Returns `None` and appends nothing if it is malformed.
 pub(super) fn decode_chunk(bytes: &[u8], chunk: &Chunk, out: &mut Vec<i64>) -> Option<()> {
     let from = out.len();
     let rest = times::decode(bytes, chunk.first, chunk.count, out)?;

@@ -9,8 +9,8 @@ use crate::{Error, Result};
 use model::{Labels, labels};
 use std::ops::Range;
 
-/// Remembers where it is in the series table and what the last series' labels look like: neighbours share most labels,
-/// so for ascending numbers only what differs is decoded.
+/// Reads series labels, caching the position in the series table and the previous series' labels. Adjacent series share
+/// most labels, so in ascending order only the differing labels are decoded.
 pub struct LabelCursor<'a> {
     reader: &'a Reader,
     table: Table,
@@ -18,7 +18,7 @@ pub struct LabelCursor<'a> {
     last: Text,
 }
 
-/// Canonical label bytes of one series, with the place of each label in them.
+/// Canonical label bytes of one series, with the byte range of each label.
 #[derive(Default)]
 struct Text {
     bytes: Vec<u8>,
@@ -34,7 +34,6 @@ impl<'a> LabelCursor<'a> {
         LabelCursor { reader, table: Table::with_labels(), symbols: Near::default(), last: Text::default() }
     }
 
-    /// The labels of a series.
     pub fn labels(&mut self, series: u32) -> Result<Labels> {
         self.load(series)?;
         if !labels::is_canonical(&self.last.bytes) {
@@ -62,7 +61,7 @@ impl<'a> LabelCursor<'a> {
 }
 
 impl Text {
-    /// The text of these labels. What the last ones have in common with them is copied.
+    /// Builds the canonical bytes of `labels`, copying the labels shared with the previous series.
     fn translate(&mut self, labels: &[Pair], symbols: &[u8]) -> Option<()> {
         self.spare_bytes.clear();
         self.spare_parts.clear();

@@ -1,4 +1,5 @@
-//! What few series have: start timestamps of floats, and native histograms. Exact and simple rather than dense.
+//! The extras section: start timestamps of floats, and native histograms. Few series have them, so the format favors
+//! simplicity over size.
 //!
 //! ```text
 //! extras     := with starts: u8, 0 or 1 | [(len: varint | ints) for each chunk of floats]
@@ -7,16 +8,16 @@
 //!               | times with the first as base | ints of the start timestamps | (len: varint | histogram) x count
 //! ```
 //!
-//! A histogram is in the canonical bytes of `model::Histogram`.
+//! Histograms use the canonical encoding of `model::Histogram`.
 
 use crate::codec::{CHUNK_MAX, Input, ints, times};
 use model::{Histogram, Samples, TimeRange, varint};
 use std::sync::Arc;
 
-/// Histograms in a chunk.
+/// Maximum number of histograms in a chunk.
 const HISTOGRAMS_MAX: usize = 120;
 
-/// Whether `samples` have anything that goes here.
+/// Returns whether `samples` has histograms or start timestamps.
 pub(super) fn needed(samples: &Samples) -> bool {
     !samples.histograms.is_empty() || samples.starts.iter().any(|&start| start != 0)
 }
@@ -58,7 +59,7 @@ pub(super) fn encode(samples: &Samples, base: i64, out: &mut Vec<u8>) {
 
 /// The extras of one series, not yet decoded.
 pub(super) struct Extras<'a> {
-    /// One for each chunk of floats, or none.
+    /// Encoded start timestamps for each float chunk; empty if there are none.
     pub starts: Vec<&'a [u8]>,
     histograms: Vec<HistogramChunk<'a>>,
 }
@@ -71,7 +72,7 @@ struct HistogramChunk<'a> {
 }
 
 impl<'a> Extras<'a> {
-    /// Finds the parts in `bytes`, which must be exactly those of one series with this many chunks of floats.
+    /// Splits the extras of one series into their parts. `bytes` must contain nothing else.
     pub fn decode(bytes: &'a [u8], float_chunks: usize, base: i64) -> Option<Extras<'a>> {
         let mut input = Input(bytes);
         let mut starts = Vec::new();
@@ -97,7 +98,7 @@ impl<'a> Extras<'a> {
         input.0.is_empty().then_some(Extras { starts, histograms })
     }
 
-    /// From the first histogram to the last.
+    /// Returns the range from the first to the last histogram.
     pub fn span(&self) -> Option<TimeRange> {
         Some(TimeRange::new(self.histograms.first()?.first, self.histograms.last()?.last))
     }

@@ -1,8 +1,8 @@
-//! What the blocks of an engine share: the way to their files, and what was read of them lately.
+//! The page cache and file handle cache shared by all blocks of an engine.
 //!
-//! No file is mapped and none stays open: a bit that flips under a map after its page was checked changes an answer, a sector
-//! that cannot be read is a signal there, and the maps of a process are counted. Bytes are read into memory of our own,
-//! checked there, and used from there.
+//! Block files are never memory-mapped: a bit flip after a page was verified would change query results, an unreadable
+//! sector would raise a signal, and the number of mappings per process is limited. Pages are read into private buffers,
+//! and verified and used there. Only recently used files stay open.
 
 use bytes::Bytes;
 use disk::{File, OpenMode, Vfs};
@@ -15,16 +15,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Files that stay open for the next read of the same block. A node must work with 1,024 open files, connections included.
+/// Maximum number of cached file handles. A node must work with 1,024 file descriptors, including connections.
 const OPEN_MAX: usize = 64;
-/// One part of the cache has room for this, so that the index of a large block still fits.
+/// Minimum capacity of a cache shard in bytes, so that the index of a large block fits.
 const PART_BYTES_MIN: u64 = 16 << 20;
-/// Bytes that an entry takes besides its content.
+/// Overhead of a cache entry in bytes.
 const ENTRY_BYTES: u64 = 128;
-/// Buffers from this size on are maps of no file: their memory goes back to the system when they are dropped.
+/// Minimum size in bytes of a buffer allocated as an anonymous mapping, which is returned to the OS when dropped.
 const MAPPED_BYTES_MIN: usize = 1 << 20;
 
-/// Checked bytes of a block: its number, and the place in the file.
+/// Cache key: the block's number and a byte range in its file.
 type Place = (u64, Range<usize>);
 
 #[derive(Clone)]
@@ -36,21 +36,21 @@ impl Weighter<Place, Bytes> for Length {
     }
 }
 
-/// The files of an engine's blocks.
+/// Cached access to an engine's block files.
 pub struct Files {
     vfs: Arc<dyn Vfs>,
     checked: Cache<Place, Bytes, Length>,
-    /// The files used last, the newest at the end.
+    /// Open files by block number, most recently used last.
     open: Mutex<Vec<(u64, Arc<dyn File>)>>,
     numbers: AtomicU64,
 }
 
 impl Files {
-    /// Keeps up to `cache_bytes` of what was read.
+    /// Creates a page cache with a capacity of `cache_bytes`.
     pub fn new(vfs: Arc<dyn Vfs>, cache_bytes: u64) -> Arc<Files> {
         let parts = (cache_bytes / PART_BYTES_MIN).clamp(1, 64);
         let options = OptionsBuilder::new()
-            // Rounded up to a power of two; down is what keeps the parts large enough.
+            // The cache would round the count up to a power of two. Round down to keep the shards large enough.
             .shards(1 << parts.ilog2())
             .weight_capacity(cache_bytes)
             .build()
@@ -60,18 +60,15 @@ impl Files {
         Arc::new(Files { vfs, checked, open: Mutex::default(), numbers: AtomicU64::new(1) })
     }
 
-    /// The file system that they are on.
     pub(super) fn vfs(&self) -> &dyn Vfs {
         &*self.vfs
     }
 
-    /// Bytes that the cache holds.
     pub fn cached_bytes(&self) -> u64 {
         self.checked.weight()
     }
 
-    /// Tells a block from every other that was ever opened here, the same file included: what is cached of one is never
-    /// taken for another's.
+    /// Allocates a unique block number. Reopening a file gets a new number, so stale cache entries are never used.
     pub(super) fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Relaxed)
     }
@@ -84,7 +81,7 @@ impl Files {
         self.checked.insert((block, place), bytes.clone());
     }
 
-    /// The file of a block, which is opened if it is not one of those used last.
+    /// Returns the block's cached file handle, opening the file if necessary.
     pub(super) fn open(&self, block: u64, path: &Path) -> disk::vfs::Result<Arc<dyn File>> {
         if let Some(file) = self.used_lately(block) {
             return Ok(file);
@@ -107,11 +104,11 @@ impl Files {
         Some(file)
     }
 
-    /// What has this name now.
+    /// Opens the file currently at `path`, bypassing the handle cache.
     pub(super) fn open_anew(&self, path: &Path) -> disk::vfs::Result<Box<dyn File>> {
         match self.vfs.open(path, OpenMode::Read) {
             Err(e) if e.is_out_of_files() => {
-                // Ours are the first to go.
+                // Out of file descriptors: close the cached handles and retry.
                 self.open.lock().clear();
                 self.vfs.open(path, OpenMode::Read)
             }
@@ -119,7 +116,7 @@ impl Files {
         }
     }
 
-    /// A block is not used any more: a removed file takes room on the disk for as long as it is open.
+    /// Closes a block's cached handle. A deleted file occupies disk space for as long as it is open.
     pub(super) fn close(&self, block: u64) {
         let mut open = self.open.lock();
         let at = open.iter().position(|(number, _)| *number == block);
@@ -129,7 +126,7 @@ impl Files {
     }
 }
 
-/// Fills new memory, without a copy.
+/// Allocates a buffer of `len` bytes, fills it with `fill`, and returns it without copying.
 pub(super) fn filled<E>(len: usize, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Bytes, E> {
     if len >= MAPPED_BYTES_MIN
         && let Ok(mut map) = MmapMut::map_anon(len)

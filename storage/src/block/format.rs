@@ -6,19 +6,20 @@ use model::{Digest, Shard, TimeRange};
 use std::ops::Range;
 use std::path::Path;
 
-/// The format that is written. Older ones stay readable.
+/// Format version of newly written blocks. Older versions remain readable.
 pub const FORMAT_VERSION: u32 = 4;
 
-/// The first bytes of the file; the footer ends with the same.
+/// Magic bytes at the start and the end of the file.
 pub(super) const MAGIC: [u8; 8] = *b"SARSENBK";
 
-/// Bytes that one checksum covers.
+/// Page size in bytes. Each page has one checksum.
 pub(super) const PAGE: usize = 32 << 10;
 
-/// Length of the head: magic, version, four zeros.
+/// Length of the file header in bytes: magic, version, four zeros.
 pub(super) const HEAD_LEN: usize = 16;
 
-/// The version of a block that a later program wrote. Head and footer must agree on it, so that damage is not mistaken for a version.
+/// Returns the block's format version if it is newer than this program supports. The file header and the footer must
+/// agree, so that corruption is not mistaken for a newer version.
 pub fn later_version(vfs: &dyn Vfs, path: &Path) -> Option<u32> {
     let file = vfs.open(path, OpenMode::Read).ok()?;
     let version_at = |at: u64| {
@@ -31,31 +32,31 @@ pub fn later_version(vfs: &dyn Vfs, path: &Path) -> Option<u32> {
     (file.read_exact_at(&mut magic, 0).ok()? && magic == MAGIC && head == footer).then_some(head)
 }
 
-/// A part of the file.
+/// A section of a block file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     /// Chunks of float values.
     Values,
-    /// Columns of timestamps.
+    /// Timestamp columns.
     Times,
     /// Start timestamps and native histograms.
     Extras,
-    /// Every label name and value once.
+    /// Deduplicated label names and values.
     Symbols,
-    /// Lists of label names that series have.
+    /// Distinct lists of label names.
     Shapes,
-    /// Labels and places of every series.
+    /// Labels and sample offsets of every series.
     Series,
-    /// Where each group of series starts.
+    /// Offset of each group in the series section.
     Groups,
     /// The FST from label to postings.
     Labels,
-    /// Lists of series.
+    /// Posting lists.
     Postings,
 }
 
 impl Section {
-    /// All of them, in the order of the file.
+    /// All sections in file order.
     pub const ALL: [Section; 9] = [
         Section::Values,
         Section::Times,
@@ -69,17 +70,18 @@ impl Section {
     ];
 }
 
-/// The last bytes of a block, fixed in length for a version.
+/// The footer of a block file. Its length depends only on the format version.
 ///
 /// ```text
 /// ends: 9 x u64 | id: u128 | range: 2 x i64 | span: 2 x i64 | series, samples, histograms, chunks, columns: 5 x u64
 /// | digest: u128, from version 2 on | length of a window, number of windows: 2 x u64, from version 3 on
-/// | shard: u16 | level: u8 | zero: u8 | version: u32 | checksum of the checksums: u32 | checksum of the footer: u32 | magic
+/// | shard: u16 | level: u8 | zero: u8 | version: u32
+/// | checksum of the checksums: u32 | checksum of the footer: u32 | magic
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub version: u32,
-    /// Where each section ends. The first starts after the head.
+    /// End offset of each section. The first section starts after the file header.
     pub ends: [u64; 9],
     pub header: Header,
     pub span: TimeRange,
@@ -88,19 +90,20 @@ pub(crate) struct Footer {
     pub histograms: u64,
     pub chunks: u64,
     pub columns: u64,
-    /// Of all samples. Version 1 has none.
+    /// Digest of all samples. `None` in version 1.
     pub digest: Option<Digest>,
-    /// Length of the windows whose digests follow the checksums.
+    /// Length in milliseconds of the windows whose digests follow the page checksums.
     pub window_ms: i64,
-    /// How many of them have samples. None before version 3.
+    /// Number of windows with samples. Zero before version 3.
     pub windows: u64,
-    /// Checksum of all between the sections and the footer.
+    /// Checksum of the page checksums and window digests.
     pub checksums: u32,
 }
 
 pub(super) const FOOTER_LEN: usize = footer_len(FORMAT_VERSION);
 
-/// What no version reads is taken for the newest: its checksum or its version tells.
+/// Returns the footer length in bytes. An unknown version gets the newest length, and is then rejected by the checksum
+/// or version check.
 const fn footer_len(version: u32) -> usize {
     9 * 8
         + 16
@@ -116,10 +119,10 @@ const fn footer_len(version: u32) -> usize {
         }
 }
 
-/// What follows the version: two checksums and the magic.
+/// Number of footer bytes after the version: two checksums and the magic.
 const AFTER_VERSION: usize = 16;
 
-/// Why bytes are no block: where, and what is wrong.
+/// The byte offset and description of a format error.
 pub(super) type Defect = (u64, String);
 
 impl Footer {
@@ -150,9 +153,9 @@ impl Footer {
         out
     }
 
-    /// Reads the footer from the last bytes of a file that is `file_len` bytes long, and checks it against that length.
+    /// Decodes the footer from the last bytes of a file and validates it against `file_len`.
     pub fn decode_end(end: &[u8], file_len: usize) -> Result<Footer, Defect> {
-        // The length follows from the version, which is at the same place before the end in all of them.
+        // The version determines the length, and is at the same offset from the end in all versions.
         let version =
             end.len().checked_sub(AFTER_VERSION + 4).and_then(|at| end.get(at..)?.first_chunk::<4>());
         let version = version.map(|bytes| u32::from_le_bytes(*bytes));
@@ -213,12 +216,12 @@ impl Footer {
         Ok(footer)
     }
 
-    /// How many bytes it has in the file.
+    /// Returns the encoded length in bytes.
     pub fn len(&self) -> usize {
         footer_len(self.version)
     }
 
-    /// Checksums of the tail: with the id and the length, what tells one file from another.
+    /// Returns a fingerprint made of the tail's checksums. With the id and the length, it identifies the file.
     pub fn seal(&self) -> u64 {
         u64::from(self.checksums) << 32 | u64::from(crc32fast::hash(&self.encode()))
     }
@@ -229,7 +232,7 @@ impl Footer {
         if number == 0 { HEAD_LEN..end(0) } else { end(number - 1)..end(number) }
     }
 
-    /// Where the sections end and the checksums start.
+    /// Returns the offset at which the sections end and the page checksums start.
     pub fn body_len(&self) -> usize {
         self.section(Section::Postings).end
     }
@@ -253,7 +256,7 @@ impl Footer {
     }
 }
 
-/// Little-endian fields of a buffer whose length was checked.
+/// Reads little-endian fields from a buffer whose length was already checked.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -270,7 +273,7 @@ impl Fields<'_> {
     }
 }
 
-/// The checksum of the page `content` that starts at byte `offset` of the file `id`.
+/// Returns the checksum of the page `content` at byte `offset` of the block `id`.
 pub(super) fn page_checksum(content: &[u8], id: u128, offset: u64) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(content);

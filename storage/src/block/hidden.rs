@@ -1,4 +1,4 @@
-//! What was deleted since a block was written: it stays in the file until the block is written anew, and is left out of everything that is read of it.
+//! Tombstones of a block. Deleted samples stay in the file until the block is rewritten, and reads filter them out.
 
 use super::reader::Reader;
 use super::reading::Reading;
@@ -9,16 +9,16 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-/// The deletions that a block is not free of.
+/// The deletions that have not been applied to a block's file.
 #[derive(Default)]
 pub(super) struct Hidden {
     deletions: Arc<[Arc<Deletion>]>,
-    /// The time that is hidden of each series that they concern; looked up when a series is read for the first time.
+    /// Deleted time ranges by series number, resolved on first use.
     series: OnceLock<BTreeMap<u32, Vec<TimeRange>>>,
 }
 
 impl Reader {
-    /// The same block as if these deletions, and no others, were made. Queries that read the old one go on.
+    /// Returns a new reader for the same file with exactly these deletions. Queries on the old reader are unaffected.
     pub fn hiding(&self, deletions: Arc<[Arc<Deletion>]>) -> Reader {
         Reader {
             meta: self.meta.clone(),
@@ -35,12 +35,12 @@ impl Reader {
         }
     }
 
-    /// The deletions that may concern it and were made since it was written, in their order.
+    /// Returns the deletions made since the block was written that may affect it, in order.
     pub fn deletions(&self) -> &Arc<[Arc<Deletion>]> {
         &self.hidden.deletions
     }
 
-    /// Whether there is anything in it that was deleted.
+    /// Returns whether a deletion overlaps the block's time span and matches any of its series.
     pub fn hides_any(&self) -> Result<bool> {
         Ok(!self.hidden()?.is_empty())
     }
@@ -60,7 +60,7 @@ impl Reader {
         Ok(self.hidden.series.get_or_init(|| found))
     }
 
-    /// The time of a series of which nothing is to be seen.
+    /// Returns the deleted time ranges of a series.
     pub(super) fn hidden_of(&self, series: u32) -> Result<&[TimeRange]> {
         match self.hidden.deletions.is_empty() {
             true => Ok(&[]),
@@ -68,13 +68,13 @@ impl Reader {
         }
     }
 
-    /// Whether something may be hidden in a range, as far as is known without a look into the file.
+    /// Returns whether samples in `range` may be deleted, without reading the file.
     pub(super) fn may_hide_of(&self, range: TimeRange) -> bool {
         let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
         !is_known && self.hidden.deletions.iter().any(|deletion| deletion.range.overlaps(&range))
     }
 
-    /// Takes away those of these series of which everything is hidden.
+    /// Removes the series whose samples are all deleted from `series`.
     pub fn retain_visible(&self, series: &mut Vec<u32>) -> Result<()> {
         if self.hidden.deletions.is_empty() || self.hidden()?.is_empty() {
             return Ok(());

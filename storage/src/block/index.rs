@@ -1,11 +1,11 @@
-//! From a label to the series that have it.
+//! The inverted index of a block.
 //!
 //! ```text
 //! labels   := FST of keys to u64
 //! key      := name                  the series that have a label of this name
 //!           | name 0xff value       the series with this label; 0xff occurs in no UTF-8
 //! value    := series * 2 + 1        a single series
-//!           | place * 2             of a list in the postings section
+//!           | offset * 2            of a posting list in the postings section
 //! ```
 
 use super::postings;
@@ -13,10 +13,10 @@ use super::series::Pair;
 use foldhash::{HashMap, HashMapExt};
 use fst::Automaton;
 
-/// Between name and value in a key.
+/// Separates the name from the value in a key.
 pub(super) const SEPARATOR: u8 = 0xff;
 
-/// The key of a label.
+/// Returns the FST key of a label.
 pub(super) fn key(name: &str, value: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(name.len() + 1 + value.len());
     key.extend_from_slice(name.as_bytes());
@@ -25,7 +25,7 @@ pub(super) fn key(name: &str, value: &str) -> Vec<u8> {
     key
 }
 
-/// What an FST value stands for.
+/// A decoded FST value: a single series, or the offset of a posting list.
 pub(super) enum Found {
     One(u32),
     List(usize),
@@ -41,7 +41,7 @@ impl Found {
     }
 }
 
-/// Both sections, for series with these labels.
+/// Encodes the `labels` and `postings` sections.
 pub(super) fn encode(symbols: &[&str], series: &[Vec<Pair>]) -> (Vec<u8>, Vec<u8>) {
     let mut lists: HashMap<Pair, Vec<u32>> = HashMap::new();
     let mut having: HashMap<u32, Vec<u32>> = HashMap::new();
@@ -59,7 +59,7 @@ pub(super) fn encode(symbols: &[&str], series: &[Vec<Pair>]) -> (Vec<u8>, Vec<u8
 
     let mut labels = fst::MapBuilder::memory();
     let mut bytes = Vec::new();
-    // Labels of one target sit on the same series: equal lists are stored once.
+    // The labels of one target have identical posting lists, so equal lists are stored once.
     let mut places: HashMap<Vec<u32>, u64> = HashMap::new();
     for (key, list) in entries {
         let value = match *list {
@@ -75,7 +75,7 @@ pub(super) fn encode(symbols: &[&str], series: &[Vec<Pair>]) -> (Vec<u8>, Vec<u8
     (labels.into_inner().expect("BUG: memory takes the FST"), bytes)
 }
 
-/// Accepts the keys that are bare names.
+/// An automaton that accepts the keys consisting of only a label name.
 pub(super) struct BareNames;
 
 impl Automaton for BareNames {

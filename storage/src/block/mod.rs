@@ -1,23 +1,23 @@
-//! The immutable block: one shard's samples of one window of time, with their index, in one self-contained file.
+//! Blocks: immutable, self-contained files with one shard's samples and index for one time range.
 //!
 //! ```text
 //! blocks/<namespace>/<shard>/<min>-<max>-<level>-<id>.block
 //!
-//! head | values | times | extras | symbols | shapes | series | groups | labels | postings | checksums | windows | footer
+//! head | values | times | extras | symbols | shapes | series | groups | labels | postings
+//!      | checksums | windows | footer
 //! ```
 //!
-//! `docs/format/block.md` draws every byte. In short: the footer says where the sections are; `labels` is an FST from
-//! label to the `postings` of the series that have it; `groups` finds a series in the `series` table, which refers to
-//! `symbols` for its labels, to a column of `times` that it shares with all series of the same scrape, to its chunks of
-//! `values`, and to `extras` for what is rare (start timestamps, native histograms). `windows` are digests, by which copies are compared.
+//! `docs/format/block.md` specifies the format. The footer locates the sections. `labels` is an FST that maps each
+//! label to a list in `postings`. `groups` locates a series in the `series` table. A series entry refers to its labels
+//! in `symbols`, a column in `times` shared with the other series of the same scrape, its chunks in `values`, and any
+//! start timestamps or native histograms in `extras`. `windows` holds the digests used to compare replicas.
 //!
 //! Invariants:
-//! * Written once, complete, under a temporary name; the name ends in `.block` only after the content was fsynced.
-//! * Series lie in [`order`], and their number is their position. Ids are not stored: they are the hash of the labels.
-//! * Every byte is covered by a checksum that also covers the file's id and the byte's place, so a page of another
-//!   file, or of another place in this one, is as corrupt as a flipped bit. A page is checked after it was read into memory
-//!   of our own, and only that copy is used; what fails is an error and never data.
-//! * No state outside the file: it can be copied to another node of the cluster as it is.
+//! * A block is written once under a temporary name, and renamed to `.block` only after it was fsynced.
+//! * Series are sorted by [`order`] and numbered by position. Ids are not stored, because they are hashes of labels.
+//! * Every byte is covered by a checksum. Page checksums include the block id and offset, so a misplaced page is
+//!   detected like a flipped bit. A page is verified after it is read into memory, and only that copy is used.
+//! * A block depends on no other file, so it can be copied unchanged to another node of the cluster.
 
 mod builder;
 mod column;
@@ -52,41 +52,39 @@ use model::{Digest, Labels, Shard, TimeRange};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 
-/// How the name of an import that is not finished ends.
+/// File name suffix of an incomplete import.
 pub(crate) const PART: &str = ".part";
 
-/// What a block is of.
+/// The properties that identify a block and determine its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The shard that its series belong to.
     pub shard: Shard,
-    /// The window of time that it covers; all its samples lie inside.
+    /// Time range that the block covers. All of its samples are within it.
     pub range: TimeRange,
-    /// 0 for a block from the head, one more for each merge.
+    /// Compaction level: 0 for a block flushed from the head, incremented by each merge.
     pub level: u8,
-    /// Tells it from every other block of the node, for ever.
+    /// Unique among all blocks of the node, and never reused.
     pub id: u128,
 }
 
 impl Header {
-    /// The file's name.
     pub fn file_name(&self) -> String {
         format!("{}-{}-{}-{:032x}.block", self.range.min, self.range.max, self.level, self.id)
     }
 
-    /// The file's name while it comes from another node.
+    /// Returns the file name used while the block is imported from another node.
     pub fn part_name(&self) -> String {
         format!("{}-{}-{}-{:032x}{PART}", self.range.min, self.range.max, self.level, self.id)
     }
 
-    /// What tells the block of this name from every other.
+    /// Parses the block id from a file name.
     pub fn id_of_file_name(name: &str) -> Option<u128> {
         u128::from_str_radix(name.strip_suffix(".block")?.rsplit_once('-')?.1, 16).ok()
     }
 
-    /// The range of time that a file's name tells, for a file that tells nothing else any more.
+    /// Parses the time range from a file name, for use when the file's contents are unreadable.
     pub fn range_of_file_name(name: &str) -> Option<TimeRange> {
-        // From the end, since numbers before the epoch begin with a minus.
+        // Parse from the end, because timestamps before the epoch start with a minus sign.
         let (rest, _id) = name.strip_suffix(".block")?.rsplit_once('-')?;
         let (range, _level) = rest.rsplit_once('-')?;
         let minus = 1 + range.get(1..)?.find('-')?;
@@ -95,38 +93,36 @@ impl Header {
     }
 }
 
-/// What is known of a block without reading more than its footer.
+/// Block metadata that is available from the footer alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// Where it lies.
     pub path: PathBuf,
-    /// The shard that its series belong to.
     pub shard: Shard,
-    /// The window of time that it covers.
+    /// Time range that the block covers.
     pub range: TimeRange,
-    /// How often its samples have been merged.
+    /// Compaction level.
     pub level: u8,
-    /// Tells it from every other block of the node.
+    /// Unique among all blocks of the node.
     pub id: u128,
-    /// From the first sample to the last.
+    /// Range from the first to the last sample.
     pub span: TimeRange,
-    /// How many series.
+    /// Number of series.
     pub series: u64,
-    /// How many samples, histograms included.
+    /// Number of samples, including histograms.
     pub samples: u64,
-    /// How many of them are native histograms.
+    /// Number of native histogram samples.
     pub histograms: u64,
-    /// How many chunks of floats.
+    /// Number of float chunks.
     pub chunks: u64,
-    /// How many columns of timestamps they share.
+    /// Number of distinct timestamp columns.
     pub columns: u64,
-    /// Of all samples; a file of version 1 does not say.
+    /// Digest of all samples. `None` for a version 1 file.
     pub digest: Option<Digest>,
-    /// Length of the file.
+    /// File size in bytes.
     pub bytes: u64,
 }
 
-/// The bytes of a block with the series that `fill` adds, for tests and benchmarks.
+/// Builds a block in memory from the series that `fill` adds, for tests and benchmarks.
 pub fn in_memory(
     header: Header,
     window_ms: i64,
@@ -141,8 +137,8 @@ pub fn in_memory(
     Ok((bytes, meta))
 }
 
-/// The order of series in a block: by metric name, then by labels. Series of one metric resemble each other, in their
-/// labels and in their values.
+/// Compares series in block order: by metric name, then by labels. This puts series with similar labels and values next
+/// to each other.
 pub fn order(a: &Labels, b: &Labels) -> Ordering {
     a.metric_name().unwrap_or("").cmp(b.metric_name().unwrap_or("")).then_with(|| a.cmp(b))
 }

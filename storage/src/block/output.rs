@@ -1,12 +1,12 @@
-//! The file of a block while it is written: from the front, in whole pages, in bounded memory.
+//! Writes a block file sequentially, in whole pages and with bounded memory.
 //!
 //! ```text
 //! values ──────────────▶ <name>.tmp
-//! columns of timestamps ▶ memory, beyond some MiB <name>.times.tmp ─┐ behind the values
-//! extras ───────────────▶ memory, beyond some MiB <name>.extras.tmp ┘
+//! timestamp columns ───▶ memory, spilling to <name>.times.tmp ──┐ appended after the values
+//! extras ──────────────▶ memory, spilling to <name>.extras.tmp ─┘
 //! ```
 //!
-//! What is not finished is removed when it is dropped. What a crash leaves ends in `.tmp`, and is removed when the directory is opened.
+//! Unfinished files are deleted on drop. `.tmp` files left by a crash are deleted when the data directory is opened.
 
 use super::format::{PAGE, page_checksum};
 use super::part::SYNC_BYTES;
@@ -16,12 +16,12 @@ use disk::{File, OpenMode, Vfs};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Bytes handed to the operating system at once.
+/// Size of one write in bytes.
 const WRITE: usize = 32 * PAGE;
-/// Bytes of a part of the file that wait in memory.
+/// Maximum bytes of a deferred section kept in memory before it spills to a file.
 const WAITING_BYTES_MAX: usize = 8 << 20;
 
-/// A file that is removed unless it gets its name.
+/// A temporary file that is deleted on drop unless it was renamed.
 struct Temporary<'a> {
     vfs: &'a dyn Vfs,
     path: PathBuf,
@@ -53,19 +53,19 @@ impl<'a> Temporary<'a> {
 impl Drop for Temporary<'_> {
     fn drop(&mut self) {
         if self.file.take().is_some() {
-            // Opening the directory removes it otherwise.
+            // If this fails, the file is deleted the next time the data directory is opened.
             let _ = self.vfs.remove(&self.path);
         }
     }
 }
 
-/// The file itself.
+/// The block file being written.
 pub(super) struct Output<'a> {
     id: u128,
     file: Temporary<'a>,
-    /// What is not in the file yet, from the start of a page on.
+    /// Unwritten bytes, starting at a page boundary.
     buffer: Vec<u8>,
-    /// Of the pages in the file.
+    /// Checksums of the pages written so far.
     checksums: Vec<u8>,
     unsynced: u64,
 }
@@ -76,7 +76,7 @@ impl<'a> Output<'a> {
         Output { id, file, buffer: Vec::new(), checksums: Vec::new(), unsynced: 0 }
     }
 
-    /// How long it is so far.
+    /// Returns the length so far, including buffered bytes.
     pub fn len(&self) -> u64 {
         self.file.len + self.buffer.len() as u64
     }
@@ -102,19 +102,19 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Ends the last page. The checksums of all.
+    /// Writes the last page and returns the checksums of all pages.
     pub fn end_pages(&mut self) -> Result<Vec<u8>> {
         self.write(self.buffer.len())?;
         Ok(std::mem::take(&mut self.checksums))
     }
 
-    /// Appends what is behind the pages and gives the file its name, durably. Its length.
+    /// Appends `tail`, fsyncs the file, and durably renames it to `path`. Returns the file size.
     pub fn finish(mut self, tail: &[u8], path: &Path) -> Result<u64> {
         let file = self.file.append(tail)?;
         if !planted(Mistake::ShowUnwritten) {
             file.sync_data()?;
         }
-        // The content is durable before the file has its name, and the name before the block is used.
+        // The contents must be durable before the rename, and the rename before the block is used.
         drop(self.file.file.take());
         self.file.vfs.rename(&self.file.path, path)?;
         self.file.vfs.sync_dir(path.parent().unwrap_or(Path::new("")))?;
@@ -122,7 +122,7 @@ impl<'a> Output<'a> {
     }
 }
 
-/// A section that comes to the file when those before it are complete.
+/// A section that is buffered until the preceding sections are complete.
 pub(super) struct Waiting<'a> {
     file: Temporary<'a>,
     memory: Vec<u8>,
@@ -133,7 +133,7 @@ impl<'a> Waiting<'a> {
         Waiting { file: Temporary::new(vfs, path), memory: Vec::new() }
     }
 
-    /// Appends what `encode` appends. Its place in the section.
+    /// Appends the output of `encode` and returns its byte range in the section.
     pub fn put(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Result<Range<usize>> {
         let from = self.memory.len();
         encode(&mut self.memory);
@@ -145,7 +145,7 @@ impl<'a> Waiting<'a> {
         Ok(place)
     }
 
-    /// Moves all of it behind what the file has.
+    /// Appends the whole section to `output`.
     pub fn move_to(self, output: &mut Output<'_>) -> Result<()> {
         let mut buffer = vec![0; if self.file.len > 0 { WRITE } else { 0 }];
         let mut at = 0;

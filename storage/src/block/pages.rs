@@ -1,16 +1,16 @@
-//! From the file of a block to checked bytes.
+//! Reads, verifies and caches the pages of a block file.
 //!
 //! ```text
-//! part of a section ─▶ near the last one? ─▶ in the cache? ─▶ read pages, compare their checksums ─▶ cache
+//! byte range ─▶ in the last pages used? ─▶ in the cache? ─▶ read pages, verify checksums ─▶ cache
 //! ```
 //!
-//! What is cached together: the whole index of a block if that is small, since a lookup needs most of it; else a section whose
-//! readers need it in one piece; else single pages.
+//! A small index is cached as one entry, because a lookup needs most of it. Otherwise, sections that must be contiguous
+//! are cached whole, and all others page by page.
 //!
 //! Invariants:
-//! * Checksums are compared on the copy that is used afterwards, never on something that may change behind it.
-//! * The checksums themselves stay in memory from the opening on. Whatever happens to the file later, a byte that was not the
-//!   block's when it was opened is damage.
+//! * Checksums are verified on the same copy of the bytes that is used afterwards.
+//! * The checksums are loaded when the block is opened and stay in memory, so any later change to the file is detected
+//!   as corruption.
 
 use super::files::{Files, filled};
 use super::format::{FOOTER_LEN, Footer, PAGE, Section, page_checksum};
@@ -24,20 +24,20 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// An index up to this size is read as a whole.
+/// Maximum size in bytes of an index that is read and cached as one entry.
 const INDEX_BYTES_MAX: usize = 8 * PAGE;
 
-/// The end of a file: what says how the rest is checked.
+/// The end of a block file, which holds the data needed to verify the pages.
 pub(super) struct Tail {
     pub footer: Footer,
-    /// What is between the pages and the footer.
+    /// The bytes between the pages and the footer: page checksums, then window digests.
     pub checksums: Box<[u8]>,
-    /// Length of the file.
+    /// File size in bytes.
     pub len: usize,
 }
 
 impl Tail {
-    /// Reads it. What the disk does not give is as damaged as what fails its checksum.
+    /// Reads and verifies the tail. Unreadable or missing data is reported as corruption, like a checksum failure.
     pub fn read(files: &Files, path: &Path) -> Result<Tail> {
         let corrupt = |(offset, what)| Error::Corrupt { path: path.into(), offset, what };
         let file = match files.open_anew(path) {
@@ -69,7 +69,7 @@ impl Tail {
     }
 }
 
-/// Tries a failed read once more: a disk, a cable or memory may err once. What fails twice is damage.
+/// Retries a failed read once, because a disk, cable or memory error may be transient.
 pub(super) fn surely<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
     read().or_else(|_| read())
 }
@@ -81,7 +81,7 @@ fn unreadable(e: &disk::Error) -> String {
 }
 
 impl Reader {
-    /// A part of a section, checked.
+    /// Returns a verified byte range of a section.
     #[inline]
     pub(super) fn part<'a>(
         &self,
@@ -103,13 +103,13 @@ impl Reader {
         Ok(near.bytes.get(wanted.start - near.at..wanted.end - near.at).unwrap_or(&[]))
     }
 
-    /// The bytes of a whole section, checked.
+    /// Returns a whole section, verified.
     #[inline]
     pub(super) fn whole<'a>(&self, near: &'a mut Near, section: Section) -> Result<&'a [u8]> {
         self.part(near, section, 0..self.footer().section(section).len())
     }
 
-    /// Checked bytes around these.
+    /// Loads and verifies pages that contain the file range `wanted`.
     #[cold]
     fn load(&self, section: Section, wanted: &Range<usize>) -> Result<Near> {
         let body = self.footer().body_len();
@@ -128,7 +128,7 @@ impl Reader {
             match self.checked(together.clone()) {
                 Ok(bytes) => return Ok(Near { at: together.start, bytes }),
                 Err(e) if together == exact => return Err(e),
-                // What is damaged may lie in another part of it.
+                // The corruption may be outside the wanted pages, so try those alone.
                 Err(_) => {}
             }
         }
@@ -142,7 +142,7 @@ impl Reader {
         Ok(Near { at: exact.start, bytes: bytes.into() })
     }
 
-    /// Whole pages, from the cache or the file.
+    /// Returns verified whole pages from the cache or the file.
     fn checked(&self, pages: Range<usize>) -> Result<Bytes> {
         if let Some(bytes) = self.files.cached(self.pages, &pages) {
             return Ok(bytes);
@@ -171,18 +171,19 @@ impl Reader {
         }
     }
 
-    /// What has failed is tried again, once: a file may have been put back, or a disk may have come to itself.
+    /// Forgets the failed page ranges so that they are read again. The file may have been restored, or the disk may
+    /// have recovered.
     pub(crate) fn try_again(&self) {
         self.bad.lock().clear();
     }
 
-    /// Fills `into` with the pages from `start` on, and compares their checksums.
+    /// Fills `into` with the pages at offset `start` and verifies their checksums.
     pub(super) fn read_pages(&self, file: &dyn File, start: usize, into: &mut [u8]) -> Result<()> {
         self.read_at(file, start, into)?;
         into.chunks(PAGE).enumerate().try_for_each(|(n, page)| self.check(start + n * PAGE, page))
     }
 
-    /// Fills `into` with what the file has from `at` on.
+    /// Fills `into` from offset `at`, without verification.
     pub(super) fn read_at(&self, file: &dyn File, at: usize, into: &mut [u8]) -> Result<()> {
         match file.read_exact_at(into, at as u64) {
             Ok(true) => Ok(()),
@@ -191,7 +192,7 @@ impl Reader {
         }
     }
 
-    /// Whether this is the page that starts there.
+    /// Verifies the checksum of the page at offset `start`.
     pub(super) fn check(&self, start: usize, page: &[u8]) -> Result<()> {
         let stored = self.checksums.get(start / PAGE * 4..).and_then(|rest| rest.first_chunk::<4>());
         let sum = page_checksum(page, self.meta().id, start as u64);
@@ -201,9 +202,9 @@ impl Reader {
         Ok(())
     }
 
-    /// The file did not do what it should: damage, unless the reason lies elsewhere.
+    /// Converts an I/O error, reporting it as corruption if it indicates data loss.
     fn failed(&self, at: usize, e: disk::Error) -> Error {
-        // A file that was removed on purpose is not missed.
+        // A file that was deleted intentionally is not data loss.
         let is_loss = e.is_loss() && !(e.is_not_found() && self.detached.get().is_some());
         if is_loss { self.defect(at, unreadable(&e)) } else { e.into() }
     }
@@ -215,23 +216,23 @@ impl Reader {
         match self.files.open(self.pages, &self.meta().path) {
             Ok(file) => Ok(file),
             Err(e) => match self.detached.get() {
-                // It was removed between the two looks.
+                // The file was detached and deleted after the first check.
                 Some(Some(file)) => Ok(file.clone()),
                 _ => Err(self.failed(0, e)),
             },
         }
     }
 
-    /// The file as it is found by its name now, past everything that is remembered of it.
+    /// Reopens the file by its path, bypassing cached handles.
     pub(super) fn file_anew(&self) -> Result<Box<dyn File>> {
         self.files.open_anew(&self.meta().path).map_err(|e| self.failed(0, e))
     }
 
-    /// To be called before the file is removed or renamed, and after the block has left the read set: queries that still read
-    /// it keep the file open and go on.
+    /// Keeps the file open for queries that still use this reader. Call it after the block was removed from the shard's
+    /// list, and before the file is deleted or renamed.
     pub fn detach(self: &Arc<Reader>) {
         self.detached.get_or_init(|| {
-            // No reader can begin to use it any more.
+            // The block is no longer listed, so no new query can start using it.
             let is_used = Arc::strong_count(self) > 1;
             is_used.then(|| self.files.open(self.pages, &self.meta().path).ok()).flatten()
         });

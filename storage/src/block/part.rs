@@ -1,16 +1,16 @@
-//! A copy of a block that is on its way from another node.
+//! A partial block file that is being imported from another node.
 //!
 //! ```text
-//! <name>.part     pages: there, or to come │ the tail, from the beginning
-//! <name>.block    the same file, when every page was there and the disk has it
+//! <name>.part     pages, received or missing │ tail, written first
+//! <name>.block    the same file, once all pages are received and fsynced
 //! ```
 //!
-//! The tail has the checksum of every page, so no byte enters the file that is not the block's; and after a crash, whatever the disk
-//! kept of it can be told from what it lost. A file whose tail the disk lost begins anew.
+//! The tail holds every page's checksum, so each page is verified before it is written. After a crash, the checksums
+//! show which pages survived. If the tail itself was lost, the import starts over.
 //!
 //! Invariants:
-//! * What has the final name is a whole block whose every page has passed, durably.
-//! * After one failed write or fsync the part is given up: what the disk has of it is not known any more.
+//! * A file with the final name is a complete, durable block whose pages were all verified.
+//! * After a failed write or fsync the part is abandoned, because its state on disk is unknown.
 
 use super::files::Files;
 use super::format::{Footer, PAGE, page_checksum};
@@ -26,26 +26,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// The disk is told to write after so many bytes of a block: a crash loses no more of an import than this, and no fsync has more to do.
+/// Number of bytes written to a block file between fsyncs. Bounds both the work of one fsync and the import progress
+/// lost in a crash.
 pub(super) const SYNC_BYTES: u64 = 32 << 20;
-/// Bytes of one read of what is there.
+/// Read size in bytes for scanning an existing part file.
 const READ: usize = 32 * PAGE;
 
-/// A copy of a block that is not complete. Pieces come on any thread.
+/// An incomplete imported block. Pieces may be written from any thread.
 pub(crate) struct Part {
     path: PathBuf,
     footer: Footer,
-    /// Of every page, as in the file.
+    /// The tail without the footer; starts with the page checksums.
     checksums: Vec<u8>,
     file: Box<dyn File>,
-    /// A bit for each page that is in the file.
+    /// Bitmap of the pages that are present in the file.
     held: Mutex<Vec<u64>>,
     unsynced: AtomicU64,
     failed: AtomicBool,
 }
 
 impl Part {
-    /// Begins one in the folder `dir`, or goes on with what is there.
+    /// Creates a part file in `dir`, or resumes an existing one with the same tail.
     pub fn open(
         vfs: &dyn Vfs,
         dir: &Path,
@@ -82,11 +83,11 @@ impl Part {
             Err(e) => return Err(e.into()),
         }
         let file = vfs.open(&path, OpenMode::Create)?;
-        // A disk that is too small shows it before anything is fetched.
+        // Preallocate, so that a lack of disk space is detected before any page is fetched.
         let begun = file.allocate(block.bytes).and_then(|()| {
             file.write_all_at(tail, block.tail_at())?;
             if block.bytes < SYNC_BYTES {
-                // Sooner copied again than made durable in between.
+                // A small block is cheaper to copy again than to fsync here.
                 return Ok(());
             }
             file.sync_data()?;
@@ -94,7 +95,7 @@ impl Part {
         });
         if let Err(e) = begun {
             drop(file);
-            // The first error says more.
+            // Report the original error, not a cleanup failure.
             let _ = vfs.remove(&path);
             return Err(e.into());
         }
@@ -115,7 +116,7 @@ impl Part {
         stored.is_some_and(|stored| u32::from_le_bytes(*stored) == sum)
     }
 
-    /// Finds out which pages are there.
+    /// Scans the file and marks the pages with valid checksums as present.
     fn look(&self) -> Result<()> {
         let mut buffer = vec![0; READ];
         let mut held = self.held.lock();
@@ -136,7 +137,7 @@ impl Part {
         Ok(())
     }
 
-    /// The bytes that are still to come, in whole pages.
+    /// Returns the page-aligned byte ranges that are still missing.
     pub fn missing(&self) -> Vec<Range<u64>> {
         let held = self.held.lock();
         let mut missing: Vec<Range<u64>> = Vec::new();
@@ -153,7 +154,7 @@ impl Part {
         missing
     }
 
-    /// Takes whole pages.
+    /// Verifies and writes whole pages at offset `at`.
     pub fn write(&self, at: u64, piece: &[u8]) -> Result<()> {
         let body = self.body() as u64;
         let end = at.checked_add(piece.len() as u64).filter(|&end| end <= body);
@@ -187,22 +188,22 @@ impl Part {
         Ok(outcome?)
     }
 
-    /// Whether a write or fsync has failed: what the disk has is not known, and it must not be finished.
+    /// Returns whether a write or fsync has failed. If so, the part must not be finished.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Relaxed)
     }
 
-    /// The name that it is to get.
+    /// Returns the block's final file name.
     pub fn file_name(&self) -> String {
         self.footer.header.file_name()
     }
 
-    /// Gives it its name, when all pages are there and all series are of its shard.
+    /// Checks that all pages are present and all series belong to the shard, then durably renames the file.
     pub fn finish(&self, files: &Arc<Files>, dir: &Path, key: SeriesKey, shards: u32) -> Result<Meta> {
         if let Some(missing) = self.missing().first() {
             return Err(self.corrupt(missing.start, "the page has not come"));
         }
-        // All writes are done. The ids are computed here, so the sender cannot forge them.
+        // All writes are done. Series ids are recomputed from the labels, so the sender cannot forge them.
         let (vfs, reader) = (files.vfs(), Reader::open_as(files, &self.path)?);
         let (mut cursor, mut labels) = (reader.cursor(), Vec::new());
         let checked = if planted(Mistake::TrustSender) { 0 } else { reader.series_count() };
@@ -214,7 +215,7 @@ impl Part {
             }
         }
         let meta = reader.meta().clone();
-        // The content before the name, the name before any caller relies on it.
+        // The contents must be durable before the rename, and the rename before the block is used.
         if !planted(Mistake::ShowUnsynced) {
             self.on_disk(self.file.sync_data())?;
         }
@@ -224,7 +225,7 @@ impl Part {
         Ok(Meta { path, ..meta })
     }
 
-    /// The file is of no use.
+    /// Deletes the part file.
     pub fn discard(&self, vfs: &dyn Vfs) -> Result<()> {
         match vfs.remove(&self.path) {
             Err(e) if !e.is_not_found() => Err(e.into()),
@@ -243,7 +244,7 @@ fn hold(held: &mut [u64], page: usize) {
     }
 }
 
-/// The footer of a tail, if it is that of this block of this shard.
+/// Checks that `tail` is intact and belongs to `block` and `shard`, and returns its footer.
 fn check(dir: &Path, shard: model::Shard, block: &SealedBlock, tail: &[u8]) -> Result<Footer> {
     let path = || dir.join(format!("{:032x}", block.id));
     let corrupt = |(offset, what): (u64, String)| Error::Corrupt { path: path(), offset, what };

@@ -1,4 +1,4 @@
-//! How a list of series is stored.
+//! Posting list encoding.
 //!
 //! ```text
 //! list := count * 4 + kind: varint | first: varint | body
@@ -28,7 +28,7 @@ pub(super) fn encode(list: &[u32], out: &mut Vec<u8>) {
     let at = out.len();
     put_head(GAPS, out);
     list.windows(2).for_each(|pair| varint::put(out, u64::from(pair[1] - pair[0] - 1)));
-    // Bitmaps begin to pay where an eighth of all series are in the list.
+    // A bitmap becomes smaller once the list has about an eighth of all series.
     if list.len() > 4096
         && let Ok(bitmap) = RoaringBitmap::from_sorted_iter(list.iter().copied())
         && bitmap.serialized_size() < out.len() - at
@@ -40,12 +40,12 @@ pub(super) fn encode(list: &[u32], out: &mut Vec<u8>) {
     }
 }
 
-/// How many numbers the list at the front of `bytes` has.
+/// Returns the length of the posting list at the start of `bytes`.
 pub(super) fn count(bytes: &[u8]) -> Option<usize> {
     usize::try_from(Input(bytes).varint()? >> 2).ok()
 }
 
-/// Reads a list of numbers below `series_count` from the front of `bytes`; `None` when malformed.
+/// Decodes the list at the start of `bytes`. Returns `None` if it is malformed or has a number >= `series_count`.
 pub(super) fn decode(bytes: &[u8], series_count: u32) -> Option<Vec<u32>> {
     let mut input = Input(bytes);
     let head = input.varint()?;

@@ -1,4 +1,4 @@
-//! An open block, and what can be asked of its index.
+//! Opens a block and queries its index.
 
 use super::column::Column;
 use super::cursor::LabelCursor;
@@ -24,51 +24,50 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 
-/// Blocks of this process that were found damaged.
+/// Number of blocks found damaged in this process.
 static FOUND_DAMAGED: AtomicU64 = AtomicU64::new(0);
 
-/// How often a block, any of this process, was found damaged: as long as it stays the same, callers need not look again.
+/// Returns the number of blocks found damaged in this process. While it is unchanged, callers need not rescan blocks.
 pub fn found_damaged() -> u64 {
     FOUND_DAMAGED.load(SeqCst)
 }
 
-/// An open block. Cheap to keep: it has no open file and no memory besides its footer and checksums.
+/// An open block. It is cheap to keep, because it holds only its footer and checksums, and no file handle.
 ///
-/// A series is named by its number, its position in the block's order.
+/// A series is identified by its number, which is its position in the block.
 pub struct Reader {
     pub(super) meta: Meta,
     pub(super) footer: Footer,
-    /// What is between the pages and the footer: the checksum of every page, then digests of windows.
+    /// The bytes between the pages and the footer: page checksums, then window digests.
     pub(super) checksums: Arc<[u8]>,
     pub(super) files: Arc<Files>,
     /// See [`Reader::number`].
     pub(super) number: u64,
-    /// Its name in `files`.
+    /// Cache key in `files`. Shared by readers of the same file that differ only in their deletions.
     pub(super) pages: u64,
     pub(super) hidden: Hidden,
-    /// Set when the file loses its name; with the open file if a reader still uses it.
+    /// Set before the file is deleted or renamed. Holds the open file if a query still uses it.
     pub(super) detached: OnceLock<Option<Arc<dyn File>>>,
-    /// What has failed once is not read again: a disk takes seconds to give a sector up.
+    /// Page ranges that failed to read. They are not retried, because a disk takes seconds to fail on a bad sector.
     pub(super) bad: Mutex<Vec<Range<usize>>>,
     /// Set when the FST has passed its own checksum.
     pub(super) walkable: OnceLock<()>,
-    /// The first defect that was found.
+    /// Description of the first corruption found.
     pub(super) damaged: OnceLock<String>,
 }
 
-/// What a block is made of, for people.
+/// Size breakdown of a block, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stats {
-    /// What the footer says.
     pub meta: Meta,
-    /// Bytes of each section.
+    /// Size of each section in bytes.
     pub sections: Vec<(Section, u64)>,
-    /// Bytes of checksums, head and footer.
+    /// Bytes outside the sections: file header, checksums, window digests and footer.
     pub frame_bytes: u64,
 }
 
 impl Reader {
-    /// Opens a block file. Reads the end of it only.
+    /// Opens a block file and checks that its name matches its footer. Reads only the tail.
     pub fn open(files: &Arc<Files>, path: &Path) -> Result<Reader> {
         let reader = Reader::open_as(files, path)?;
         let name = reader.footer.header.file_name();
@@ -78,7 +77,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The same under any name.
+    /// Opens a block file without checking its name.
     pub(super) fn open_as(files: &Arc<Files>, path: &Path) -> Result<Reader> {
         let tail = surely(|| Tail::read(files, path))?;
         let number = files.number();
@@ -97,7 +96,7 @@ impl Reader {
         })
     }
 
-    /// Opens a block from bytes, for tests and benchmarks; `path` is for messages.
+    /// Opens a block from bytes, for tests and benchmarks. `path` appears in error messages.
     pub fn from_bytes(bytes: &[u8], path: &Path) -> Result<Reader> {
         let vfs = CrashVfs::new();
         vfs.create_dir_all(path.parent().unwrap_or(Path::new("")))?;
@@ -105,53 +104,50 @@ impl Reader {
         Reader::open_as(&Files::new(Arc::new(vfs), 1 << 30), path)
     }
 
-    /// What is known of the block.
     pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// The first defect that any reader met in it. Its owner takes it out of use.
+    /// Returns the first corruption found in this block, if any. The engine takes damaged blocks out of use.
     pub fn damaged(&self) -> Option<&str> {
         self.damaged.get().map(String::as_str)
     }
 
-    /// How many series there are.
     pub fn series_count(&self) -> u32 {
         self.footer.series as u32
     }
 
-    /// The series that satisfy all matchers, ascending.
+    /// Returns the series that satisfy all matchers, in ascending order.
     pub fn select(&self, matchers: &[Matcher]) -> Result<Vec<u32>> {
         resolve(self, matchers)
     }
 
-    /// Reads labels of several series; for ascending numbers much faster than one by one.
+    /// Returns a label cursor. For ascending series numbers it is much faster than separate lookups.
     pub fn cursor(&self) -> LabelCursor<'_> {
         LabelCursor::new(self)
     }
 
-    /// The labels of a series.
     pub fn labels(&self, series: u32) -> Result<Labels> {
         self.cursor().labels(series)
     }
 
-    /// Appends the canonical label bytes of a series, of which its id is the hash.
+    /// Appends the canonical label bytes of a series. The series id is their hash.
     pub fn labels_bytes(&self, series: u32, out: &mut Vec<u8>) -> Result<()> {
         self.cursor().bytes(series, out)
     }
 
-    /// Appends the samples of a series in `range`, in order of time. On an error `out` is as before. A [`Reading`] is faster
-    /// for several.
+    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged. Use a [`Reading`] for
+    /// several series.
     pub fn read(&self, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
         Reading::default().read(self, series, range, out)
     }
 
-    /// From the first sample of a series to its last.
+    /// Returns the range from the first to the last sample of a series.
     pub fn span(&self, series: u32) -> Result<TimeRange> {
         Reading::default().span(self, series)
     }
 
-    /// The names of all labels, sorted.
+    /// Returns all label names, sorted.
     pub fn label_names(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
         let map = self.fst()?;
@@ -162,7 +158,7 @@ impl Reader {
         Ok(names)
     }
 
-    /// All values of the label `name`, sorted.
+    /// Returns all values of the label `name`, sorted.
     pub fn label_values(&self, name: &str) -> Result<Vec<String>> {
         let mut values = Vec::new();
         self.visit_values(name, &mut |value| values.push(value.to_owned()))?;
@@ -177,8 +173,8 @@ impl Reader {
         })
     }
 
-    /// Calls `visit` with every value of the label `name`, or with the name of every label, in order, and with the series that
-    /// have it.
+    /// Calls `visit` with each value of the label `name` and its posting list, in order. If `name` is `None`, visits
+    /// label names instead.
     pub fn visit_lists(&self, name: Option<&str>, visit: &mut dyn FnMut(&str, &[u32])) -> Result<()> {
         let mut each = |text: &[u8], list| {
             visit(std::str::from_utf8(text).map_err(|_| self.not_utf8())?, &self.list(list)?);
@@ -195,7 +191,7 @@ impl Reader {
         self.each_value(name, each)
     }
 
-    /// The names of all labels that some of these series have, sorted.
+    /// Returns the sorted label names that occur in `series`, which must be ascending.
     pub fn label_names_among(&self, series: &[u32]) -> Result<Vec<String>> {
         let mut names = Vec::new();
         let map = self.fst()?;
@@ -208,9 +204,9 @@ impl Reader {
         Ok(names)
     }
 
-    /// The values of the label `name` that some of these series, in ascending order, have; sorted.
+    /// Returns the sorted values of the label `name` that occur in `series`, which must be ascending.
     pub fn label_values_among(&self, name: &str, series: &[u32]) -> Result<Vec<String>> {
-        /// Up to so many series it is cheaper to look at their labels than at the lists of all values.
+        /// Maximum number of series for which reading their labels is cheaper than reading every value's postings.
         const FEW: usize = 64;
         if series.len() <= FEW {
             let mut cursor = self.cursor();
@@ -232,7 +228,6 @@ impl Reader {
         Ok(values)
     }
 
-    /// What the file is made of.
     pub fn stats(&self) -> Stats {
         let sections: Vec<(Section, u64)> =
             Section::ALL.into_iter().map(|s| (s, self.footer.section(s).len() as u64)).collect();
@@ -240,7 +235,7 @@ impl Reader {
         Stats { meta: self.meta.clone(), sections, frame_bytes }
     }
 
-    /// Calls `each` with every value of a label and what its key leads to.
+    /// Calls `each` with every value of the label `name` and its FST value.
     fn each_value(&self, name: &str, mut each: impl FnMut(&[u8], u64) -> Result<()>) -> Result<()> {
         let map = self.fst()?;
         let from = key(name, "");
@@ -253,7 +248,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether the list of an FST value and these series have one in common.
+    /// Returns whether the posting list of an FST value intersects `series`.
     fn meets(&self, list: u64, series: &[u32]) -> Result<bool> {
         let mut list = self.list(list)?;
         intersect(&mut list, series);
@@ -265,8 +260,8 @@ impl Reader {
         let mut near = Near::default();
         self.whole(&mut near, Section::Labels)?;
         let map = fst::Map::new(near.shared(self.footer.section(Section::Labels))).map_err(wrong)?;
-        // `fst` panics on nodes that its own builder did not write. Checksums do not rule that out, since another program may have
-        // written the file. Once is enough: pages that are read again must have the same checksums.
+        // `fst` panics on malformed nodes. Page checksums do not rule those out, because another program may have
+        // written the file. Verifying once is enough, since pages that are reread must have the same checksums.
         if self.walkable.get().is_none() {
             map.as_fst().verify().map_err(wrong)?;
             self.walkable.get_or_init(|| ());
@@ -274,7 +269,7 @@ impl Reader {
         Ok(map)
     }
 
-    /// The series that an FST value stands for.
+    /// Returns the posting list for an FST value.
     pub(super) fn list(&self, value: u64) -> Result<Vec<u32>> {
         match Found::decode(value) {
             Some(Found::One(one)) if one < self.series_count() => Ok(vec![one]),
@@ -287,7 +282,7 @@ impl Reader {
         }
     }
 
-    /// Everything in the FST, for verification.
+    /// Calls `each` with every FST key and its posting list, for verification.
     pub(super) fn each_label(&self, mut each: impl FnMut(&[u8], Vec<u32>) -> Result<()>) -> Result<()> {
         let map = self.fst()?;
         let mut stream = map.stream();
@@ -313,7 +308,7 @@ impl Reader {
             .ok_or_else(|| self.malformed(Section::Extras, place.start, "extras"))
     }
 
-    /// Where a group of series is in its section.
+    /// Returns the byte range of a group in the series section.
     pub(super) fn group(&self, near: &mut Near, group: usize) -> Result<Range<usize>> {
         let groups = self.whole(near, Section::Groups)?;
         let start = |group: usize| {
@@ -325,7 +320,7 @@ impl Reader {
         Ok(from..start(group + 1).unwrap_or(self.footer.section(Section::Series).len()))
     }
 
-    /// Parses something at `at` whose length is not known before; touches as few pages as possible.
+    /// Parses a structure of unknown length at offset `at`, reading as few pages as possible.
     fn parse<T>(
         &self,
         near: &mut Near,
@@ -338,7 +333,7 @@ impl Reader {
         let mut room = 256;
         loop {
             let start = all.start.saturating_add(at);
-            // Up to the end of a page: the rest of it costs nothing more.
+            // Extend to the end of the page, which is read anyway.
             let end = start.saturating_add(room).next_multiple_of(PAGE).min(all.end);
             if let Some(parsed) = parse(self.part(near, section, at..end.max(all.start) - all.start)?) {
                 return Ok(parsed);
@@ -350,7 +345,7 @@ impl Reader {
         }
     }
 
-    /// Tells it from every other block that was ever opened here, the same file included.
+    /// Returns an id that is unique among the engine's readers, even those of the same file.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
@@ -359,7 +354,7 @@ impl Reader {
         &self.footer
     }
 
-    /// See [`super::windows`].
+    /// Returns the encoded window digests; see [`super::windows`].
     pub(super) fn windows(&self) -> &[u8] {
         self.checksums.get(4 * self.footer.body_len().div_ceil(PAGE)..).unwrap_or(&[])
     }
@@ -378,12 +373,12 @@ impl Reader {
         self.found(self.defect(offset, what))
     }
 
-    /// Bytes that are not the block's. The defect is not recorded yet: the next try may give other bytes.
+    /// Creates a corruption error without marking the block as damaged, because a retry may succeed.
     pub(super) fn defect(&self, offset: usize, what: impl Into<String>) -> Error {
         Error::Corrupt { path: self.meta.path.clone(), offset: offset as u64, what: what.into() }
     }
 
-    /// Marks the block as damaged, if that is what the error says.
+    /// Marks the block as damaged if `error` is a corruption error.
     pub(super) fn found(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt { .. }) && self.damaged.set(error.to_string()).is_ok() {
             FOUND_DAMAGED.fetch_add(1, SeqCst);
@@ -391,7 +386,7 @@ impl Reader {
         error
     }
 
-    /// Bytes that pass their checksum and make no sense all the same.
+    /// Marks the block as damaged and returns an error for bytes that pass their checksum but cannot be decoded.
     #[cold]
     pub(super) fn malformed(&self, section: Section, at: usize, what: &str) -> Error {
         let offset = self.footer.section(section).start.saturating_add(at);

@@ -1,7 +1,7 @@
-//! Where a reading of a block is: the bytes that it used last, and its place in the series table.
+//! Reads samples from a block, remembering the last pages used and the position in the series table.
 //!
-//! Neighbours in a block lie beside each other in every section. A caller that reads one series after the other asks the cache once for some thousand
-//! of them, and compares places otherwise.
+//! Adjacent series are adjacent in every section. A sequential reader therefore accesses the page cache only once per
+//! few thousand series, and otherwise just compares offsets.
 
 use super::column::{self, Column};
 use super::format::Section;
@@ -13,16 +13,16 @@ use bytes::Bytes;
 use model::{Samples, TimeRange};
 use std::ops::Range;
 
-/// The checked pages that a reader of one section used last.
+/// The verified pages most recently used for one section.
 #[derive(Default)]
 pub(super) struct Near {
-    /// Where they start in the file.
+    /// File offset of `bytes`.
     pub at: usize,
     pub bytes: Bytes,
 }
 
 impl Near {
-    /// Takes the pages of `other` if this one is empty. The sections of a small block share their pages.
+    /// Copies the pages of `other` if this is empty, because the sections of a small block share pages.
     pub fn or(&mut self, other: &Near) -> &mut Near {
         if self.bytes.is_empty() {
             *self = Near { at: other.at, bytes: other.bytes.clone() };
@@ -30,7 +30,7 @@ impl Near {
         self
     }
 
-    /// These bytes of the file, which are in it, for as long as they are wanted.
+    /// Returns a shared slice for the file range `place`, which must be within these pages.
     pub fn shared(&self, place: Range<usize>) -> Bytes {
         if place.is_empty() {
             return Bytes::new();
@@ -39,7 +39,7 @@ impl Near {
     }
 }
 
-/// A place in the series table.
+/// A cursor in the series table.
 #[derive(Default)]
 pub(super) struct Table {
     keeps_labels: bool,
@@ -48,18 +48,18 @@ pub(super) struct Table {
     series: Near,
     group: Range<usize>,
     pub entries: Entries,
-    /// The number of the entry that comes next; 0 before the first.
+    /// Series number of the next entry, or 0 if no group is loaded.
     next: u32,
     places: Places,
 }
 
 impl Table {
-    /// One whose `entries` have the labels of the series that was asked for last.
+    /// Creates a cursor that also decodes the labels of the current series into `entries`.
     pub fn with_labels() -> Table {
         Table { keeps_labels: true, ..Table::default() }
     }
 
-    /// Where the samples of a series are. For ascending numbers no entry is read twice.
+    /// Returns the sample offsets of a series. With ascending series numbers, no entry is decoded twice.
     pub fn entry(&mut self, reader: &Reader, series: u32) -> Result<&Places> {
         assert!(series < reader.series_count(), "BUG: series {series} of {}", reader.series_count());
         let malformed =
@@ -89,11 +89,10 @@ impl Table {
     }
 }
 
-/// Reads samples of one block after the other; fast when the next series is a neighbour of the last. Holds some pages of the
-/// block for as long as it lives.
+/// Reads samples from blocks, and is fastest for adjacent series. Keeps a few pages of the current block in memory.
 #[derive(Default)]
 pub struct Reading {
-    /// The block's number; none has 0.
+    /// [`Reader::number`] of the current block, or 0 for none.
     block: u64,
     table: Table,
     times: Near,
@@ -108,7 +107,7 @@ impl Reading {
         }
     }
 
-    /// Appends the samples of a series in `range`, in order of time. On an error `out` is as before.
+    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged.
     pub fn read(&mut self, block: &Reader, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
         let (floats, histograms) = (out.timestamps.len(), out.histograms.len());
         let starts = out.starts.len();
@@ -155,7 +154,7 @@ impl Reading {
         Ok(())
     }
 
-    /// From the first sample of a series to its last.
+    /// Returns the range from the first to the last sample of a series.
     pub fn span(&mut self, block: &Reader, series: u32) -> Result<TimeRange> {
         self.turn_to(block);
         let places = self.table.entry(block, series)?;
@@ -173,13 +172,13 @@ impl Reading {
     }
 }
 
-/// The floats of one series.
+/// The encoded floats of one series.
 struct Floats<'a> {
     block: &'a Reader,
     column_at: usize,
     column: Column,
     values_at: Range<usize>,
-    /// Start timestamps, one piece for each chunk, or none.
+    /// Encoded start timestamps for each chunk; empty if there are none.
     starts: &'a [&'a [u8]],
 }
 
@@ -188,7 +187,7 @@ impl Floats<'_> {
         let Floats { block, column_at, column, values_at, starts } = self;
         let bad_values = || block.malformed(Section::Values, values_at.start, "values");
         let count = column.chunks.len();
-        // Of a long series only the chunks that are asked for are read. The length of one takes at most three bytes.
+        // Read the chunk lengths (at most three bytes each), then only the chunks that overlap the range.
         let lengths = values_at.start..values_at.end.min(values_at.start + 3 * (count - 1));
         let mut input = Input(block.part(values, Section::Values, lengths.clone())?);
         let (mut ends, mut end) = (Vec::new(), 0);
@@ -232,7 +231,7 @@ impl Floats<'_> {
     }
 }
 
-/// Removes what was appended from `from` on and lies outside of `range`.
+/// Removes the floats at index `from` or later that are outside `range`.
 fn trim(out: &mut Samples, from: usize, range: TimeRange) {
     let added = out.timestamps.get(from..).unwrap_or(&[]);
     if added.first().is_none_or(|&t| t >= range.min.0) && added.last().is_none_or(|&t| t <= range.max.0) {

@@ -1,35 +1,35 @@
-//! The series table: labels and places of every series, each entry relative to the one before.
+//! The series table: the labels and sample offsets of every series, each entry delta-encoded against the previous one.
 //!
 //! ```text
 //! shapes  := (count: varint | symbol of a label name: varint x count) for each list of names that occurs
 //! groups  := start in the series section: u32, for every 16th series
 //! series  := groups
 //! group   := where the first series' values start: varint | up to 16 entries
-//! entry   := place of the shape: varint
+//! entry   := offset of the shape: varint
 //!            | one bit a label, lowest first, set if the value is not the predicted one: (count + 7) / 8 bytes
 //!            | symbol of the value - predicted: zigzag varint, for each set bit
-//!            | (place of the column + 1) * 2 + has extras: varint; 0 or 1 if there are no floats
+//!            | (offset of the column + 1) * 2 + has extras: varint; 0 or 1 if there are no floats
 //!            | [length of the values: varint, if there are floats]
-//!            | [place of the extras: varint | their length: varint, if there are extras]
+//!            | [offset of the extras: varint | their length: varint, if there are extras]
 //! ```
 //!
-//! A label's value is predicted to be that of the same name in the entry before, else 0; the entry before a group's first
-//! has no labels. Places count from their section's start. The values of a series follow those of the series before.
+//! A label's predicted value is its value in the previous entry, or 0 if it has none. Prediction restarts with each
+//! group. Offsets are relative to their section. A series' values directly follow those of the previous series.
 
 use crate::codec::Input;
 use model::varint;
 use std::ops::Range;
 
-/// Series in a group: at most so many entries are read to reach one.
+/// Number of series in a group, and so the maximum number of entries decoded to reach a series.
 pub(super) const GROUP: usize = 16;
 
-/// A label as symbols of name and value.
+/// A label as the symbol numbers of its name and value.
 pub(super) type Pair = (u32, u32);
 
-/// Where the samples of a series are, as places in their sections.
+/// Offsets of a series' samples, relative to their sections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Places {
-    /// The column of timestamps, if there are floats.
+    /// Offset of the timestamp column, if there are floats.
     pub column: Option<usize>,
     pub values: Range<usize>,
     pub extras: Option<Range<usize>>,
@@ -63,19 +63,19 @@ fn predict(before: &[Pair], name: u32) -> u32 {
     at.ok().and_then(|at| before.get(at)).map_or(0, |pair| pair.1)
 }
 
-/// Reads a group's entries one after the other. The bytes are the caller's, the same for every call.
+/// Decodes a group's entries sequentially. The caller must pass the same group bytes to every call.
 #[derive(Default)]
 pub(super) struct Entries {
-    /// Where the next entry is.
+    /// Offset of the next entry in the group.
     at: usize,
     values_at: usize,
-    /// Labels of the entry read last, if they are kept.
+    /// Labels of the last decoded entry, if `keep_labels` was set.
     pub labels: Vec<Pair>,
     spare: Vec<Pair>,
 }
 
 impl Entries {
-    /// Goes to the start of a group.
+    /// Moves to the start of a group.
     pub fn begin(&mut self, group: &[u8]) -> Option<()> {
         let mut input = Input(group);
         self.values_at = input.count(usize::MAX)?;
@@ -84,7 +84,7 @@ impl Entries {
         Some(())
     }
 
-    /// The next entry; its labels are in `labels` if they are kept for it and for every entry before.
+    /// Decodes the next entry. `labels` is valid only if `keep_labels` was set for every entry of the group so far.
     #[inline]
     pub fn next(&mut self, group: &[u8], shapes: &[u8], keep_labels: bool) -> Option<Places> {
         let mut input = Input(group.get(self.at..)?);

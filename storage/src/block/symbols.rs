@@ -1,4 +1,4 @@
-//! Every label name and value once, sorted, front-coded in groups.
+//! The symbol table: all distinct label names and values, sorted and front-coded in groups.
 //!
 //! ```text
 //! section := count: u32 | starts: u32 x groups, from the first group | groups
@@ -8,10 +8,10 @@
 use crate::codec::Input;
 use model::varint;
 
-/// Symbols that must be read to reach one, at most. Longer groups are denser and slower.
+/// Number of symbols in a group. Longer groups compress better but make lookups slower.
 const GROUP: usize = 8;
 
-/// Appends the section; `sorted` is sorted and has no symbol twice.
+/// Appends the section. `sorted` must be sorted and free of duplicates.
 pub(super) fn encode(sorted: &[&str], out: &mut Vec<u8>) -> Option<()> {
     out.extend(u32::try_from(sorted.len()).ok()?.to_le_bytes());
     let mut groups = Vec::new();
@@ -31,7 +31,7 @@ pub(super) fn encode(sorted: &[&str], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Replaces `into` with symbol `number`; `None` if there is no such symbol or the bytes make no sense.
+/// Replaces `into` with symbol `number`. Returns `None` if there is no such symbol or the section is malformed.
 pub(super) fn get(section: &[u8], number: u32, into: &mut Vec<u8>) -> Option<()> {
     into.clear();
     let (count, rest) = section.split_first_chunk::<4>()?;

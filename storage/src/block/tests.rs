@@ -13,7 +13,6 @@ use std::sync::Arc;
 const WINDOW: TimeRange =
     TimeRange { min: model::Timestamp(1_767_225_600_000), max: model::Timestamp(1_767_232_799_999) };
 
-/// What makes ids of labels.
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 
 fn header() -> Header {
@@ -22,7 +21,7 @@ fn header() -> Header {
 
 type Content = Vec<(Labels, Samples)>;
 
-/// Digests are of windows of a quarter of an hour, so that there are several.
+/// Digest window length: 15 minutes, so that a block has several windows.
 const WINDOW_MS: i64 = 900_000;
 
 fn fill(content: &Content) -> impl FnOnce(&mut Builder<'_>) -> Result<()> {
@@ -58,7 +57,7 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).unwrap()
 }
 
-/// Everything that tells samples apart, bit for bit.
+/// Converts samples to rows that can be compared bit for bit.
 fn rows(samples: &Samples) -> Vec<(i64, u64, i64, String)> {
     let start = |i: usize| samples.starts.get(i).copied().unwrap_or(0);
     let floats = samples.timestamps.iter().zip(&samples.values).enumerate();
@@ -73,7 +72,7 @@ fn read(reader: &Reader, series: u32, range: TimeRange) -> Samples {
     samples
 }
 
-/// Two targets with a few metrics each, a series with start timestamps, one with histograms.
+/// Returns two targets with a few metrics each, a series with start timestamps, and a series with histograms.
 fn small() -> Content {
     let mut content = Content::new();
     for (instance, jitter) in [("a:9100", 0), ("b:9100", 7)] {
@@ -278,7 +277,7 @@ fn an_empty_block_is_a_block() {
     assert_eq!(reader.label_names().unwrap(), [""; 0]);
 }
 
-/// All that a reader can be asked, or the first error.
+/// Reads all samples, labels and posting lists, stopping at the first error.
 fn read_everything(reader: &Reader) -> Result<(Content, Vec<String>, Vec<Vec<u32>>)> {
     let mut content = Content::new();
     for number in 0..reader.series_count() {
@@ -334,7 +333,7 @@ fn a_page_of_another_file_is_corrupt() {
     let ours = build(&small());
     let (theirs, _) = in_memory(Header { id: 7, ..header() }, WINDOW_MS, fill(&small())).unwrap();
     let body = open(&ours).unwrap().footer().body_len();
-    // The same content under the other file's footer, checksums included: only the id in the page's checksum differs.
+    // Same body with the other file's tail. The page checksums differ only because of the block id.
     let mixed = [&ours[..body], &theirs[body..]].concat();
     assert_eq!(ours[..body], theirs[..body]);
     let reader = open(&mixed).unwrap();
@@ -346,12 +345,12 @@ fn a_page_of_another_file_is_corrupt() {
 
 #[test]
 fn damage_that_keeps_checksums_valid_never_panics_in_tables_and_columns() {
-    // Not reachable by accident, but a wrong offset must not become a crash of the node.
+    // Random corruption cannot cause this, but a bad offset must still not crash the node.
     let bytes = build(&small());
     let truth = open(&bytes).unwrap();
     let footer = truth.footer().clone();
     let body = footer.body_len();
-    // The FST has a checksum of its own, since the library offers no bounded walk.
+    // The FST is protected by its own checksum, because the library has no bounds-checked traversal.
     for at in 0..body {
         for xor in [1u8, 0x55, 0xff] {
             let mut damaged = bytes[..body].to_vec();
@@ -372,7 +371,7 @@ fn damage_that_keeps_checksums_valid_never_panics_in_tables_and_columns() {
     }
 }
 
-/// A block in a folder.
+/// Writes a block into `folder`.
 fn write_to(folder: &Path, content: &Content) -> Meta {
     let mut builder = Builder::new(&RealVfs, folder, header(), WINDOW_MS).unwrap();
     fill(content)(&mut builder).unwrap();
@@ -414,7 +413,7 @@ fn a_bit_that_flips_after_the_first_read_is_found_by_the_next_that_needs_the_dis
             Ok(again) => assert!(is_cached && comparable(again) == truth),
             Err(error) => assert!(!is_cached && matches!(error, Error::Corrupt { offset: 0, .. }), "{error}"),
         }
-        // What the cache has proves nothing of the disk.
+        // Verification bypasses the cache.
         assert!(matches!(reader.verify(KEY), Err(Error::Corrupt { offset: 0, .. })));
         file.write_all_at(&byte, 100).unwrap();
     }
@@ -425,7 +424,7 @@ fn neighbours_are_read_with_few_looks_at_the_disk_and_scans_leave_in_the_cache_w
     let folder = tempfile::tempdir().unwrap();
     let meta = write_to(folder.path(), &several_pages());
     let vfs = FaultVfs::new(RealVfs);
-    // Room for the index and a few pages of the values.
+    // The cache fits the index and a few pages of values.
     let files = Files::new(Arc::new(vfs.clone()), 5 * format::PAGE as u64);
     let reader = Reader::open(&files, &meta.path).unwrap();
     let reads = || vfs.calls(Operation::Read, "");
@@ -495,7 +494,7 @@ fn many_series_of_a_metric_use_every_kind_of_list() {
     assert_eq!(reader.select(&some).unwrap().len(), 6);
 }
 
-/// The block that `docs/format/block.md` takes apart.
+/// Returns the example block of `docs/format/block.md`.
 fn example() -> Content {
     let timestamps: Vec<i64> = (0..4).map(|i| WINDOW.min.0 + 1000 + i * 15_000).collect();
     let series = |instance: &str, values: [f64; 4]| {
@@ -525,8 +524,8 @@ fn the_format_page_shows_exactly_what_is_written() {
     assert!(sections.iter().all(|section| page.contains(section)));
 }
 
-/// A file of a version that some release has written must stay readable, whatever the builder chooses today. When the
-/// builder changes its choices, keep the old file and add one; `SARSEN_WRITE_GOLDEN=1` writes a missing one.
+/// Files of every released format version must stay readable. When the builder's output changes, keep the old golden
+/// file and add a new one. `SARSEN_WRITE_GOLDEN=1` writes a missing file.
 #[test]
 fn the_golden_file_of_every_version_reads_as_it_did() {
     for version in 1..=format::FORMAT_VERSION {
@@ -541,7 +540,7 @@ fn the_golden_file_of_every_version_reads_as_it_did() {
         let bytes = unhex(&std::fs::read_to_string(path).unwrap());
         let reader = open(&bytes).unwrap();
         reader.verify_meaning(KEY).unwrap();
-        // Its footer says the same when it is written again.
+        // The footer re-encodes to the same bytes.
         assert!(bytes.ends_with(&reader.footer().encode()));
         let digests = content.iter().map(|(labels, samples)| Digest::of(KEY.id(labels.as_bytes()), samples));
         assert_eq!(reader.meta().digest, (version > 1).then(|| digests.sum()));
@@ -559,7 +558,7 @@ fn a_digest_that_is_not_that_of_the_samples_is_noticed() {
     let bytes = build(&small());
     let reader = open(&bytes).unwrap();
     reader.verify_meaning(KEY).unwrap();
-    // Under another key the labels are other series.
+    // A different key gives different series ids.
     assert!(reader.verify_meaning(SeriesKey([1, 2, 3, 5])).unwrap_err().to_string().contains("digest"));
     let mut footer = reader.footer().clone();
     footer.digest = footer.digest.map(|digest| digest + Digest(1));
@@ -568,7 +567,7 @@ fn a_digest_that_is_not_that_of_the_samples_is_noticed() {
     assert!(other.verify_meaning(KEY).unwrap_err().to_string().contains("digest"));
 }
 
-/// Values that do not compress: several pages of them.
+/// Returns several pages of incompressible values.
 fn several_pages() -> Content {
     let timestamps: Vec<i64> = (0..7000).map(|i| WINDOW.min.0 + i * 1000).collect();
     let series = |name: &str, seed: u64| {
@@ -605,7 +604,7 @@ fn pages_in_each_others_place_are_corrupt() {
     let page = format::PAGE;
     swapped[page..2 * page].copy_from_slice(&bytes[2 * page..3 * page]);
     swapped[2 * page..3 * page].copy_from_slice(&bytes[page..2 * page]);
-    // The checksums travel with their pages; only the pages' offsets tell.
+    // Swap the checksums too, so that only the offset in each checksum reveals the swap.
     swapped[body + 4..body + 8].copy_from_slice(&bytes[body + 8..body + 12]);
     swapped[body + 8..body + 12].copy_from_slice(&bytes[body + 4..body + 8]);
     let mut footer = open(&bytes).unwrap().footer().clone();

@@ -1,4 +1,4 @@
-//! Checks all of a block: every byte, then everything that the bytes say.
+//! Verifies a whole block: first its checksums, then the consistency of its contents.
 
 use super::format::{Footer, PAGE, Section};
 use super::index::key;
@@ -14,21 +14,22 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 impl Reader {
-    /// Reads the whole file and checks everything in it. Fails at the first defect. `key` is the cluster's, for the ids in the
-    /// digest.
+    /// Reads and verifies the whole file, failing at the first defect. `key` is the cluster's series id key, which is
+    /// needed to check the digest.
     pub fn verify(&self, key: SeriesKey) -> Result<()> {
         self.verify_bytes()?;
         self.verify_meaning(key)
     }
 
-    /// Reads the whole file and compares all checksums.
+    /// Reads the whole file and verifies all checksums.
     pub(crate) fn verify_bytes(&self) -> Result<()> {
         self.verify_some(0, u64::MAX).map(|_| ())
     }
 
-    /// Reads about `bytes_max` bytes of the file from `from` on, a place that an earlier call has come to, and compares their
-    /// checksums. Past the cache: what is in memory proves nothing, and what is in use stays there. How many bytes it has read, and
-    /// whether that was all.
+    /// Verifies the checksums of about `bytes_max` bytes starting at `from`, the offset where an earlier call stopped.
+    /// Returns the number of bytes read and whether the end was reached.
+    ///
+    /// Bypasses the cache, so that the disk is really read and no cached page is evicted.
     pub(crate) fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
         let file = surely(|| self.file_anew()).map_err(|e| self.found(e))?;
         let body = self.footer().body_len();
@@ -51,8 +52,8 @@ impl Reader {
         Ok((self.meta().bytes.saturating_sub(from as u64), true))
     }
 
-    /// Fills `into` from the place `at` of the file, for a peer that copies it. Whole pages and a whole tail are compared with their checksums.
-    /// `false` if the file ends before.
+    /// Fills `into` from file offset `at`, for a peer that is copying the block. Verifies whole pages and a whole tail.
+    /// Returns `false` if the range extends past the end of the file.
     pub(crate) fn read_raw(&self, file: &dyn File, at: u64, into: &mut [u8]) -> Result<bool> {
         let (body, len) = (self.footer().body_len(), self.meta().bytes);
         if at.checked_add(into.len() as u64).is_none_or(|end| end > len) {
@@ -86,7 +87,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Decodes everything and compares it with itself: order, counts, times, the digest, and the index with the labels.
+    /// Decodes the whole block and checks its consistency: ordering, counts, time spans, digests and the index.
     pub(super) fn verify_meaning(&self, key_of_ids: SeriesKey) -> Result<()> {
         if !self.deletions().is_empty() {
             return self.hiding(Arc::default()).verify_meaning(key_of_ids);

@@ -1,24 +1,25 @@
-//! Digests of the windows of a block, so that copies can compare any stretch of it without reading samples.
+//! Per-window digests of a block, so that replicas can compare time ranges without reading samples.
 //!
 //! ```text
 //! windows := (number: i64 | sum: u128) for each window that has samples, ascending
 //! ```
 //!
-//! `number` counts windows from the epoch. `sum` is the digest of all samples up to the end of that window, so that a stretch is the difference of
-//! two. They lie between the checksums and the footer, are covered by the footer's checksum, and stay in memory with it.
+//! `number` counts windows from the epoch. `sum` is the cumulative digest up to the end of that window, so the digest
+//! of a range is the difference of two sums. The entries are stored between the page checksums and the footer, are
+//! covered by a checksum in the footer, and stay in memory.
 
 use super::reader::Reader;
 use model::{Digest, DigestKey, Samples, SeriesId, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 
-/// Bytes of one window.
+/// Size of one window entry in bytes.
 pub(super) const ENTRY: usize = 24;
 
-/// The digests while a block is built.
+/// Accumulates window digests while a block is built.
 pub(super) struct Sums {
     window_ms: i64,
     windows: BTreeMap<i64, Digest>,
-    /// Samples of one window of a series that has more than plain floats.
+    /// Scratch buffer for one window of a series with histograms or start timestamps.
     part: Samples,
 }
 
@@ -61,7 +62,7 @@ impl Sums {
         }
     }
 
-    /// Of everything.
+    /// Returns the digest of all samples.
     pub fn total(&self) -> Digest {
         self.windows.values().copied().sum()
     }
@@ -77,7 +78,7 @@ impl Sums {
     }
 }
 
-/// The sum of all windows up to this one.
+/// Returns the cumulative digest up to and including window `number`.
 fn up_to(entries: &[u8], number: i64) -> Digest {
     let (all, _) = entries.as_chunks::<ENTRY>();
     let split = |entry: &[u8; ENTRY]| {
@@ -90,8 +91,8 @@ fn up_to(entries: &[u8], number: i64) -> Digest {
 }
 
 impl Reader {
-    /// The digest of what the block has in `range`, if that is known without a look at samples: where the range cuts the block, it must do so
-    /// between two windows.
+    /// Returns the digest of the block's samples in `range` if it is available without reading them. That requires that
+    /// `range` has no pending deletions and does not split a window with samples.
     pub fn digest(&self, range: TimeRange) -> Option<Digest> {
         let (span, window_ms) = (self.meta().span, self.footer().window_ms);
         if !span.overlaps(&range) {
@@ -113,7 +114,7 @@ impl Reader {
         let digest = Digest(up_to(entries, last_window).0.wrapping_sub(before.0));
         let is_whole = (first == span.min.0 || first.rem_euclid(window_ms) == 0)
             && (last == span.max.0 || last.rem_euclid(window_ms) == window_ms - 1);
-        // Windows without samples have none in a part of them either.
+        // If the windows are empty, any part of them is empty too.
         (is_whole || digest == Digest::default()).then_some(digest)
     }
 }
