@@ -1,25 +1,25 @@
-//! Values of a fixed number of bits, back to back, lowest bit first, padded to a whole byte at the end.
+//! Bit packing: fixed-width values stored contiguously, lowest bit first, and padded to a whole byte at the end.
 //!
 //! Eight values of `width` bits are exactly `width` bytes. With the width known at compile time the offsets and shifts
 //! of such a group are constants, so unpacking a value is an unaligned load, a shift and a mask.
 
-/// How many values make a group.
+/// Number of values unpacked together.
 const GROUP: usize = 8;
 
-/// The width that is really used for values of up to `bits` bits: an 8-byte load at any bit offset holds 57, so 57 to
-/// 63 are widened to whole words.
+/// Returns the packed width for values of up to `bits` bits. An 8-byte load at an arbitrary bit offset yields only 57
+/// bits, so widths from 57 to 63 are rounded up to 64.
 #[inline]
 pub fn width_for(bits: u32) -> u32 {
     if bits > 56 { 64 } else { bits }
 }
 
-/// Bits that are needed for `value`.
+/// Returns the number of bits needed to represent `value`.
 #[inline]
 pub fn bit_len(value: u64) -> u32 {
     64 - value.leading_zeros()
 }
 
-/// Bytes that `count` values of `width` bits take.
+/// Returns the packed size in bytes of `count` values of `width` bits.
 #[inline]
 pub fn packed_len(count: usize, width: u32) -> usize {
     (count * width as usize).div_ceil(8)
@@ -29,7 +29,7 @@ pub fn packed_len(count: usize, width: u32) -> usize {
 pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
     word: u64,
-    /// Bits of `word` in use; less than 64.
+    /// Number of bits of `word` in use; less than 64.
     filled: u32,
 }
 
@@ -50,7 +50,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Pads the last byte.
+    /// Writes the remaining bits, padded to a whole byte.
     pub fn finish(self) {
         self.out.extend(self.word.to_le_bytes().iter().take(self.filled.div_ceil(8) as usize));
     }
@@ -65,8 +65,8 @@ pub fn pack(values: impl Iterator<Item = u64>, width: u32, out: &mut Vec<u8>) {
     }
 }
 
-/// Fills `out` with values of `width` bits from `bytes`; bytes that are missing count as zeros, so the caller checks
-/// [`packed_len`] first. `None` for a width that [`width_for`] never gives.
+/// Fills `out` with values of `width` bits from `bytes`. Missing bytes are read as zeros, so the caller must check
+/// [`packed_len`] first. Returns `None` for a width that [`width_for`] never returns.
 #[inline]
 pub fn unpack(bytes: &[u8], width: u32, out: &mut [i64]) -> Option<()> {
     macro_rules! by_width {
@@ -106,7 +106,7 @@ fn unpack_const<const W: usize>(bytes: &[u8], out: &mut [i64]) {
     }
 }
 
-/// The last group's bytes with room for the widest load behind them.
+/// Returns the last group's bytes, zero-padded so that the widest load stays in bounds.
 fn padded(bytes: &[u8]) -> [u8; 72] {
     let mut padded = [0; 72];
     padded.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
@@ -118,7 +118,7 @@ fn unpack_group<const W: usize>(window: &[u8], group: &mut [i64; GROUP]) {
     let mask = (1u64 << W) - 1;
     for (i, value) in group.iter_mut().enumerate() {
         let bit = i * W;
-        // Always there: the window has W + 8 bytes and 7 * W / 8 < W. The compiler sees it too and drops the check.
+        // Always in bounds: the window has W + 8 bytes and 7 * W / 8 < W. The compiler removes the check.
         let word = window.get(bit / 8..bit / 8 + 8).and_then(|b| b.first_chunk::<8>());
         *value = (word.map_or(0, |b| u64::from_le_bytes(*b)) >> (bit % 8) & mask) as i64;
     }

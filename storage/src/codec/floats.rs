@@ -1,10 +1,11 @@
-//! Floats: most of what is measured has few decimals, so it is an integer over a power of ten.
+//! Float encoding. Most measurements have few decimal places, so they are stored as an integer over a power of ten.
 //!
-//! `value = integer / 10^e` with `e` up to 15 and the integer below 2^51, taken only if the division gives back the
-//! very same bits. What does not (NaN, -0.0, infinities, full-precision values among short ones) is an exception if
-//! there are few runs of those; otherwise the chunk's float bits become integers in the order of the floats.
+//! A value is a *decimal* if `integer / 10^e` reproduces its bits exactly, with `e` up to 15 and the integer below
+//! 2^51. Other values (NaN, -0.0, infinities, full-precision values) are stored as *exceptions* if they form few runs.
+//! Otherwise the whole chunk is stored as float bits, mapped to integers that sort like the floats.
 //!
-//! Sums and products of decimals, such as 5.420270987000011, miss a decimal by rounding errors. They are that decimal and a correction of its bits.
+//! Sums and products of decimals, such as 5.420270987000011, differ from a decimal by rounding errors. They are stored
+//! as the nearest decimal plus a *correction* to its bits.
 //!
 //! ```text
 //! chunk    := flags: u8 | body
@@ -17,7 +18,8 @@
 //! one      := bits: u64 LE
 //! ```
 //!
-//! A gap counts the values since the last run's end. Under an exception lies any integer (in fact the one before it).
+//! A gap is the number of values since the end of the previous run. The integer at an exception's position is ignored;
+//! the encoder repeats the previous one.
 
 use super::bits::bit_len;
 use super::{CHUNK_MAX, Input, ints, with_room};
@@ -39,15 +41,15 @@ fn power(e: u8) -> f64 {
     POW10.get(usize::from(e & EXPONENT)).copied().unwrap_or(1.0)
 }
 
-/// Adding this to a float of less than 2^51 rounds it to an integer and leaves that in the low bits. Two plain
-/// instructions that exist for vectors everywhere, unlike conversions of 64-bit integers.
+/// Adding this to a float below 2^51 rounds it to an integer and leaves that integer in the low bits. This takes two
+/// instructions that all SIMD instruction sets have, unlike 64-bit integer conversions.
 const MAGIC: f64 = 6_755_399_441_055_744.0;
 const MAGIC_BITS: i64 = MAGIC.to_bits() as i64;
 const INTEGER_MAX: f64 = (1u64 << 51) as f64;
 
-/// Values looked at to guess the exponent.
+/// Number of values sampled to guess the exponent.
 const PROBES: usize = 6;
-/// What a second sequence costs a value besides its digits, about.
+/// Estimated overhead of the corrections sequence, in bits per value.
 const CORRECTION_BITS: u32 = 3;
 
 /// Appends `values`, at most [`CHUNK_MAX`] of them.
@@ -80,17 +82,18 @@ pub fn encode(values: &[f64], out: &mut Vec<u8>) {
     done.expect("BUG: no room for a chunk");
 }
 
-/// The integer of the nearest decimal, if there is one.
+/// Returns `value * 10^e` rounded to an integer, or `None` if it is out of range or NaN.
 fn nearest(value: f64, e: u8) -> Option<i64> {
     ((value * power(e)).abs() < INTEGER_MAX - 1.0).then(|| to_integer(value, e).0)
 }
 
-/// What must be added to the bits of a decimal to get those of `value`.
+/// Returns the difference between the bits of `value` and the bits of `integer / 10^e`.
 fn correction(value: f64, integer: i64, e: u8) -> i64 {
     value.to_bits().wrapping_sub((to_float(integer) / power(e)).to_bits()) as i64
 }
 
-/// The exponent under which some steps of the values are shortest as decimals with corrections; `None` if their float bits are about as short.
+/// Returns the exponent that best encodes sampled differences as decimals with corrections, or `None` if raw float bits
+/// are no larger.
 fn nearest_exponent(values: &[f64]) -> Option<u8> {
     let is_step = |[a, b]: &&[f64; 2]| a != b && a.is_finite() && b.is_finite();
     let parts = values.chunks(values.len().div_ceil(PROBES).max(2));
@@ -142,7 +145,7 @@ fn encode_constant(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// `None` if too many values are no decimals.
+/// Encodes `values` as decimals. Returns `None` if there are too many exceptions.
 fn encode_decimals(values: &[f64], integers: &mut [i64], out: &mut Vec<u8>) -> Option<()> {
     let stride = values.len().div_ceil(PROBES);
     let mut e = values.iter().step_by(stride).filter_map(|&v| exponent_of(v)).max()?;
@@ -170,7 +173,7 @@ fn encode_decimals(values: &[f64], integers: &mut [i64], out: &mut Vec<u8>) -> O
     Some(())
 }
 
-/// The integer and whether dividing it gives back the value's bits.
+/// Returns `value * 10^e` as an integer, and whether dividing it reproduces `value` exactly.
 #[inline(always)]
 fn to_integer(value: f64, e: u8) -> (i64, bool) {
     let unit = power(e);
@@ -180,12 +183,12 @@ fn to_integer(value: f64, e: u8) -> (i64, bool) {
     ((shifted.to_bits() as i64).wrapping_sub(MAGIC_BITS), exact)
 }
 
-/// The smallest exponent under which `value` is a decimal.
+/// Returns the smallest exponent for which `value` is a decimal.
 fn exponent_of(value: f64) -> Option<u8> {
     (0..16u8).take_while(|&e| (value * power(e)).abs() < INTEGER_MAX).find(|&e| to_integer(value, e).1)
 }
 
-/// Turns all values into integers and counts those that are not exact.
+/// Converts all values to integers and returns the number of inexact conversions.
 fn try_exponent(values: &[f64], e: u8, integers: &mut [i64]) -> usize {
     let mut odd = 0;
     for (integer, &value) in integers.iter_mut().zip(values) {
@@ -196,9 +199,9 @@ fn try_exponent(values: &[f64], e: u8, integers: &mut [i64]) -> usize {
     odd as usize
 }
 
-/// The guess did not fit all values. Weighs exceptions against longer integers.
+/// Picks an exponent when `guess` does not fit all values, trading exceptions against longer integers.
 fn better_exponent(values: &[f64], guess: u8) -> Option<u8> {
-    // How many values need exactly this exponent; the last slot counts those that are no decimals.
+    // Number of values that need each exponent. The last slot counts values that are not decimals.
     let mut need = [0usize; 17];
     let mut previous = (0, 16);
     for &value in values {
@@ -214,7 +217,7 @@ fn better_exponent(values: &[f64], guess: u8) -> Option<u8> {
             *need += 1;
         }
     }
-    // An exception takes about 10 bytes, a decimal more makes each integer 3.3 bits longer.
+    // An exception takes about 10 bytes. Each extra decimal place makes every integer 3.3 bits longer.
     let cost = |e: usize| need.iter().skip(e + 1).sum::<usize>() * 80 + values.len() * e * 10 / 3;
     let possible = |e: &usize| need.iter().take(e + 1).sum::<usize>() > 0;
     (0..16).filter(possible).min_by_key(|&e| cost(e)).map(|e| e as u8)
@@ -226,11 +229,12 @@ struct Run {
     bits: u64,
 }
 
-/// The exceptions; their integers become that of the value before, which costs least. `None` if there are too many.
+/// Returns the runs of exceptions, or `None` if there are too many. Sets each exception's integer to the previous
+/// integer, which compresses best.
 fn exception_runs(values: &[f64], e: u8, integers: &mut [i64]) -> Option<Vec<Run>> {
     let runs_max = values.len().div_ceil(16);
     let mut runs: Vec<Run> = Vec::new();
-    // In front of the first decimal lies the first decimal.
+    // Leading exceptions use the integer of the first decimal.
     let mut before = values.iter().map(|&v| to_integer(v, e)).find(|&(_, exact)| exact)?.0;
     for (at, (integer, value)) in integers.iter_mut().zip(values).enumerate() {
         if to_integer(*value, e).1 {
@@ -250,13 +254,13 @@ fn exception_runs(values: &[f64], e: u8, integers: &mut [i64]) -> Option<Vec<Run
     Some(runs)
 }
 
-/// Float bits as integers in the floats' order; its own inverse.
+/// Maps float bits to an integer that sorts like the float. The function is its own inverse.
 #[inline]
 fn ordered(bits: i64) -> i64 {
     bits ^ ((bits >> 63) as u64 >> 1) as i64
 }
 
-/// Appends `count` values to `out` and gives the bytes behind the chunk. On `None`, `out` is as before.
+/// Appends `count` values to `out` and returns the remaining bytes. On `None`, `out` is unchanged.
 pub fn decode<'a>(bytes: &'a [u8], count: usize, out: &mut Vec<f64>) -> Option<&'a [u8]> {
     with_room(count, |integers| decode_through(bytes, integers, out))
 }
@@ -371,7 +375,7 @@ mod tests {
         values[100] = -0.0;
         values[479] = f64::INFINITY;
         values[200] = std::f64::consts::PI;
-        // Ten bytes each, and two steps of the counter that are now irregular.
+        // Ten bytes per exception, plus two irregular differences in the counter.
         assert!(round_trip(&values) < plain + 4 * 14 + 64);
     }
 
@@ -390,7 +394,7 @@ mod tests {
         assert_eq!(values, [0.1, 0.2, 0.1 + 0.2, 1.2]);
     }
 
-    /// Sums of durations in microseconds, as an exporter adds them up.
+    /// Returns running sums of microsecond durations in seconds, as an exporter would accumulate them.
     fn sums(steps: impl Iterator<Item = u32>) -> Vec<f64> {
         let mut sum = 12.5;
         let add = |step| {

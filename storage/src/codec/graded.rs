@@ -1,4 +1,4 @@
-//! Values of very different sizes: each takes the bits that it needs, behind a unary code of how many these are.
+//! A variable-length code for values of very different sizes. Each value is prefixed with its bit length in unary.
 //!
 //! ```text
 //! stream := floor: u8 | values, lowest bit first, padded to a whole byte
@@ -6,21 +6,22 @@
 //!         | n zeros | 1 | the value without its highest bit       if it has `floor + n` bits
 //! ```
 //!
-//! This is close to an exponential Golomb code. Its exact size follows from how many values have each bit length.
+//! This is similar to an exponential Golomb code. The exact encoded size follows from the histogram of bit lengths.
 
 use super::Input;
 use super::bits::{Writer, bit_len};
 
-/// The longest value that one load reads at any bit offset.
+/// Maximum value width in bits, so that one load reads a value at any bit offset.
 const WIDTH_MAX: u32 = 56;
 
-/// The best floor and the stream's bits, for values of which `lengths[n]` have `n` bits. `None` if they are too long.
+/// Returns the best floor and the resulting stream size in bits, where `lengths[n]` is the number of `n`-bit values.
+/// Returns `None` if the values are too wide.
 pub fn plan(lengths: &[u16]) -> Option<(u32, usize)> {
     if lengths.len() > WIDTH_MAX as usize + 1 {
         return None;
     }
     let count: usize = lengths.iter().map(|&n| usize::from(n)).sum();
-    // The values that do not fit into the floor, and the sum of their lengths.
+    // Count and total bit length of the values that do not fit into the floor.
     let (mut longer, mut longer_bits) = (0, 0);
     let sizes = lengths.iter().enumerate().rev().map(|(floor, &n)| {
         let bits = 8 + (count - longer) * (1 + floor) + 2 * longer_bits - longer * floor;
@@ -31,7 +32,7 @@ pub fn plan(lengths: &[u16]) -> Option<(u32, usize)> {
     sizes.min_by_key(|&(_, bits)| bits)
 }
 
-/// Appends values for which [`plan`] gave this floor.
+/// Appends `values`, using the floor returned by [`plan`].
 pub fn encode(values: &[u64], floor: u32, out: &mut Vec<u8>) {
     out.push(floor as u8);
     let mut writer = Writer::new(out);
@@ -44,7 +45,7 @@ pub fn encode(values: &[u64], floor: u32, out: &mut Vec<u8>) {
     writer.finish();
 }
 
-/// Fills `out`.
+/// Decodes `out.len()` values.
 pub fn decode(input: &mut Input<'_>, out: &mut [i64]) -> Option<()> {
     let floor = u32::from(input.byte()?);
     let mut at = 0;
@@ -61,7 +62,7 @@ pub fn decode(input: &mut Input<'_>, out: &mut [i64]) -> Option<()> {
     input.take(at.div_ceil(8)).map(drop)
 }
 
-/// At least 57 bits from a bit offset on; zeros beyond the end.
+/// Loads at least 57 bits starting at bit offset `at`, padded with zeros past the end.
 #[inline]
 fn load(bytes: &[u8], at: usize) -> Option<u64> {
     let rest = bytes.get(at / 8..)?;

@@ -1,11 +1,11 @@
-//! Native histograms of one series. Mostly they have the same buckets and count a little more each time, so what they share is written once,
-//! and each bucket is a column over time.
+//! Encoding of one series' native histograms. Consecutive histograms usually have the same bucket layout and slightly
+//! higher counts, so the layout is stored once per *stretch* and each bucket is stored as a column over time.
 //!
 //! ```text
-//! chunk   := stretch, until there are as many histograms as are asked for      (only in memory)
+//! chunk   := stretches, until the requested number of histograms is reached      (only in memory)
 //! stretch := histograms: varint | shape | ints of the reset hints | floats of the sums | columns
-//! shape   := canonical bytes of a histogram that counts nothing | positive, negative buckets: 2 x varint
-//! columns := ints (or floats, if the histograms are of floats) for: count, zero, each positive and each negative bucket
+//! shape   := canonical bytes of a histogram without counts | positive, negative buckets: 2 x varint
+//! columns := ints (floats for float histograms) for: count, zero, each positive and each negative bucket
 //! ```
 
 use super::{CHUNK_MAX, Input, floats, ints};
@@ -29,7 +29,7 @@ pub fn encode(histograms: &[&Histogram], out: &mut Vec<u8>) {
     }
 }
 
-/// Reads `count` histograms and gives the bytes behind them.
+/// Decodes `count` histograms and returns them with the remaining bytes.
 pub fn decode(bytes: &[u8], count: usize) -> Option<(Vec<Histogram>, &[u8])> {
     let mut all = Vec::new();
     let mut input = Input(bytes);
@@ -37,7 +37,7 @@ pub fn decode(bytes: &[u8], count: usize) -> Option<(Vec<Histogram>, &[u8])> {
         let rows = input.count((count - all.len()).min(CHUNK_MAX)).filter(|&rows| rows > 0)?;
         let (shape, rest) = Histogram::decode(input.0)?;
         input = Input(rest);
-        // Each bucket is a column, and each column takes bytes.
+        // Each bucket's column takes at least one byte, so the input length bounds the bucket counts.
         let (positive, negative) = (input.count(rest.len())?, input.count(rest.len())?);
         let mut hints = vec![0; rows];
         let rest = ints::decode(input.0, &mut hints)?;
@@ -73,7 +73,7 @@ pub fn decode(bytes: &[u8], count: usize) -> Option<(Vec<Histogram>, &[u8])> {
     Some((all, input.0))
 }
 
-/// What histograms of one stretch have in common.
+/// Encodes the fields shared by all histograms of a stretch.
 fn shape(histogram: &Histogram) -> Vec<u8> {
     let (counts, positive, negative) = match &histogram.counts {
         Counts::Integer { positive, negative, .. } => {
@@ -102,7 +102,7 @@ fn shape(histogram: &Histogram) -> Vec<u8> {
     bytes
 }
 
-/// All that a histogram counts: count, zero, positive and negative buckets.
+/// Returns the counts of an integer histogram: total, zero bucket, positive buckets, negative buckets.
 fn integers(histogram: &Histogram) -> Vec<i64> {
     match &histogram.counts {
         Counts::Integer { count, zero, positive, negative } => {
@@ -119,7 +119,7 @@ fn of_integers(row: &[i64], positive: usize) -> Option<Counts> {
     Some(Counts::Integer { count: *count as u64, zero: *zero as u64, positive, negative })
 }
 
-/// As [`integers`], of a histogram of floats.
+/// Like [`integers`], for a float histogram.
 fn reals(histogram: &Histogram) -> Vec<f64> {
     match &histogram.counts {
         Counts::Float { count, zero, positive, negative } => {
@@ -140,7 +140,7 @@ fn of_reals(row: &[f64], positive: usize) -> Option<Counts> {
     })
 }
 
-/// Turns rows of one length into columns.
+/// Transposes rows of equal length and passes each column to `put`.
 fn put_columns<T: Copy>(rows: impl Iterator<Item = Vec<T>>, mut put: impl FnMut(&[T])) {
     let mut rows: Vec<_> = rows.map(Vec::into_iter).collect();
     loop {
@@ -152,7 +152,7 @@ fn put_columns<T: Copy>(rows: impl Iterator<Item = Vec<T>>, mut put: impl FnMut(
     }
 }
 
-/// Turns columns into rows.
+/// Transposes `width` columns from `take` into rows.
 fn take_columns<T>(
     rows: usize,
     width: usize,
@@ -171,7 +171,7 @@ mod tests {
     use model::histogram::Span;
     use proptest::prelude::*;
 
-    /// Histograms as they come: mostly alike, now and then with another bucket, of another kind, or a stale marker.
+    /// Generates mostly similar histograms, occasionally with other buckets, another type, or an arbitrary sum.
     fn histogram() -> impl Strategy<Value = Histogram> {
         let buckets = prop_oneof![4 => Just(3usize), 1 => 0..6usize];
         let number = prop_oneof![8 => 0..50u64, 1 => any::<u64>()];

@@ -1,24 +1,28 @@
-//! Integers: what every column ends as.
+//! Integer encoding, the final stage for every column type.
 //!
-//! All arithmetic is modulo 2^64, so any `i64` survives. With `q` the values minus the first, divided by their greatest
-//! common divisor, and `a` one of `q`, its differences, or the differences of those, the mapped values are `a` minus
-//! its minimum, or `a` in zigzag (plain values around the one that most of them have); those are packed, with their zeros in a bitmap of their own if that is smaller.
+//! All arithmetic is modulo 2^64, so any `i64` round-trips. Encoding has four steps:
+//!
+//! 1. Subtract the first value and divide by the greatest common divisor, giving `q`.
+//! 2. Choose the sequence `a`: `q` itself, its differences, or its second differences.
+//! 3. Map `a` to unsigned values, by subtracting its minimum or by zigzag (for plain values, around the most common).
+//! 4. Bit-pack the mapped values. Zeros go into a separate bitmap if that is smaller.
 //!
 //! ```text
 //! chunk   := flags: u8 | first: zigzag varint | [gcd: varint] | [step: zigzag varint] | [min: zigzag varint]
 //!            | [bitmap: one bit a mapped value, set if it is not zero] | stream
 //! flags   : bits 0-1  0 values, 1 differences, 2 differences of differences, 3 constant (nothing after `first`)
-//!           bit 2     zigzag, else `min` is there; but plain values have neither: `first` is the minimum, or zigzag's zero
+//!           bit 2     zigzag, else `min` is present; plain values have no `min`: `first` is their minimum or center
 //!           bit 3     gcd
 //!           bit 4     bitmap; the stream then has only the values that are not zero
 //!           bits 5-6  layout of the stream: 0 flat, 1 patched, 2 sub-blocks, 3 [`graded`]; bit 7 is zero
 //! flat    := width: u8 | packed
-//! patched := width: u8 | width of the patches: u8 | patches: varint | packed low bits | packed positions | packed high bits
+//! patched := width: u8 | width of the patches: u8 | patches: varint
+//!            | packed low bits | packed positions | packed high bits
 //! blocks  := a width: u8 for each 64 values | packed, block after block
 //! ```
 //!
-//! `step`, the first difference, is there for differences of differences. Positions take as many bits as the largest
-//! possible one. Chunks of no values are no bytes.
+//! `step` is the first difference and is present only for second differences. Patch positions use the bit width of the
+//! largest possible position. An empty chunk has no bytes.
 
 use super::bits::{bit_len, pack, packed_len, unpack, width_for};
 use super::{CHUNK_MAX, Input, graded, with_room};
@@ -37,10 +41,10 @@ const PATCHED: u8 = 1;
 const BLOCKS: u8 = 2;
 const GRADED: u8 = 3;
 
-/// Graded values are slower to read, so they count as larger by this part.
+/// Graded streams are slower to decode, so their size is inflated by `1 / GRADED_PENALTY` when layouts are compared.
 const GRADED_PENALTY: usize = 32;
 
-/// Values in a sub-block.
+/// Number of values in a sub-block.
 const BLOCK: usize = 64;
 
 /// Appends `values`, at most [`CHUNK_MAX`] of them.
@@ -76,8 +80,8 @@ fn encode_with(first: i64, values: &[i64], buffers: [&mut [i64]; 3], out: &mut V
     let d1 = d1.split_at(n - 1).0;
     let d2 = d2.split_at(n.saturating_sub(2)).0;
 
-    // A sequence that spreads wider than its neighbour cannot win, as outliers, which patches could take, are in both;
-    // except that a steady climb with a few breaks is nothing but outliers once it is differenced twice.
+    // Skip a transform whose range is wider than that of the differences: outliers that could be patched appear in
+    // both. The exception is a steady climb with a few breaks, whose second differences are zero except for outliers.
     let (all, steps, bends) = (Range::of(q), Range::of(d1), Range::of(d2));
     let steady = || 4 * d2.iter().filter(|&&d| d == 0).count() > n;
     let plain = (all.bits() <= steps.bits() + 2).then(|| Plan::best(PLAIN, q, &all));
@@ -100,18 +104,18 @@ fn differences(of: &[i64], into: &mut [i64]) {
     }
 }
 
-/// A common divisor of at least 2, ready for fast exact division.
+/// A common divisor of at least 2, precomputed for fast exact division.
 struct Divisor {
     gcd: u64,
     /// `gcd` is `odd << shift`; `inverse * odd` is 1 modulo 2^64, which makes exact division a multiplication.
     inverse: u64,
     shift: u32,
-    /// A multiple's quotient is at most this; anything else's pseudo-quotient is greater.
+    /// Largest possible quotient. For a value that is not a multiple, the multiplication gives a greater result.
     quotient_max: u64,
 }
 
 impl Divisor {
-    /// The greatest common divisor of `values`, of which one is not zero; `None` if it is 1.
+    /// Returns the greatest common divisor of `values`, or `None` if it is 1. At least one value must be nonzero.
     fn of(values: &[i64]) -> Option<Divisor> {
         let mut divisor = Divisor::new(0);
         for value in values {
@@ -132,7 +136,7 @@ impl Divisor {
         }
         let shift = gcd.trailing_zeros();
         let odd = gcd >> shift;
-        // Newton's iteration doubles the bits that are right; an odd number is its own inverse modulo 8.
+        // Each Newton iteration doubles the number of correct bits. An odd number is its own inverse modulo 8.
         let mut inverse = odd;
         for _ in 0..5 {
             inverse = inverse.wrapping_mul(2u64.wrapping_sub(odd.wrapping_mul(inverse)));
@@ -151,7 +155,7 @@ impl Divisor {
     }
 }
 
-/// Stein's algorithm: no division.
+/// Computes the GCD with Stein's algorithm, which needs no division.
 fn gcd(mut a: u64, mut b: u64) -> u64 {
     if a == 0 || b == 0 {
         return a | b;
@@ -165,7 +169,6 @@ fn gcd(mut a: u64, mut b: u64) -> u64 {
     a << shift
 }
 
-/// The smallest and the largest of some values.
 struct Range {
     min: i64,
     max: i64,
@@ -186,30 +189,30 @@ impl Range {
     }
 }
 
-/// How to write one sequence, and its exact size.
+/// A candidate encoding of one sequence, and its size.
 struct Plan {
-    /// As in the chunk, without the gcd's flag.
+    /// The chunk's flags, without the GCD and layout bits.
     flags: u8,
-    /// What is subtracted before mapping: the minimum, or where zigzag has its zero.
+    /// Value subtracted before mapping: the minimum, or the center for zigzag.
     origin: i64,
     layout: Layout,
-    /// Size of everything that depends on the plan.
+    /// Size in bits of the parts of the chunk that depend on the plan.
     bits: usize,
 }
 
 #[derive(Clone, Copy)]
 struct Layout {
     width: u32,
-    /// Widest value; wider than `width` if there are patches.
+    /// Bit length of the largest value. Greater than `width` if there are patches.
     widest: u32,
     patches: usize,
-    /// If so, `width` is the floor of a graded stream.
+    /// Whether the stream is graded, in which case `width` is its floor.
     is_graded: bool,
     bits: usize,
 }
 
 impl Plan {
-    /// The smallest way to write `a`, the sequence of this transform.
+    /// Returns the smallest encoding of `a`, the output of `transform`.
     fn best(transform: u8, a: &[i64], range: &Range) -> Plan {
         let Range { min, max } = *range;
         let min_bits = if transform == PLAIN { 0 } else { signed_bits(min) };
@@ -220,7 +223,7 @@ impl Plan {
             &histogram(a.iter().map(|v| v.wrapping_sub(min) as u64)),
             a.len(),
         );
-        // With a minimum of 0 zigzag only doubles; far from 0 it has nothing to gain over the minimum's few bytes.
+        // Zigzag only helps if the values have both signs. Otherwise subtracting the minimum is at least as good.
         if transform == PLAIN || min >= 0 || max <= 0 {
             return by_min;
         }
@@ -234,14 +237,14 @@ impl Plan {
         if zigzag.bits <= by_min.bits { zigzag } else { by_min }
     }
 
-    /// Plain values in zigzag around the one that most of them have, if there is one: scrapes that are on time but for a
-    /// few, states that are left for a moment. Differences see each such excursion twice.
+    /// Plans zigzag around the most common value, if most differences are zero. This suits scrapes that are almost
+    /// always on time and gauges that deviate briefly, where differences would encode each deviation twice.
     fn around_rest(q: &[i64], differences: &[i64]) -> Option<Plan> {
         let resting = differences.iter().filter(|&&d| d == 0).count();
         if 2 * resting <= q.len() {
             return None;
         }
-        // The majority vote of Boyer and Moore; without a majority any value is as good.
+        // Boyer-Moore majority vote. If there is no majority, any value will do.
         let (mut rest, mut votes) = (0, 0usize);
         for &v in q {
             if votes == 0 {
@@ -326,7 +329,7 @@ impl Plan {
 }
 
 impl Layout {
-    /// Flat, patched or graded, whichever is smallest, for `count` values of these bit lengths.
+    /// Returns the smallest of the flat, patched and graded layouts for `count` values with these bit lengths.
     fn of(lengths: &[u16; 65], count: usize) -> Layout {
         let widest = lengths.iter().rposition(|&n| n > 0).unwrap_or(0) as u32;
         let width = width_for(widest);
@@ -337,10 +340,10 @@ impl Layout {
         for width in (0..widest.min(57)).rev() {
             patches += usize::from(lengths.get(width as usize + 1).copied().unwrap_or(0));
             if widest > 57 && width == 56 {
-                // Everything of 57 bits and more becomes a patch at once.
+                // All values of 57 bits or more become patches at this step.
                 patches = lengths.iter().skip(57).map(|&n| usize::from(n)).sum();
             }
-            // Bits, not yet rounded to bytes: two bytes of slack cover it.
+            // The size is not rounded to bytes. Two bytes of slack cover the padding.
             let each = (position + width_for(widest - width)) as usize;
             let bits = 8 * 4 + count * width as usize + patches * each;
             if bits < best.bits {
@@ -356,7 +359,7 @@ impl Layout {
         best
     }
 
-    /// Writes the stream and says in which layout.
+    /// Writes the stream and returns the layout that was used.
     fn write(&self, values: &[u64], out: &mut Vec<u8>) -> u8 {
         let widths = values.chunks(BLOCK).map(|b| width_for(bit_len(b.iter().fold(0, |or, v| or | v))));
         let block_bits: usize = widths
@@ -396,10 +399,10 @@ fn signed_bits(value: i64) -> usize {
     8 * (bit_len(varint::zigzag(value)) as usize).div_ceil(7).max(1)
 }
 
-/// How many values have each bit length.
+/// Counts the values of each bit length.
 #[inline]
 fn histogram(values: impl Iterator<Item = u64>) -> [u16; 65] {
-    // Two tables, so that equal lengths in a row do not wait for each other's count.
+    // Two tables break the dependency between increments for consecutive values of equal length.
     let mut tables = [[0u16; 128]; 2];
     let [even, odd] = &mut tables;
     let count = |table: &mut [u16; 128], value: u64| {
@@ -417,7 +420,7 @@ fn histogram(values: impl Iterator<Item = u64>) -> [u16; 65] {
     std::array::from_fn(|i| even.get(i).copied().unwrap_or(0) + odd.get(i).copied().unwrap_or(0))
 }
 
-/// Fills `out` with as many values as it has room for and gives the bytes behind the chunk.
+/// Decodes `out.len()` values and returns the remaining bytes.
 pub fn decode<'a>(bytes: &'a [u8], out: &mut [i64]) -> Option<&'a [u8]> {
     let n = out.len();
     if n == 0 {
@@ -503,7 +506,7 @@ fn scale(values: &mut [i64], first: i64, gcd: i64) {
     }
 }
 
-/// Reads the mapped values that are not zero and puts them where the bitmap says.
+/// Decodes the nonzero mapped values and scatters them to the positions set in the bitmap.
 fn bitmap(input: &mut Input<'_>, layout: u8, out: &mut [i64]) -> Option<()> {
     let map = input.take(out.len().div_ceil(8))?;
     let count = map.iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
@@ -514,7 +517,7 @@ fn bitmap(input: &mut Input<'_>, layout: u8, out: &mut [i64]) -> Option<()> {
         for (eight, &byte) in out.chunks_mut(8).zip(map) {
             let mut bits = byte;
             while bits != 0 {
-                // A bit beyond the last value has no slot.
+                // Fails if a bit past the last value is set.
                 *eight.get_mut(bits.trailing_zeros() as usize)? = *packed.next()?;
                 bits &= bits - 1;
             }

@@ -1,16 +1,17 @@
-//! How columns become bytes: chunks of up to [`CHUNK_MAX`] values, no state between chunks.
+//! Column compression, in independent chunks of up to [`CHUNK_MAX`] values.
 //!
 //! ```text
 //! floats ── decimal? ──▶ integers ──▶ ints ──▶ bits
 //! times ── minus grid ──▶ integers ──▶ ints ──▶ bits
 //! ```
 //!
-//! [`ints`] is where the bytes are saved: greatest common divisor, differences, the cheapest layout by exact size.
-//! [`floats`] and [`times`] only turn their values into integers that are small there. Every encoder is deterministic,
-//! so equal columns have equal bytes.
+//! [`ints`] does the compression: it divides by the greatest common divisor, takes differences, and picks the smallest
+//! layout. [`floats`] and [`times`] only convert their values into integers that compress well. Every encoder is
+//! deterministic, so equal columns have equal bytes.
 //!
-//! The number of values is never stored: the owner of a chunk knows it (from the timestamps' column, from the head's chunk header) and passes it to
-//! the decoder. Decoders read outside bytes: they never panic, give `None` for what makes no sense, and write no more than they were asked for.
+//! A chunk does not store its number of values. The caller knows it from the timestamp column or the head's chunk
+//! header. Decoders treat their input as untrusted: they never panic, return `None` for malformed input, and write no
+//! more values than requested.
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::indexing_slicing))]
 
 mod bits;
@@ -20,11 +21,11 @@ pub mod histograms;
 pub mod ints;
 pub mod times;
 
-/// Most values in a chunk. The knee: shorter chunks cost 1-8 % more bytes, longer ones save nothing.
+/// Maximum number of values in a chunk. Shorter chunks take 1-8% more space, and longer ones save nothing.
 pub const CHUNK_MAX: usize = 480;
 
-/// Lends `f` a cleared buffer of `len` values on the stack, no larger than need be: clearing the largest costs as much as
-/// decoding a short chunk. `None` beyond [`CHUNK_MAX`].
+/// Calls `f` with a zeroed stack buffer of `len` values. Returns `None` if `len` exceeds [`CHUNK_MAX`]. There are three
+/// buffer sizes, because zeroing the largest costs as much as decoding a short chunk.
 #[inline]
 fn with_room<T: Copy + Default, R>(len: usize, f: impl FnOnce(&mut [T]) -> Option<R>) -> Option<R> {
     let zero = T::default();
@@ -35,7 +36,7 @@ fn with_room<T: Copy + Default, R>(len: usize, f: impl FnOnce(&mut [T]) -> Optio
     }
 }
 
-/// Bytes from outside, taken from the front; `None` once they run out.
+/// A cursor over untrusted bytes. Its methods return `None` when the input is exhausted.
 pub(crate) struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
@@ -58,7 +59,7 @@ impl<'a> Input<'a> {
         self.varint().map(model::varint::unzigzag)
     }
 
-    /// A varint that must fit into memory and stay below `max`.
+    /// Reads a varint that must be at most `max`.
     #[inline]
     pub fn count(&mut self, max: usize) -> Option<usize> {
         usize::try_from(self.varint()?).ok().filter(|&count| count <= max)

@@ -1,10 +1,10 @@
-//! Timestamps: a start, an interval, and how far each one is off that grid.
+//! Timestamp encoding: a start, an interval, and each timestamp's deviation from that grid.
 //!
 //! ```text
 //! chunk := start - base: zigzag varint | interval: zigzag varint | ints of (timestamp - start - i * interval)
 //! ```
 //!
-//! The base is a timestamp that the keeper of the chunk knows already. One value has no interval and no deviations.
+//! The base is a timestamp that the caller already knows. A chunk with one timestamp has no interval or deviations.
 
 use super::{CHUNK_MAX, Input, ints, with_room};
 use model::varint;
@@ -31,7 +31,7 @@ pub fn encode(timestamps: &[i64], base: i64, out: &mut Vec<u8>) {
     done.expect("BUG: no room for a chunk");
 }
 
-/// The median of a few differences: the scrape interval, unless most scrapes are late.
+/// Estimates the scrape interval as the median of a sample of differences.
 fn interval(timestamps: &[i64]) -> i64 {
     const PROBES: usize = 15;
     let mut steps = [0; PROBES];
@@ -47,7 +47,7 @@ fn interval(timestamps: &[i64]) -> i64 {
     steps.get(count / 2).copied().unwrap_or(0)
 }
 
-/// Appends `count` timestamps to `out` and gives the bytes behind the chunk. On `None`, `out` is as before.
+/// Appends `count` timestamps to `out` and returns the remaining bytes. On `None`, `out` is unchanged.
 pub fn decode<'a>(bytes: &'a [u8], base: i64, count: usize, out: &mut Vec<i64>) -> Option<&'a [u8]> {
     if count > CHUNK_MAX {
         return None;

@@ -1,8 +1,8 @@
-//! Lists of series and how matchers select from them.
+//! Posting lists and matcher resolution.
 //!
-//! A posting list is a strictly ascending list of series numbers within one index (a head, a block). [`resolve`] turns
-//! matchers into such a list, with Prometheus's meaning: a missing label is the empty string, so a matcher that accepts
-//! the empty string accepts the series that have no such label.
+//! A posting list is a strictly ascending list of series numbers within one index (a head or a block). [`resolve`]
+//! turns matchers into a posting list with Prometheus semantics: a missing label equals the empty string, so a matcher
+//! that accepts the empty string also selects series without that label.
 
 mod values;
 
@@ -13,43 +13,43 @@ use model::regex::Anchored;
 use model::{MatchOp, Matcher};
 use std::borrow::Cow;
 
-/// Where posting lists come from.
+/// An inverted index that provides posting lists.
 pub trait Index {
-    /// Every series.
+    /// Returns all series.
     fn all(&self) -> Result<Vec<u32>>;
-    /// The series with this label; none if the value is empty.
+    /// Returns the series with this label, or none if `value` is empty.
     fn postings(&self, name: &str, value: &str) -> Result<Cow<'_, [u32]>>;
-    /// The series that have a label of this name.
+    /// Returns the series that have a label with this name.
     fn having(&self, name: &str) -> Result<Cow<'_, [u32]>>;
-    /// One list for each value of the label `name` that is among `values`.
+    /// Returns one posting list for each value of the label `name` that is in `values`.
     fn matching(&self, name: &str, values: &Values<'_>) -> Result<Vec<Cow<'_, [u32]>>>;
-    /// How many series have this label. Lists are taken in the order of their length.
+    /// Returns the number of series with this label, which determines the order of intersection.
     fn count(&self, name: &str, value: &str) -> Result<usize> {
         Ok(self.postings(name, value)?.len())
     }
-    /// Keeps those of `series` whose labels satisfy all `matchers` and says `true`; an index that would not be faster by
-    /// looking at labels than with lists does nothing and says `false`.
+    /// Filters `series` by checking their labels against `matchers`, and returns `true`. Does nothing and returns
+    /// `false` if that is no faster than using posting lists in this index.
     fn retain(&self, _series: &mut Vec<u32>, _matchers: &[&Matcher]) -> Result<bool> {
         Ok(false)
     }
 }
 
-/// Elements of lists that can be decoded in the time that it takes to look at the labels of one series.
+/// Cost of reading the labels of one series, in decoded posting list entries.
 const LOOK: usize = 512;
 
-/// What a regular expression is assumed to cost, in elements of lists.
+/// Assumed cost of any matcher other than an exact lookup, in decoded posting list entries.
 const SEARCH: usize = 8 * LOOK;
 
-/// The series that satisfy all matchers.
+/// Returns the series that satisfy all matchers.
 pub fn resolve(index: &impl Index, matchers: &[Matcher]) -> Result<Vec<u32>> {
     resolve_next(index, &mut matchers.iter().collect())
 }
 
-/// [`resolve`] for one index after the other. Puts first what is likely to settle the answer of the next: a label that this
-/// one does not have, else the one that is rarest here.
+/// Like [`resolve`], but reorders `matchers` to speed up the next index. An exact label that is absent from this index
+/// moves to the front; otherwise the most selective one does.
 pub fn resolve_next(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<Vec<u32>> {
-    // A lookup that finds nothing settles the answer; lookups are the cheapest and come first, short lists before long
-    // ones. What can only take away comes last.
+    // Exact lookups are cheapest and can end the search, so they come first, shortest list first. Matchers that only
+    // subtract series come last.
     let mut plan = Vec::with_capacity(matchers.len());
     for at in 0..matchers.len() {
         let matcher = matchers[at];
@@ -78,7 +78,8 @@ pub fn resolve_next(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<
             if found.is_empty() {
                 return Ok(Vec::new());
             }
-            // Looking settles all that is ahead, but a list that is much shorter than that may leave less to look at.
+            // Checking labels directly handles all remaining matchers. But if the next posting list is much cheaper,
+            // apply it first: it may leave fewer series to check.
             let looking = found.len() * LOOK;
             if looking <= ahead && looking <= 4 * cost {
                 let rest: Vec<&Matcher> = plan[at..].iter().map(|step| step.1).collect();
@@ -108,27 +109,27 @@ fn narrow(found: &mut Option<Vec<u32>>, list: Cow<'_, [u32]>) {
     }
 }
 
-/// The series with a value that satisfies `matcher`, which does not accept the empty string.
+/// Returns the series that satisfy `matcher`, which must reject the empty string.
 fn accepted<'i>(index: &'i impl Index, matcher: &Matcher) -> Result<Cow<'i, [u32]>> {
     match (matcher.regex(), matcher.op) {
         (Some(regex), op) => values(index, matcher, regex, op == MatchOp::NotMatches),
         (None, MatchOp::Equal) => index.postings(&matcher.name, &matcher.value),
-        // Of `!=` only `!=""` does not accept the empty string.
+        // The only `!=` matcher that rejects the empty string is `!=""`.
         (None, _) => index.having(&matcher.name),
     }
 }
 
-/// The series with a value that does not satisfy `matcher`, which does accept the empty string.
+/// Returns the series that do not satisfy `matcher`, which must accept the empty string.
 fn refused<'i>(index: &'i impl Index, matcher: &Matcher) -> Result<Cow<'i, [u32]>> {
     match (matcher.regex(), matcher.op) {
         (Some(regex), op) => values(index, matcher, regex, op == MatchOp::Matches),
-        // Of `=` only `=""` accepts the empty string.
+        // The only `=` matcher that accepts the empty string is `=""`.
         (None, MatchOp::Equal) => index.having(&matcher.name),
         (None, _) => index.postings(&matcher.name, &matcher.value),
     }
 }
 
-/// The series with a value that the expression matches; with `negated`, with one that it does not match.
+/// Returns the series that have the label with a value matching `regex`, or not matching it if `negated`.
 fn values<'i>(
     index: &'i impl Index,
     matcher: &Matcher,
@@ -139,7 +140,6 @@ fn values<'i>(
     Ok(Cow::Owned(union(lists)))
 }
 
-/// Everything that is in one of the lists.
 pub fn union(mut lists: Vec<Cow<'_, [u32]>>) -> Vec<u32> {
     if lists.len() <= 1 {
         return lists.pop().map_or_else(Vec::new, Cow::into_owned);
@@ -152,10 +152,10 @@ pub fn union(mut lists: Vec<Cow<'_, [u32]>>) -> Vec<u32> {
     all
 }
 
-/// A list this many times shorter than the other is looked up in it instead of walked beside it.
+/// Length ratio above which set operations use galloping search instead of a linear merge.
 const GALLOP: usize = 16;
 
-/// Keeps of `a` what is in `b` too.
+/// Removes the elements of `a` that are not in `b`.
 pub fn intersect(a: &mut Vec<u32>, b: &[u32]) {
     if b.len() * GALLOP < a.len() {
         let (mut rest, mut both) = (&a[..], Vec::with_capacity(b.len()));
@@ -176,7 +176,7 @@ pub fn intersect(a: &mut Vec<u32>, b: &[u32]) {
     });
 }
 
-/// Drops from `a` what is in `b`.
+/// Removes the elements of `a` that are in `b`.
 pub fn subtract(a: &mut Vec<u32>, b: &[u32]) {
     let gallop = a.len() * GALLOP < b.len();
     let mut rest = b;
@@ -191,7 +191,7 @@ fn step_to(list: &[u32], value: u32) -> &[u32] {
     &list[at..]
 }
 
-/// Doubles the stride until it is beyond `value`, then searches the last stride.
+/// Skips the elements less than `value`, using galloping search.
 fn skip_to(list: &[u32], value: u32) -> &[u32] {
     let mut stride = 1;
     while list.get(stride).is_some_and(|&v| v < value) {

@@ -1,4 +1,4 @@
-//! A set of label values given by an expression, tested value by value or walked over an FST.
+//! A set of label values defined by a regular expression. It can test single values or drive an FST search.
 
 use fst::Automaton;
 use model::regex::{Anchored, Table};
@@ -6,29 +6,29 @@ use regex_automata::dfa::Automaton as _;
 use regex_automata::util::primitives::StateID;
 use regex_automata::{Anchored as Anchor, Input};
 
-/// The values that an expression matches, or all others.
+/// The label values that match a regular expression, or their complement.
 pub struct Values<'a> {
     regex: &'a Anchored,
     negated: bool,
 }
 
 impl<'a> Values<'a> {
-    /// The values that `regex` matches; with `negated`, those that it does not.
+    /// Creates the set of values that match `regex`, or its complement if `negated`.
     pub fn new(regex: &'a Anchored, negated: bool) -> Values<'a> {
         Values { regex, negated }
     }
 
-    /// Whether `value` is among them.
     pub fn contain(&self, value: &str) -> bool {
         self.regex.is_match(value) != self.negated
     }
 
-    /// The values, sorted, if the expression is a list of them.
+    /// Returns the sorted values if the expression is a list of literals and is not negated.
     pub(crate) fn words(&self) -> Option<&'a [String]> {
         self.regex.words().filter(|_| !self.negated)
     }
 
-    /// An automaton for keys of `prefix` and then one of these values; `None` if the expression is too complex for one.
+    /// Returns an automaton that accepts `prefix` followed by a value in the set, or `None` if the expression is too
+    /// complex.
     pub(crate) fn automaton<'p>(&self, prefix: &'p [u8]) -> Option<Walk<'a, 'p>>
     where
         'a: 'p,
@@ -48,7 +48,7 @@ impl<'a> Values<'a> {
 /// See [`Values::automaton`].
 pub(crate) struct Walk<'a, 'p> {
     machine: Machine<'a>,
-    /// In front of the value.
+    /// State after the prefix, at the start of the value.
     start: Reached,
     negated: bool,
     prefix: &'p [u8],
@@ -60,12 +60,12 @@ enum Machine<'a> {
     Words(&'a [String]),
 }
 
-/// How far a key has been read.
+/// Automaton state after reading part of a key.
 #[derive(Clone, Copy)]
 pub(crate) enum Reached {
     Prefix(usize),
     State(StateID),
-    /// The words that begin with the `read` bytes of the value so far.
+    /// The range of literals that start with the `read` bytes of the value consumed so far.
     Words {
         from: usize,
         to: usize,
@@ -86,7 +86,7 @@ impl Automaton for Walk<'_, '_> {
             (Reached::State(state), Machine::Table(table)) => {
                 table.is_match_state(table.next_eoi_state(state)) != self.negated
             }
-            // The shortest comes first.
+            // The words are sorted, so an exact match is first in the range.
             (Reached::Words { from, to, read }, Machine::Words(words)) => {
                 words[from..to].first().is_some_and(|word| word.len() == read) != self.negated
             }
