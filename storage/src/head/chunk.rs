@@ -1,4 +1,4 @@
-//! Samples at rest in the head: a short run of one series, packed, immutable, shared with readers.
+//! Compressed, immutable chunks of one series' float samples in the head, shared with readers.
 //!
 //! ```text
 //! first: i64 | last: i64 | count: u16 | timestamps column | values column      (only in memory)
@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 const HEADER: usize = 18;
 
-/// A packed run of float samples in ascending order, without start timestamps. One allocation; cheap to clone.
+/// Compressed float samples in ascending order, without start timestamps. One allocation; cheap to clone.
 #[derive(Clone)]
 pub struct Chunk(Arc<[u8]>);
 
 impl Chunk {
-    /// Packs a run; `scratch` is only working memory.
+    /// Compresses the samples, which must not be empty. `scratch` is a reusable buffer.
     pub fn seal(timestamps: &[i64], values: &[f64], scratch: &mut Vec<u8>) -> Chunk {
         let (first, last) = (timestamps[0], timestamps[timestamps.len() - 1]);
         scratch.clear();
@@ -31,32 +31,32 @@ impl Chunk {
         i64::from_le_bytes(self.0[at..at + 8].try_into().expect("BUG: eight bytes are eight bytes"))
     }
 
-    /// The first timestamp.
+    /// Returns the first timestamp.
     pub fn first(&self) -> i64 {
         self.i64_at(0)
     }
 
-    /// The last timestamp.
+    /// Returns the last timestamp.
     pub fn last(&self) -> i64 {
         self.i64_at(8)
     }
 
-    /// How many samples.
+    /// Returns the number of samples.
     pub fn len(&self) -> usize {
         usize::from(u16::from_le_bytes([self.0[16], self.0[17]]))
     }
 
-    /// Bytes of memory, with the allocation's overhead.
+    /// Returns the memory usage in bytes, including allocation overhead.
     pub fn bytes(&self) -> usize {
         self.0.len() + 32
     }
 
-    /// Whether it has, or may have, samples in the range.
+    /// Returns whether the chunk's time bounds overlap `range`.
     pub fn overlaps(&self, range: TimeRange) -> bool {
         TimeRange::new(self.first(), self.last()).overlaps(&range)
     }
 
-    /// Appends all samples to two columns.
+    /// Decodes all samples and appends them to `timestamps` and `values`.
     pub fn unpack(&self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let count = self.len();
         times::decode(&self.0[HEADER..], self.first(), count, timestamps)

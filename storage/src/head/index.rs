@@ -1,10 +1,9 @@
-//! Which series have which labels, in memory.
+//! The head's in-memory inverted index.
 //!
-//! A label is interned whole, as its bytes in the canonical form of a label set, so that the labels of a series are the
-//! concatenation of its labels' bytes. Each label knows the slots of the series that carry it, in ascending order
-//! because slots are only ever handed out upwards.
+//! Each name-value pair is interned as its canonical bytes, so a series' label set is the concatenation of its interned
+//! labels. Each label has a posting list of slots, which is sorted because slots are allocated in ascending order.
 //!
-//! Lists grow by doubling. Smaller steps make an insert a fifth slower, and save less than 1 MiB at 100,000 series.
+//! Posting lists grow by doubling. Smaller steps make inserts 20% slower and save less than 1 MiB at 100,000 series.
 
 use crate::Result;
 use crate::postings::{self, Values};
@@ -17,7 +16,7 @@ use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Byte strings, one after the other, by their numbers.
+/// Byte strings stored contiguously and addressed by index.
 #[derive(Default)]
 struct Strings {
     bytes: Vec<u8>,
@@ -46,10 +45,11 @@ impl Strings {
     }
 }
 
-/// The series of one label. Most labels are those of one pod or host, which has few series in a shard. Four take no more room than a pointer to them.
+/// The posting list of one label. Most labels belong to one pod or host, which has few series per shard. Four inline
+/// slots take no more space than a heap pointer and length.
 type Slots = SmallVec<[u32; 4]>;
 
-/// One element for each label of a series.
+/// A small vector with one element per label of a series.
 type Few<T> = SmallVec<[T; 16]>;
 
 /// One label name and its values.
@@ -59,16 +59,16 @@ struct Name {
     labels: Vec<u32>,
 }
 
-/// The labels of one head.
+/// The inverted index of one head.
 #[derive(Default)]
 pub struct Index {
-    /// By label its canonical bytes.
+    /// Canonical bytes of each label, by label number.
     labels: Strings,
-    /// By label its series.
+    /// Posting list of each label, by label number.
     slots: Vec<Slots>,
-    /// By slot the numbers of its labels, as varints.
+    /// Label numbers of each series as varints, by slot.
     series: Strings,
-    /// Those of the last series.
+    /// Label numbers of the most recently inserted series.
     last: Few<u32>,
     by_bytes: HashTable<u32>,
     names: Vec<Name>,
@@ -78,7 +78,7 @@ pub struct Index {
     number: Number,
 }
 
-/// A number that no other index has, and none that is 0.
+/// A nonzero index id that is unique within the process.
 struct Number(u64);
 
 impl Default for Number {
@@ -99,16 +99,17 @@ fn split(mut canonical: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// How many labels of the series before are compared with a label. Two series of a target differ in two or three labels in a row at most.
+/// Number of labels of the previous series that each new label is compared with. Two series of one target differ in at
+/// most two or three consecutive labels.
 const NEAR: usize = 4;
 
 impl Index {
-    /// Adds a series and gives its slot.
+    /// Adds a series and returns its slot.
     pub fn insert(&mut self, canonical: &[u8]) -> u32 {
         let slot = self.series.len();
         let (mut numbers, mut others) = (Few::new(), Few::new());
         self.compare_with_last(canonical, &mut numbers, &mut others);
-        // These loads do not depend on each other, so their cache misses are waited for together.
+        // Prefetch: these loads are independent, so their cache misses overlap.
         let guesses = others.iter().filter_map(|&(_, hash, _)| self.by_bytes.find(hash, |_| true));
         black_box(guesses.fold(0, |sum, &n| sum ^ u32::from(self.label(n)[0]) ^ self.slots(n).len() as u32));
         for &(place, hash, label) in &others {
@@ -121,8 +122,9 @@ impl Index {
         slot
     }
 
-    /// Series of one target come together and share most labels. This finds their numbers without hashing. Each other label gets a placeholder
-    /// in `numbers`, and goes to `others` with that place and its hash.
+    /// Resolves the labels shared with the previous series without hashing them; series of one target arrive together
+    /// and share most labels. Every other label gets a placeholder in `numbers`, and is added to `others` with the
+    /// placeholder's position and its hash.
     fn compare_with_last<'a>(
         &self,
         canonical: &'a [u8],
@@ -141,7 +143,7 @@ impl Index {
         }
     }
 
-    /// The numbers of the labels of a series, in the canonical order.
+    /// Returns the label numbers of a series in canonical order.
     pub fn labels_in(&self, slot: u32) -> impl Iterator<Item = u32> {
         let numbers =
             std::iter::successors(varint::take(self.series.get(slot)), |(_, rest)| varint::take(rest));
@@ -183,17 +185,16 @@ impl Index {
             .copied()
     }
 
-    /// The canonical bytes of one label.
+    /// Returns the canonical bytes of a label.
     pub fn label(&self, number: u32) -> &[u8] {
         self.labels.get(number)
     }
 
-    /// The value of one label.
     pub fn value(&self, number: u32) -> &str {
         labels::Iter::new(self.label(number)).next().expect("BUG: a label without a value").1
     }
 
-    /// Every label name with its values, each value with its series.
+    /// Returns every label name with its values, and each value with its posting list.
     pub fn names(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = (&str, &[u32])>)> {
         self.names.iter().map(|name| {
             let values = name.labels.iter().map(|&n| (self.value(n), self.slots(n)));
@@ -201,38 +202,37 @@ impl Index {
         })
     }
 
-    /// Tells it from every other index of this process. What has a number here keeps it for as long as the index lives.
+    /// Returns the process-unique id of this index. Slots and label numbers are stable for the lifetime of the index.
     pub fn number(&self) -> u64 {
         self.number.0
     }
 
-    /// How many names there are.
     pub fn name_count(&self) -> usize {
         self.names.len()
     }
 
-    /// The name that came after `at` others, and the numbers of its labels.
+    /// Returns the label name at position `at` in insertion order, and the numbers of its labels.
     pub fn name(&self, at: usize) -> (&str, &[u32]) {
         let name = &self.names[at];
         (&name.name, &name.labels)
     }
 
-    /// The series that have a label.
+    /// Returns the posting list of a label.
     pub fn slots(&self, number: u32) -> &[u32] {
         &self.slots[number as usize]
     }
 
-    /// How many labels there are; their numbers are below this.
+    /// Returns the number of distinct labels. All label numbers are less than this.
     pub fn label_count(&self) -> usize {
         self.slots.len()
     }
 
-    /// The numbers of the labels of one name, in the order of their first appearance.
+    /// Returns the numbers of the labels with this name, in insertion order.
     pub fn labels_of(&self, name: &str) -> &[u32] {
         self.find_name(name.as_bytes()).map_or(&[], |n| &self.names[n as usize].labels)
     }
 
-    /// The series with this very label.
+    /// Returns the posting list of an exact name-value pair.
     fn slots_of(&self, name: &str, value: &str) -> &[u32] {
         let mut label = Vec::with_capacity(name.len() + value.len() + 12);
         labels::push(&mut label, name.as_bytes(), value.as_bytes());
@@ -243,7 +243,7 @@ impl Index {
         }
     }
 
-    /// Bytes of memory.
+    /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.labels.memory() + self.series.memory() + self.slots.capacity() * size_of::<Slots>()
             + self.by_bytes.capacity() * 5

@@ -1,32 +1,30 @@
-//! The series of a head by slot.
+//! The series of a head, indexed by slot.
 //!
-//! They stand in pieces of equal length. So growing never copies a series, and never reserves room for as many again.
+//! Series are stored in fixed-size pieces, so growing the list neither copies all series nor doubles its capacity.
 
 use super::series::Series;
 use std::ops::{Index, IndexMut};
 
-/// Series in a piece: 8 KiB, which jemalloc gives without a remainder.
+/// Number of series per piece: 8 KiB, which is exactly a jemalloc size class.
 const PIECE: usize = 64;
 
-/// Series, by slot.
 #[derive(Default)]
 pub struct SeriesList {
-    /// All but the last are full.
+    /// All pieces but the last are full.
     pieces: Vec<Vec<Series>>,
 }
 
 impl SeriesList {
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.pieces.last().map_or(0, |last| (self.pieces.len() - 1) * PIECE + last.len())
     }
 
-    /// Adds one in the next slot.
+    /// Adds a series in the next slot.
     pub fn push(&mut self, series: Series) {
         match self.pieces.last_mut().filter(|last| last.len() < PIECE) {
             Some(last) => last.push(series),
             None => {
-                // The first piece grows step by step, since a small head has no more than that.
+                // The first piece grows gradually, because a small head never fills it.
                 let room = if self.pieces.is_empty() { 1 } else { PIECE };
                 let mut piece = Vec::with_capacity(room);
                 piece.push(series);
@@ -35,23 +33,22 @@ impl SeriesList {
         }
     }
 
-    /// The series in a slot, if there is one.
     #[inline]
     pub fn get(&self, slot: usize) -> Option<&Series> {
         self.pieces.get(slot / PIECE)?.get(slot % PIECE)
     }
 
-    /// All series in the order of their slots.
+    /// Iterates in slot order.
     pub fn iter(&self) -> impl Iterator<Item = &Series> {
         self.pieces.iter().flatten()
     }
 
-    /// All series in the order of their slots.
+    /// Iterates in slot order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Series> {
         self.pieces.iter_mut().flatten()
     }
 
-    /// Bytes of memory, without what is behind each series.
+    /// Returns the memory usage in bytes, excluding each series' own heap allocations.
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(|piece| piece.capacity() * size_of::<Series>()).sum()
     }

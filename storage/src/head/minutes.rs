@@ -1,4 +1,4 @@
-//! Digests of the newest minutes of a shard, kept up to date as rows arrive.
+//! Per-minute digests of a shard's most recent data, updated as rows arrive.
 //!
 //! ```text
 //!  unknown │ floor                                                    newest
@@ -7,23 +7,26 @@
 //!             └──────┴──────┴──────┴─ … ─┴──────┴──────┘
 //! ```
 //!
-//! Copies of a shard are compared by digests at every read, and nearly all that reads look at is new. So the hash of a row that is certain to
-//! be new is added to its minute when it arrives: 3 ns a row, and a read of the last hour compares sixty numbers and no row.
+//! Every read compares replicas by digest, and nearly all reads cover recent data. So the hash of each row that is
+//! certainly new is added to its minute on arrival. This costs 3 ns per row, and a read of the last hour then compares
+//! sixty digests without reading any row.
 //!
-//! Only rows on the straight path behind every block are certain to be new. Any other may be there already, or lose to what is there: its
-//! minute is *mixed* from then on, and its digest needs a scan.
+//! Only in-order floats that are later than every block are certainly new. Any other row may be a duplicate or lose a
+//! conflict. It marks its minute as *mixed*, and the digest of a mixed minute requires a scan.
 //!
-//! Invariant: the sum of a minute that is not mixed is the digest of everything that the shard has of it, in the head and in blocks.
+//! Invariant: the sum of an unmixed minute is the digest of all of the shard's samples in it, in the head and blocks.
 
 use model::{Digest, DigestKey, TimeRange};
 
-/// How finely time is divided. Rows on their way make the newest minute of copies differ; what is compared again is small.
+/// Digest granularity. In-flight rows make the newest minute differ between replicas; a short interval keeps the
+/// follow-up comparison small.
 pub const MINUTE_MS: i64 = 60_000;
 
-/// Minutes that are remembered: two windows of two hours, 8 KiB a shard.
+/// Number of minutes in the ring: enough for two 2-hour windows, 8 KiB per shard.
 const MINUTES: i64 = 256;
 
-/// A row further behind the clock than this does not move the ring on: it is a mistake, and would make everything before it unknown.
+/// Maximum distance ahead of the clock at which a row still advances the ring. A later timestamp is assumed to be
+/// wrong, and advancing to it would evict the useful minutes.
 const AHEAD_MS: i64 = 15 * MINUTE_MS;
 
 #[derive(Clone, Copy, Default)]
@@ -32,16 +35,16 @@ struct Minute {
     is_mixed: bool,
 }
 
-/// The newest minutes of one shard.
+/// Ring buffer of one shard's per-minute digests.
 pub struct Minutes {
     ring: Box<[Minute]>,
-    /// Minutes before this are not known.
+    /// Earliest minute whose digest can be known.
     floor: i64,
-    /// The greatest minute in the ring.
+    /// Latest minute in the ring.
     newest: i64,
-    /// First and last minute of rows that were too far ahead to be counted.
+    /// First and last minute of the rows that were too far in the future to be counted.
     uncounted: (i64, i64),
-    /// What is not behind this may be in a block already.
+    /// Rows at or before this timestamp may already be in a block.
     sealed: i64,
 }
 
@@ -62,18 +65,18 @@ fn slot_of(minute: i64) -> usize {
 }
 
 impl Minutes {
-    /// There are blocks up to `last`, whose rows were not counted.
+    /// Records that blocks contain uncounted rows up to timestamp `last`.
     pub fn begin_behind(&mut self, last: i64) {
         self.floor = self.floor.max(minute_of(last) + 1);
         self.seal(last);
     }
 
-    /// Counted rows up to `last` are in blocks now.
+    /// Records that the counted rows up to timestamp `last` have been flushed to blocks.
     pub fn seal(&mut self, last: i64) {
         self.sealed = self.sealed.max(last);
     }
 
-    /// A float came on the straight path of its series.
+    /// Adds an in-order float to the digest of its minute.
     #[inline]
     pub fn count(&mut self, now: i64, key: DigestKey, t: i64, value: f64) {
         let minute = minute_of(t);
@@ -88,7 +91,7 @@ impl Minutes {
         slot.is_mixed |= t <= self.sealed;
     }
 
-    /// Moves the ring on to a minute, if that is not too far ahead.
+    /// Advances the ring to `minute`, unless that is too far ahead of `now`.
     #[cold]
     fn advance(&mut self, now: i64, minute: i64) {
         if minute > minute_of(now.saturating_add(AHEAD_MS)) {
@@ -101,14 +104,14 @@ impl Minutes {
         self.newest = minute;
     }
 
-    /// Something may have changed in `range` that was not counted.
+    /// Marks the minutes in `range` as mixed, after a change that was not counted.
     pub fn mix(&mut self, now: i64, range: TimeRange) {
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         if last > self.newest {
             self.advance(now, last);
         }
         if last > self.newest {
-            // Too far ahead; and what lies between is no more certain than the last of it.
+            // The range ends too far in the future, so all of it beyond the ring is uncounted.
             self.uncounted.0 = self.uncounted.0.min(first.max(self.newest.saturating_add(1)));
         }
         for minute in first.max(self.newest.saturating_sub(MINUTES - 1))..=last.min(self.newest) {
@@ -116,7 +119,7 @@ impl Minutes {
         }
     }
 
-    /// The digest of everything in `range`, if it consists of whole minutes that are known.
+    /// Returns the digest of `range` if it consists of whole minutes whose digests are known.
     pub fn digest(&self, range: TimeRange) -> Option<Digest> {
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         let is_whole =
@@ -126,7 +129,7 @@ impl Minutes {
             return None;
         }
         let mut sum = Digest::default();
-        // Behind the ring there is nothing.
+        // Minutes after `newest` are empty.
         for minute in first..=last.min(self.newest) {
             let minute = self.ring[slot_of(minute)];
             if minute.is_mixed {
@@ -137,7 +140,7 @@ impl Minutes {
         Some(sum)
     }
 
-    /// Where knowledge begins.
+    /// Returns the earliest timestamp for which digests may be known.
     pub fn known_from(&self) -> i64 {
         self.first().saturating_mul(MINUTE_MS)
     }

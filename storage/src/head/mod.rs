@@ -5,13 +5,14 @@
 //!               └────▶ Index: its labels, their bytes, label ──▶ slots
 //! ```
 //!
-//! An in-order float goes into the open rows of its series, and every 128th packs them. All else
-//! (late samples, histograms, start timestamps) goes to the side buffer, which most series never have.
+//! An in-order float is appended to the open rows of its series, which are compressed into a chunk every 128 rows.
+//! Other samples (out-of-order, histograms, those with a start timestamp) go to the side buffer, which most series
+//! never allocate.
 //!
-//! A head knows no files and no locks: its shard's lock protects it.
+//! The head does no I/O and no locking. Its shard's lock protects it.
 //!
-//! Invariants: slots are handed out upwards and keep their series until [`Head::shrink`] rebuilds everything; the
-//! sealed chunks of a series ascend and do not overlap; frozen samples are a prefix of its chunks and runs.
+//! Invariants: slots are allocated in ascending order and are stable until [`Head::shrink`] rebuilds the head. The
+//! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its chunks and runs.
 
 mod chunk;
 mod index;
@@ -32,39 +33,37 @@ pub use table::Table;
 use crate::{Result, postings};
 use model::{Deletion, Labels, SeriesId, TimeRange};
 
-/// The series of one shard that were written to lately.
+/// The recently written series of one shard.
 #[derive(Default)]
 pub struct Head {
     table: Table,
-    /// The slot behind the series that was located last.
+    /// The slot after the most recently located series.
     next: u32,
-    /// By slot.
     pub series: SeriesList,
-    /// The labels.
     pub index: Index,
-    /// Working memory for packing.
+    /// Reusable buffers for compression.
     pub scratch: Scratch,
-    /// Memory behind the series' open rows, chunks and side buffers, roughly.
+    /// Approximate heap bytes used by open rows, chunks and side buffers.
     pub sample_bytes: usize,
     /// The greatest timestamp ever appended.
     pub newest: Option<i64>,
-    /// The least timestamp that may be here.
+    /// Lower bound of the timestamps in the head.
     pub oldest: Option<i64>,
-    /// Digests of the newest minutes, of blocks too.
+    /// Per-minute digests of recent data, including data already flushed to blocks.
     pub minutes: Minutes,
 }
 
 impl Head {
-    /// The slot of a series.
+    /// Returns the slot of a series.
     #[inline]
     pub fn find(&self, id: SeriesId) -> Option<u32> {
         self.table.find(id, |slot| self.series[slot].id)
     }
 
-    /// Replaces `slots` with those of many series, `None` for a series that is not there.
+    /// Replaces the contents of `slots` with the slot of each id, or `None` for an unknown series.
     ///
-    /// Senders repeat their series in the order in which they first sent them, so the slot behind the last one is tried first. That address
-    /// depends on nothing that is being loaded, so the cache misses of many series are waited for together.
+    /// Senders repeat their series in the same order, so the slot after the previous one is tried first. That address
+    /// does not depend on a pending load, so the cache misses of many series overlap.
     pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId>, slots: &mut Vec<Option<u32>>) {
         let (mut next, mut near) = (self.next, 0);
         slots.clear();
@@ -83,7 +82,7 @@ impl Head {
         self.next = next;
     }
 
-    /// Adds a series that is not there. The bytes are canonical.
+    /// Adds a series, which must not exist yet, and returns its slot.
     pub fn create(&mut self, id: SeriesId, canonical: &[u8]) -> u32 {
         let slot = self.index.insert(canonical);
         self.series.push(Series::new(id));
@@ -98,14 +97,13 @@ impl Head {
         }
     }
 
-    /// The labels of a series.
     pub fn labels(&self, slot: u32) -> Labels {
         let mut bytes = Vec::with_capacity(256);
         self.labels_bytes(slot, &mut bytes);
         Labels::from_canonical(&bytes)
     }
 
-    /// Whether a series has these very labels.
+    /// Returns whether the series has exactly these labels.
     pub fn has_labels(&self, slot: u32, canonical: &[u8]) -> bool {
         let mut rest = canonical;
         for label in self.index.labels_in(slot) {
@@ -115,22 +113,21 @@ impl Head {
         rest.is_empty()
     }
 
-    /// The slots of all series.
     pub fn slots(&self) -> std::ops::Range<u32> {
         0..self.series.len() as u32
     }
 
-    /// Whether there may be a sample in the range, by the bounds of all samples alone.
+    /// Returns whether `range` overlaps the head's overall time bounds.
     pub fn may_touch(&self, range: TimeRange) -> bool {
         self.oldest.is_some_and(|t| t <= range.max.0) && self.newest.is_some_and(|t| t >= range.min.0)
     }
 
-    /// From the first sample to the last.
+    /// Returns the time bounds of all samples in the head.
     pub fn span(&self) -> Option<TimeRange> {
         self.oldest.zip(self.newest).map(|(oldest, newest)| TimeRange::new(oldest, newest))
     }
 
-    /// Whether a series has, or may have, samples in the range.
+    /// Returns whether the series may have samples in `range`.
     pub fn overlaps(&self, slot: u32, range: TimeRange) -> bool {
         let series = &self.series[slot as usize];
         let all_in =
@@ -138,8 +135,8 @@ impl Head {
         !series.is_empty() && (all_in || series.overlaps(range))
     }
 
-    /// Tells of every label, by its number, whether one of these series has it and samples in the range; of any series,
-    /// if none are given. Looks at no label's text.
+    /// Returns a predicate on label numbers: whether any of `series` has the label and may have samples in `range`.
+    /// `None` means all series. Does not read label text.
     pub fn labels_among<'a>(
         &'a self,
         series: Option<&[u32]>,
@@ -157,14 +154,14 @@ impl Head {
         Box::new(move |label| had[label as usize])
     }
 
-    /// Widens the bounds of time by a timestamp.
+    /// Extends the head's time bounds to include `t`.
     #[inline]
     pub fn saw(&mut self, t: i64) {
         self.newest = Some(self.newest.map_or(t, |n| n.max(t)));
         self.oldest = Some(self.oldest.map_or(t, |o| o.min(t)));
     }
 
-    /// Sets apart what is before `before`, for all series.
+    /// Freezes the samples before `before` in all series, for a flush.
     pub fn freeze(&mut self, before: i64) -> Vec<(u32, Frozen)> {
         let Head { series, scratch, sample_bytes, .. } = self;
         let mut all = Vec::new();
@@ -177,7 +174,7 @@ impl Head {
         all
     }
 
-    /// Takes out what a deletion says. Nothing may be frozen.
+    /// Removes the samples that match `deletion`. No samples may be frozen.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<()> {
         if !self.may_touch(deletion.range) {
             return Ok(());
@@ -194,13 +191,13 @@ impl Head {
         Ok(())
     }
 
-    /// Counts anew what is there.
+    /// Recomputes `sample_bytes` and `oldest`.
     fn account(&mut self) {
         self.sample_bytes = self.series.iter().map(Series::bytes).sum();
         self.oldest = self.series.iter().filter_map(|s| s.bounds()).map(|b| b.0).min();
     }
 
-    /// Drops what was frozen; what must be freed is returned, for after the lock.
+    /// Removes the frozen samples. Returns them so that the caller can free them after releasing the lock.
     pub fn forget(&mut self, frozen: &[(u32, Frozen)]) -> Garbage {
         let mut garbage = Garbage::default();
         for &(slot, frozen) in frozen {
@@ -210,7 +207,7 @@ impl Head {
         garbage
     }
 
-    /// Rebuilds the head without its empty series when these are a good part of it. Returns how many went.
+    /// Rebuilds the head without its empty series if they are at least an eighth of all. Returns the number removed.
     pub fn shrink(&mut self) -> usize {
         let empty = self.series.iter().filter(|s| s.is_empty()).count();
         if empty == 0 || empty * 8 < self.series.len() {
@@ -233,12 +230,12 @@ impl Head {
         empty
     }
 
-    /// What the samples take, roughly: the rows inside a series count as one.
+    /// Returns the approximate bytes used by samples, counting the inline rows of each series as one row.
     pub fn rows_bytes(&self) -> usize {
         self.sample_bytes + self.series.len() * size_of::<(i64, f64)>()
     }
 
-    /// Memory, roughly.
+    /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.table.bytes() + self.series.bytes() + self.index.bytes() + self.sample_bytes
     }
@@ -262,7 +259,7 @@ mod tests {
         merged.timestamps.iter().zip(&merged.values).map(|(&t, v)| (t, v.to_bits())).collect()
     }
 
-    /// Mostly ascending timestamps, some late; the value is a function of the timestamp.
+    /// Generates mostly ascending timestamps, with some out of order.
     fn timestamps() -> impl Strategy<Value = Vec<i64>> {
         prop::collection::vec((0i64..20, prop::bool::weighted(0.2)), 0..400).prop_map(|steps| {
             let mut now = 0;
@@ -284,13 +281,13 @@ mod tests {
             let mut head = Head::default();
             (0..created).for_each(|n| assert_eq!(head.create(id(n), labels(n).as_bytes()), n));
             let mut slots = Vec::new();
-            // Each sender begins anywhere: behind the last one, before it, among series that do not exist.
+            // A sender can start anywhere: after the previous one, before it, or at series that do not exist.
             for (from, count) in senders {
                 head.locate((from..from + count).map(id), &mut slots);
                 let expected: Vec<_> = (from..from + count).map(|n| (n < created).then_some(n)).collect();
                 prop_assert_eq!(&slots, &expected);
             }
-            // All series are empty, so all go.
+            // All series are empty, so all are removed.
             prop_assert_eq!(head.shrink(), created as usize);
             head.locate((0..created).map(id), &mut slots);
             prop_assert!(slots.iter().all(Option::is_none));
@@ -313,7 +310,7 @@ mod tests {
             let taken = frozen.first().and_then(|&(slot, frozen)| head.series[slot as usize].frozen(frozen));
             let expected = |ts: &mut dyn Iterator<Item = i64>| ts.map(|t| (t, (t as f64).to_bits())).collect::<BTreeMap<_, _>>();
             prop_assert_eq!(content(taken), expected(&mut first.iter().copied().filter(|&t| t < cut)));
-            // What arrives while the block is being written, some of it before the cut.
+            // Samples that arrive while the block is being written, some of them before the cut.
             let meanwhile: Vec<i64> = meanwhile.iter().map(|t| t + shift).collect();
             meanwhile.iter().for_each(|&t| append(&mut head, t));
             let all = || first.iter().chain(&meanwhile).copied();
@@ -322,7 +319,7 @@ mod tests {
             let left = content(head.series[slot as usize].snapshot(TimeRange::ALL));
             let must = expected(&mut first.iter().copied().filter(|&t| t >= cut));
             prop_assert!(must.iter().all(|(t, v)| left.get(t) == Some(v)), "lost of {:?}", must);
-            // A sample that was there when it came again need not be kept twice.
+            // A duplicate of a flushed sample need not stay in the head.
             for t in &meanwhile {
                 prop_assert!(left.contains_key(t) || first.contains(t), "lost {}", t);
             }

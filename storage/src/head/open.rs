@@ -1,38 +1,39 @@
-//! The newest floats of a series, in a form that is cheap to append to.
+//! The open rows of a series: its newest floats, in an encoding that is cheap to append to.
 //!
-//! The newest row is kept as it is. Each row before it is a *step*: what differs from the row behind it. Steps are read backwards, so a reader of
-//! the last minutes stops early.
+//! The newest row is stored uncompressed. Each earlier row is a *step*: its difference from the following row. Steps
+//! are decoded from newest to oldest, so a read of the last few minutes can stop early.
 //!
 //! ```text
-//! step    := interval XOR the next one: 0, 1, 2 or 4 bytes | value XOR the next one, without zero bytes at its ends | control      (only in memory)
+//! step    := interval XOR the next interval: 0, 1, 2 or 4 bytes                        (only in memory)
+//!            | value XOR the next value, without zero bytes at either end | control
 //! control : bits 0-2 and 3-5 the value's zero bytes at its low and high end; bits 6-7 an index into `INTERVAL_BYTES`
 //! ```
 
 use model::TimeRange;
 
-/// Rows that are packed together. Packing pays from about here on.
+/// Maximum number of open rows before they are sealed into a chunk. Compression pays off from about this length.
 const ROWS_MAX: u8 = 128;
-/// Bytes of steps inside the series. They fill it up to two cache lines.
+/// Size of the inline step buffer in bytes, chosen so that a series fills exactly two cache lines.
 const TAIL: usize = 54;
 const INTERVAL_BYTES: [usize; 4] = [0, 1, 2, 4];
 
-/// Up to [`ROWS_MAX`] rows in ascending order, at most `u32::MAX` milliseconds apart.
+/// Up to [`ROWS_MAX`] rows in ascending order, spanning at most `u32::MAX` milliseconds.
 #[derive(Clone)]
 #[repr(C)]
 pub struct Open {
-    /// The greatest timestamp that was ever pushed; `i64::MIN` before the first.
+    /// Greatest timestamp ever pushed, or `i64::MIN` initially.
     last: i64,
-    /// The value of that row.
+    /// Value bits of the newest row.
     bits: u64,
-    /// From the row before to that row.
+    /// Milliseconds between the two newest rows.
     interval: u32,
-    /// From the first row to that row.
+    /// Milliseconds between the oldest and the newest row.
     span: u32,
     rows: u8,
     tail_len: u8,
-    /// The newest steps. An append touches no other memory until it is full.
+    /// The newest steps. Until this buffer is full, an append touches no other memory.
     tail: [u8; TAIL],
-    /// The steps before those.
+    /// Older steps, moved out of `tail`.
     spilled: Box<[u8]>,
 }
 
@@ -44,25 +45,24 @@ impl Default for Open {
 }
 
 impl Open {
-    /// How many rows it has.
     #[inline]
     pub fn len(&self) -> usize {
         usize::from(self.rows)
     }
 
-    /// Whether a timestamp is greater than all that were ever pushed.
+    /// Returns whether `t` is greater than every timestamp ever pushed.
     #[inline]
     pub fn is_next(&self, t: i64) -> bool {
         t > self.last
     }
 
-    /// Whether a next row fits.
+    /// Returns whether an in-order row at `t` fits.
     #[inline]
     pub fn has_room(&self, t: i64) -> bool {
         self.rows == 0 || (self.rows < ROWS_MAX && t.abs_diff(self.last) <= u64::from(u32::MAX - self.span))
     }
 
-    /// Appends a next row that fits; `bytes` is the head's account of memory.
+    /// Appends a row, which must be in order and fit. Updates the head's memory counter `bytes`.
     #[inline]
     pub fn push(&mut self, t: i64, v: f64, bytes: &mut usize) {
         if self.rows > 0 {
@@ -80,7 +80,7 @@ impl Open {
         let class = usize::from(interval > 0) + usize::from(interval > 0xff) + usize::from(interval > 0xffff);
         let high = ((value | 1).leading_zeros() / 8) as usize;
         let low = ((value.trailing_zeros() / 8) as usize).min(8 - high);
-        // Whole words are written, whatever part of them stays.
+        // Whole words are written even if only some of their bytes are kept.
         if usize::from(self.tail_len) + INTERVAL_BYTES[class] + size_of::<u64>() >= TAIL {
             self.spill(bytes);
         }
@@ -99,18 +99,18 @@ impl Open {
         self.spilled = [&self.spilled[..], tail].concat().into();
     }
 
-    /// Drops the rows. Their timestamps stay taken.
+    /// Removes all rows but keeps the last timestamp, so that older rows are still out of order.
     pub fn clear(&mut self, bytes: &mut usize) {
         *bytes = bytes.saturating_sub(self.bytes());
         *self = Open { last: self.last, ..Open::default() };
     }
 
-    /// The first and last timestamp.
+    /// Returns the first and last timestamp.
     pub fn bounds(&self) -> Option<(i64, i64)> {
         (self.rows > 0).then(|| (self.last - i64::from(self.span), self.last))
     }
 
-    /// The rows, from the newest to the oldest.
+    /// Iterates over the rows from newest to oldest.
     pub fn backwards(&self) -> impl Iterator<Item = (i64, f64)> {
         let Open { last: mut t, mut bits, mut interval, .. } = *self;
         let mut steps = &self.tail[..usize::from(self.tail_len)];
@@ -131,7 +131,7 @@ impl Open {
         })
     }
 
-    /// The same, only those in `range`.
+    /// Iterates over the rows in `range` from newest to oldest.
     pub fn backwards_in(&self, range: TimeRange) -> impl Iterator<Item = (i64, f64)> {
         let is_near = self.bounds().is_some_and(|(first, _)| first <= range.max.0);
         let rows = self.backwards().take_while(move |row| is_near && row.0 >= range.min.0);
@@ -149,13 +149,13 @@ impl Open {
         values[from..].reverse();
     }
 
-    /// Bytes of memory outside of the series.
+    /// Returns the heap memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.spilled.len()
     }
 }
 
-/// Takes a little-endian number of up to eight bytes from the end.
+/// Removes `len` bytes (at most eight) from the end and returns them as a little-endian number.
 #[inline]
 fn pop(bytes: &mut &[u8], len: usize) -> u64 {
     let (rest, taken) = bytes.split_at(bytes.len() - len);
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Intervals of every length, and changes of the value with every number of zero bytes at both ends.
+    /// Generates intervals of every encoded length, and value XORs with any number of zero bytes at either end.
     fn steps() -> impl Strategy<Value = Vec<(u64, u64)>> {
         let interval =
             prop_oneof![60 => Just(15_000), 30 => 14_900u64..15_500, 9 => 1u64..1 << 25, 1 => 1u64..1 << 33];

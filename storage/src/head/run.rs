@@ -1,14 +1,15 @@
-//! Ordered samples of any kind at rest in the head: packed, immutable, shared with readers.
+//! Compressed, immutable runs of sorted samples of any type in the side buffer, shared with readers.
 //!
 //! ```text
-//! with starts: u8 | times | floats | [ints of the start timestamps] | times | ints of the start timestamps | histograms      (only in memory)
+//! with starts: u8 | times | floats | [ints of the start timestamps]      (only in memory)
+//! | times | ints of the start timestamps | histograms
 //! ```
 
 use crate::codec::{floats, histograms, ints, times};
 use model::{Samples, TimeRange};
 use std::sync::Arc;
 
-/// At most [`CHUNK_MAX`](crate::codec::CHUNK_MAX) floats, and as many histograms.
+/// A sorted run of at most [`CHUNK_MAX`](crate::codec::CHUNK_MAX) floats and at most as many histograms.
 pub struct Run {
     first: i64,
     last: i64,
@@ -18,7 +19,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Packs what is in order. `None`: there is nothing.
+    /// Compresses sorted samples. Returns `None` if there are none.
     pub fn pack(samples: &Samples) -> Option<Run> {
         let times: Vec<i64> = samples.histograms.iter().map(|row| row.0).collect();
         let starts: Vec<i64> = samples.histograms.iter().map(|row| row.1).collect();
@@ -35,7 +36,6 @@ impl Run {
         Some(Run { first, last, floats, histograms, bytes: bytes.into() })
     }
 
-    /// All samples.
     pub fn unpack(&self) -> Samples {
         self.read().expect("BUG: a run of the head is malformed")
     }
@@ -58,22 +58,22 @@ impl Run {
         Some(samples)
     }
 
-    /// The first and last timestamp.
+    /// Returns the first and last timestamp.
     pub fn bounds(&self) -> (i64, i64) {
         (self.first, self.last)
     }
 
-    /// Whether it has, or may have, samples in the range.
+    /// Returns whether the run's time bounds overlap `range`.
     pub fn overlaps(&self, range: TimeRange) -> bool {
         TimeRange::new(self.first, self.last).overlaps(&range)
     }
 
-    /// How many samples.
+    /// Returns the number of samples.
     pub fn len(&self) -> usize {
         usize::from(self.floats) + usize::from(self.histograms)
     }
 
-    /// Bytes of memory, with what allocating takes.
+    /// Returns the memory usage in bytes, including allocation overhead.
     pub fn memory(&self) -> usize {
         size_of::<Run>() + self.bytes.len() + 32
     }

@@ -8,42 +8,41 @@ use model::{Histogram, Samples, SeriesId, TimeRange, value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A late row is compared with so many of the newest rows. That finds what a sender repeats.
+/// Number of newest open rows searched for a duplicate of an out-of-order row. This catches a sender's retries.
 const REPEATED_ROWS: usize = 16;
 
-/// What happened to a row.
+/// The result of appending a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is new, or may be, or wins over a lesser value.
+    /// The row was stored. It may still turn out to be a duplicate.
     Taken,
-    /// It was there already, or lost to what was there.
+    /// The row was dropped: it is a duplicate, or lost the conflict with an existing row.
     Known,
 }
 
 /// A series and its samples.
 #[repr(C)]
 pub struct Series {
-    /// The id of the series.
     pub id: SeriesId,
-    /// The WAL generation in which it was last defined...
+    /// WAL generation in which the series was last defined.
     pub generation: u32,
-    /// ...and its number there.
+    /// WAL series number within `generation`.
     pub number: u32,
     rest: Option<Box<Rest>>,
     open: Open,
 }
 
-/// What a series has besides its open rows. Many have nothing: those that are new, and those that ended.
+/// A series' samples other than its open rows. Allocated lazily, because new and ended series have none.
 #[derive(Default)]
 struct Rest {
-    /// Ascending, disjoint.
+    /// Sorted by time and disjoint.
     sealed: Vec<Chunk>,
-    /// Samples in `sealed`; statistics ask for them often.
+    /// Number of samples in `sealed`, cached because statistics read it often.
     sealed_rows: usize,
     side: Option<Box<Side>>,
 }
 
-/// Working memory for packing.
+/// Reusable buffers for compression.
 #[derive(Default)]
 pub struct Scratch {
     timestamps: Vec<i64>,
@@ -51,7 +50,7 @@ pub struct Scratch {
     bytes: Vec<u8>,
 }
 
-/// How much of a series a flush has taken: the first so many sealed chunks and ordered runs of the side buffer.
+/// The part of a series that is being flushed: the number of leading sealed chunks and side buffer runs.
 #[derive(Clone, Copy, Default)]
 pub struct Frozen {
     pub chunks: u32,
@@ -75,19 +74,19 @@ impl Series {
         self.rest.get_or_insert_default().side.get_or_insert_default()
     }
 
-    /// Loads the series' second cache line, and gives something that depends on it.
+    /// Prefetches the series' second cache line by returning a value stored in it.
     #[inline]
     pub fn approach(&self) -> usize {
         self.open.bytes()
     }
 
-    /// Whether a float is the next one in order and goes into the open rows.
+    /// Returns whether a float goes to the open rows: it is in order and has no start timestamp.
     #[inline]
     pub fn is_straight(&self, t: i64, start: i64) -> bool {
         self.open.is_next(t) && start == 0
     }
 
-    /// Appends a float; `bytes` is the head's account of memory.
+    /// Appends a float and updates the head's memory counter `bytes`.
     #[inline]
     pub fn append_float(
         &mut self,
@@ -118,13 +117,12 @@ impl Series {
         Outcome::Taken
     }
 
-    /// Appends a histogram.
     pub fn append_histogram(&mut self, t: i64, start: i64, h: Arc<Histogram>, bytes: &mut usize) -> Outcome {
         self.side_mut().push_histogram(t, start, h, bytes);
         Outcome::Taken
     }
 
-    /// Packs the open rows before `before`.
+    /// Compresses the open rows earlier than `before` into a chunk.
     fn seal(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) {
         if self.open.bounds().is_none_or(|(first, _)| first >= before) {
             return;
@@ -140,12 +138,12 @@ impl Series {
         *bytes += chunk.bytes();
         let Rest { sealed, sealed_rows, .. } = &mut **self.rest.get_or_insert_default();
         *sealed_rows += chunk.len();
-        // Doubling would leave half of the room empty, in every series.
+        // Doubling would waste up to half of the capacity in every series.
         sealed.reserve_exact(1);
         sealed.push(chunk);
     }
 
-    /// The first and last timestamp there is.
+    /// Returns the first and last timestamp.
     pub fn bounds(&self) -> Option<(i64, i64)> {
         let (first, last) = self.open.bounds().unzip();
         let first = self.sealed().first().map(Chunk::first).or(first);
@@ -158,13 +156,13 @@ impl Series {
         }
     }
 
-    /// Whether the range overlaps its bounds. The open rows are asked first, since its chunks lie elsewhere in memory.
+    /// Returns whether `range` overlaps the series' time bounds. Checks the open rows first to avoid a cache miss.
     pub fn overlaps(&self, range: TimeRange) -> bool {
         let overlaps = |(first, last)| TimeRange::new(first, last).overlaps(&range);
         self.open.bounds().is_some_and(overlaps) || self.bounds().is_some_and(overlaps)
     }
 
-    /// The samples in `range`, or a little more, as cheap shares and copies.
+    /// Returns a cheap snapshot that contains at least the samples in `range`, or `None` if there are none.
     pub fn snapshot(&self, range: TimeRange) -> Option<Snapshot> {
         let is_recent = self.open.bounds().is_some_and(|(first, _)| first <= range.min.0);
         let sealed = if is_recent { &[] } else { self.sealed() };
@@ -179,8 +177,8 @@ impl Series {
         Some(Snapshot { chunks, open: open.unwrap_or_default(), runs, loose })
     }
 
-    /// Sets everything before `before` apart, so that a flush can write it while appends go on, and tells how much that
-    /// is. Reads still see it.
+    /// Freezes the samples earlier than `before`, so that a flush can write them while appends continue. Frozen samples
+    /// remain visible to reads.
     pub fn freeze(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) -> Frozen {
         self.seal(before, scratch, bytes);
         let Some(rest) = &mut self.rest else { return Frozen::default() };
@@ -203,7 +201,7 @@ impl Series {
         Frozen { chunks: chunks as u32, runs: runs as u32 }
     }
 
-    /// The frozen samples.
+    /// Returns a snapshot of the frozen samples.
     pub fn frozen(&self, frozen: Frozen) -> Option<Snapshot> {
         if frozen.chunks == 0 && frozen.runs == 0 {
             return None;
@@ -213,7 +211,7 @@ impl Series {
         Some(Snapshot { chunks, open: Open::default(), runs, loose: Samples::default() })
     }
 
-    /// Drops what a flush has taken, into `garbage` so that it is freed outside the lock.
+    /// Moves the flushed samples into `garbage`, to be freed outside the lock.
     pub fn forget(&mut self, frozen: Frozen, garbage: &mut Garbage) {
         let Some(rest) = &mut self.rest else { return };
         let chunks = rest.sealed.drain(..frozen.chunks as usize);
@@ -229,7 +227,7 @@ impl Series {
         }
     }
 
-    /// Takes out the samples in `range`. Nothing may be frozen.
+    /// Removes the samples in `range`. No samples may be frozen.
     pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
         let Some(all) = self.snapshot(TimeRange::ALL) else { return };
         let (mut straight, mut side) = (Samples::default(), Vec::new());
@@ -250,12 +248,11 @@ impl Series {
         }
     }
 
-    /// Whether it has no samples.
     pub fn is_empty(&self) -> bool {
         self.open.len() == 0 && self.rest.is_none()
     }
 
-    /// Memory behind this series, roughly.
+    /// Returns the approximate heap memory usage in bytes.
     pub fn bytes(&self) -> usize {
         let Some(rest) = &self.rest else { return self.open.bytes() };
         size_of::<Rest>()
@@ -265,7 +262,7 @@ impl Series {
             + rest.side.as_ref().map_or(0, |side| side.bytes())
     }
 
-    /// How many samples it has; the side buffer's may be counted more than once.
+    /// Returns the number of samples. Duplicates in the side buffer may be counted more than once.
     pub fn samples(&self) -> usize {
         self.open.len()
             + self.rest.as_ref().map_or(0, |rest| rest.sealed_rows)
@@ -273,7 +270,7 @@ impl Series {
     }
 }
 
-/// What a flush made superfluous.
+/// Flushed chunks and runs that are waiting to be freed.
 #[derive(Default)]
 pub struct Garbage {
     chunks: Vec<Chunk>,
@@ -285,12 +282,13 @@ pub struct Snapshot {
     chunks: Box<[Chunk]>,
     open: Open,
     runs: Vec<Arc<Run>>,
-    /// What the side buffer has not packed yet.
+    /// Uncompressed samples from the side buffer.
     loose: Samples,
 }
 
 impl Snapshot {
-    /// Appends the samples in `range` as ordered runs: first the straight path, then the side buffer's.
+    /// Appends the in-order floats in `range` to `straight`, and the side buffer's sorted runs to `side`. The side runs
+    /// are not trimmed to `range`.
     pub fn runs(&self, range: TimeRange, straight: &mut Samples, side: &mut Vec<Samples>) {
         let Samples { timestamps, values, .. } = straight;
         for chunk in self.chunks.iter().filter(|chunk| chunk.overlaps(range)) {
@@ -314,12 +312,12 @@ impl Snapshot {
         }
     }
 
-    /// Whether there is something beside the straight path.
+    /// Returns whether the snapshot has samples from the side buffer.
     pub fn has_side(&self) -> bool {
         !self.runs.is_empty() || !self.loose.is_empty()
     }
 
-    /// The windows of `window` milliseconds, by their numbers, that have samples.
+    /// Inserts the number of each `window`-millisecond window that has samples into `into`.
     pub fn windows(&self, window: i64, into: &mut BTreeSet<i64>) {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for chunk in &self.chunks {
@@ -327,7 +325,7 @@ impl Snapshot {
                 into.insert(chunk.first().div_euclid(window));
                 continue;
             }
-            // Between two samples there may be thousands of years.
+            // Decode the chunk instead of inserting every window in its bounds, which may span thousands of years.
             timestamps.clear();
             values.clear();
             chunk.unpack(&mut timestamps, &mut values);

@@ -1,21 +1,21 @@
-//! What does not fit the straight path of a series: late samples, histograms, samples with a start timestamp.
+//! The side buffer of a series: out-of-order samples, histograms, and samples with a start timestamp.
 //!
-//! Rows are kept as they come and put in order when there are enough of them, or when they are read. Nothing here is decided by the order of arrival:
-//! the conflict rule settles it.
+//! Rows are buffered in arrival order, and sorted when the buffer is full or is read. Arrival order never affects the
+//! result, because the conflict rule resolves duplicate timestamps.
 
 use super::run::Run;
 use crate::merge;
 use model::{Histogram, Samples, TimeRange};
 use std::sync::Arc;
 
-/// Floats that are gathered before they are packed; also what a reader copies at most.
+/// Number of buffered floats that triggers compression. Also bounds how many a reader copies.
 const FLOATS_MAX: usize = 128;
-/// The same for histograms, each of which takes a hundred times the memory until it is packed.
+/// Number of buffered histograms that triggers compression. Uncompressed, each takes a hundred times the memory.
 const HISTOGRAMS_MAX: usize = 32;
 
-/// A float with its start timestamp.
+/// Timestamp, start timestamp and value.
 type FloatRow = (i64, i64, f64);
-/// A histogram with its start timestamp.
+/// Timestamp, start timestamp and histogram.
 type HistogramRow = (i64, i64, Arc<Histogram>);
 
 /// The side buffer of one series.
@@ -23,11 +23,11 @@ type HistogramRow = (i64, i64, Arc<Histogram>);
 pub struct Side {
     floats: Vec<FloatRow>,
     histograms: Vec<HistogramRow>,
-    /// They may overlap.
+    /// Compressed sorted runs, which may overlap each other.
     runs: Vec<Arc<Run>>,
 }
 
-/// Puts rows in order and lets the conflict rule settle what shares a timestamp.
+/// Sorts rows and resolves duplicate timestamps by the conflict rule.
 fn order(floats: Vec<FloatRow>, histograms: Vec<HistogramRow>) -> Samples {
     let mut samples = Samples { histograms, ..Samples::default() };
     for (t, start, v) in floats {
@@ -38,14 +38,13 @@ fn order(floats: Vec<FloatRow>, histograms: Vec<HistogramRow>) -> Samples {
 }
 
 impl Side {
-    /// Takes a float; `bytes` is the head's account of memory.
+    /// Adds a float and updates the head's memory counter `bytes`.
     pub fn push_float(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) {
         self.floats.push((t, start, v));
         *bytes += size_of::<FloatRow>();
         self.pack_if_long(bytes);
     }
 
-    /// Takes a histogram.
     pub fn push_histogram(&mut self, t: i64, start: i64, h: Arc<Histogram>, bytes: &mut usize) {
         *bytes += h.memory();
         self.histograms.push((t, start, h));
@@ -64,7 +63,7 @@ impl Side {
         }
     }
 
-    /// The packed runs that may touch the range, and the samples in it that are in none.
+    /// Returns the compressed runs that overlap `range`, and the uncompressed samples in `range`.
     pub fn snapshot(&self, range: TimeRange) -> (Vec<Arc<Run>>, Samples) {
         let runs = self.runs.iter().filter(|run| run.overlaps(range)).cloned().collect();
         let floats = self.floats.iter().filter(|f| range.contains(f.0)).copied().collect();
@@ -72,9 +71,8 @@ impl Side {
         (runs, order(floats, histograms))
     }
 
-    /// Takes out everything before `before` as packed runs, and keeps the rest.
-    ///
-    /// The runs stay readable as the first runs here until [`Side::forget`] drops them; their number is returned.
+    /// Regroups the samples earlier than `before` into the leading runs, and returns the number of those runs. They
+    /// remain readable until [`Side::forget`] removes them.
     pub fn freeze(&mut self, before: i64) -> usize {
         let (mut frozen, mut rest) = (Vec::new(), Vec::new());
         let (old, new) = std::mem::take(&mut self.floats).into_iter().partition(|f| f.0 < before);
@@ -101,17 +99,17 @@ impl Side {
         count
     }
 
-    /// The first `count` packed runs.
+    /// Returns the first `count` runs.
     pub fn frozen(&self, count: usize) -> &[Arc<Run>] {
         &self.runs[..count]
     }
 
-    /// Drops the first `count` packed runs, into `garbage` so that they are freed outside the lock.
+    /// Moves the first `count` runs into `garbage`, to be freed outside the lock.
     pub fn forget(&mut self, count: usize, garbage: &mut Vec<Arc<Run>>) {
         garbage.extend(self.runs.drain(..count));
     }
 
-    /// Memory, roughly.
+    /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.loose_bytes() + self.runs.iter().map(|run| run.memory()).sum::<usize>()
     }
@@ -120,18 +118,17 @@ impl Side {
         size_of_val(&self.floats[..]) + self.histograms.iter().map(|h| h.2.memory()).sum::<usize>()
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows, including duplicates.
     pub fn samples(&self) -> usize {
         let packed = self.runs.iter().map(|run| run.len()).sum::<usize>();
         self.floats.len() + self.histograms.len() + packed
     }
 
-    /// Whether nothing is left.
     pub fn is_empty(&self) -> bool {
         self.floats.is_empty() && self.histograms.is_empty() && self.runs.is_empty()
     }
 
-    /// The first and last timestamp.
+    /// Returns the first and last timestamp.
     pub fn bounds(&self) -> Option<(i64, i64)> {
         let loose = self.floats.iter().map(|f| f.0).chain(self.histograms.iter().map(|h| h.0));
         loose
@@ -141,7 +138,7 @@ impl Side {
     }
 }
 
-/// Cuts ordered samples in two: before `at`, and from `at` on.
+/// Splits sorted samples into those before `at` and the rest.
 fn split(samples: &Samples, at: i64) -> (Samples, Samples) {
     let cut = samples.timestamps.partition_point(|&t| t < at);
     let histograms_cut = samples.histograms.partition_point(|h| h.0 < at);

@@ -1,34 +1,33 @@
-//! From series id to slot.
+//! Hash table from series id to slot.
 //!
-//! The table holds slots only, and asks its owner for the id in a slot. Ids are keyed hashes already and are not hashed again. Nothing is ever
-//! removed: a head that drops series is rebuilt.
+//! The table stores only slots and looks up ids through a callback. Ids are already keyed hashes, so they are not
+//! hashed again. Entries are never removed: the head is rebuilt to drop series.
 
 use hashbrown::HashTable;
 use model::SeriesId;
 
-/// Maps ids to slots.
 #[derive(Default)]
 pub struct Table(HashTable<u32>);
 
-/// The low half of the id, because the top bits are the same for a whole shard.
+/// Returns the low half of the id, because the top bits are the same for a whole shard.
 #[inline]
 fn hash(id: SeriesId) -> u64 {
     id.0 as u64
 }
 
 impl Table {
-    /// The slot of `id`. `id_in` gives the id in a slot.
+    /// Returns the slot of `id`. `id_in` returns the id stored in a slot.
     #[inline]
     pub fn find(&self, id: SeriesId, id_in: impl Fn(usize) -> SeriesId) -> Option<u32> {
         self.0.find(hash(id), |&slot| id_in(slot as usize) == id).copied()
     }
 
-    /// Adds an id that is not there. `id_in` is asked only for earlier slots.
+    /// Inserts an id that is not in the table yet. `id_in` is called only for earlier slots.
     pub fn insert(&mut self, id: SeriesId, slot: u32, id_in: impl Fn(usize) -> SeriesId) {
         self.0.insert_unique(hash(id), slot, |&slot| hash(id_in(slot as usize)));
     }
 
-    /// Bytes of memory.
+    /// Returns the memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.0.allocation_size()
     }

@@ -1,7 +1,7 @@
-//! What the engine writes to its log.
+//! The record format of the engine's write-ahead log (WAL).
 //!
 //! ```text
-//! record   := 1 rows | 2 metadata | 3 checkpoint
+//! record   := 1 rows | 2 metadata | 3 checkpoint | 4 deletion
 //! rows     := 0x01 shard generation definitions floats others           all of one shard
 //!   definitions := count [first count x (len labels)]                   numbers first, first+1, …
 //!   floats      := count [base numbers timestamps values]
@@ -12,12 +12,13 @@
 //!     flags      := u8, bit 0 histogram, bit 1 start timestamp          timestamps: zigzag, absolute
 //! metadata := 0x02 count x (family type:u8 help unit)                   strings: len bytes
 //! checkpoint := 0x03 generation
+//! deletion := 0x04 number:zigzag bytes                                  bytes: `Deletion::encode`
 //! ```
 //!
-//! Integers are varints unless said otherwise. A series is defined once per *generation* and shard and referred to by its
-//! number there; a later generation defines it again at its next sample, so that old segments can go without a separate
-//! snapshot of the series. A checkpoint says that nothing of earlier generations is needed any more, in this segment
-//! either.
+//! Integers are varints unless noted. A series is defined once per *generation* and shard, and rows refer to it by the
+//! number from that definition. A later generation redefines the series at its next sample, so old segments can be
+//! deleted without a separate series snapshot. A checkpoint makes all records of earlier generations obsolete,
+//! including those in its own segment.
 
 mod record;
 

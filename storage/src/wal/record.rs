@@ -1,4 +1,4 @@
-//! Records to bytes and back.
+//! Encodes and decodes WAL records.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -9,18 +9,19 @@ const METADATA: u8 = 2;
 const CHECKPOINT: u8 = 3;
 const DELETION: u8 = 4;
 
-/// As the generation of a checkpoint: the one before it is in the list of the directory's contents. Generations count from 1.
+/// Special checkpoint generation, meaning that the previous checkpoint is recorded in the directory's contents list.
+/// Real generations start at 1.
 pub const LISTED: u32 = 0;
 
 const HISTOGRAM: u8 = 1;
 const START: u8 = 2;
 
-/// Bytes that passed their checksum do not make sense as a record.
+/// A record passed its checksum but cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the record is malformed")]
 pub struct Malformed;
 
-/// Collects the rows of one shard for one record. Reuse it.
+/// Builds a rows record for one shard. Reuse it to avoid allocations.
 #[derive(Default)]
 pub struct RowsWriter {
     definitions: Vec<u8>,
@@ -37,7 +38,7 @@ pub struct RowsWriter {
 }
 
 impl RowsWriter {
-    /// Defines the series with the next number; numbers must follow each other within a record.
+    /// Defines a series. Numbers must be consecutive within a record.
     pub fn define(&mut self, number: u32, labels: &[u8]) {
         if self.definitions_count == 0 {
             self.first = number;
@@ -48,7 +49,6 @@ impl RowsWriter {
         self.definitions.extend_from_slice(labels);
     }
 
-    /// Adds a float.
     #[inline]
     pub fn float(&mut self, number: u32, t: i64, v: f64) {
         if self.values.is_empty() {
@@ -71,19 +71,17 @@ impl RowsWriter {
         }
     }
 
-    /// Adds a float with a start timestamp.
     pub fn float_with_start(&mut self, number: u32, t: i64, start: i64, v: f64) {
         self.other(number, t, start, 0);
         self.others.extend_from_slice(&v.to_bits().to_le_bytes());
     }
 
-    /// Adds a histogram.
     pub fn histogram(&mut self, number: u32, t: i64, start: i64, h: &Histogram) {
         self.other(number, t, start, HISTOGRAM);
         h.encode(&mut self.others);
     }
 
-    /// Bytes that the record would have, roughly.
+    /// Returns the approximate size of the record in bytes.
     pub fn len(&self) -> usize {
         self.definitions.len()
             + self.numbers.len()
@@ -92,12 +90,11 @@ impl RowsWriter {
             + self.others.len()
     }
 
-    /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Replaces `into` with the record and starts afresh.
+    /// Replaces the contents of `into` with the record and resets the writer.
     pub fn finish(&mut self, shard: Shard, generation: u32, into: &mut Vec<u8>) {
         into.clear();
         into.push(ROWS);
@@ -150,7 +147,7 @@ pub fn encode_checkpoint(generation: u32, into: &mut Vec<u8>) {
     varint::put(into, u64::from(generation));
 }
 
-/// Replaces `into` with the record of a deletion.
+/// Replaces `into` with a deletion record.
 pub fn encode_deletion(deletion: &Deletion, into: &mut Vec<u8>) {
     into.clear();
     into.push(DELETION);
@@ -158,31 +155,29 @@ pub fn encode_deletion(deletion: &Deletion, into: &mut Vec<u8>) {
     into.extend_from_slice(&deletion.encode());
 }
 
-/// A record, decoded.
+/// A decoded WAL record.
 pub enum Record<'a> {
-    /// Rows of one shard.
     Rows(Rows<'a>),
-    /// Metric families.
+    /// Metadata of metric families.
     Metadata(Vec<Metadata>),
-    /// Nothing of a generation below this is needed any more.
+    /// Records of generations below this one are obsolete.
     Checkpoint(u32),
-    /// From here on, what it takes away is not there.
+    /// Deletes the matching samples that were logged before this record.
     Deletion(Deletion),
 }
 
-/// The shard of a record of rows, without a look at the rest of it. `None` for all other records.
+/// Returns the shard of a rows record without decoding the rest, or `None` for other record types.
 pub fn shard_of(record: &[u8]) -> Option<Shard> {
     let (shard, _) = varint::take(record.strip_prefix(&[ROWS])?)?;
     u16::try_from(shard).ok().map(Shard)
 }
 
-/// The rows of one shard, checked as a whole before the first is given out.
+/// The rows of one shard. The whole record is validated before any row is returned.
 pub struct Rows<'a> {
-    /// The shard.
     pub shard: Shard,
-    /// The generation that numbers mean.
+    /// The generation in which the series numbers are defined.
     pub generation: u32,
-    /// The number of the first definition.
+    /// Series number of the first definition.
     pub first: u32,
     definitions: &'a [u8],
     base: i64,
@@ -197,7 +192,6 @@ pub struct Rows<'a> {
 pub enum Other {
     /// A float with a start timestamp.
     Float(f64),
-    /// A histogram.
     Histogram(Histogram),
 }
 
@@ -241,7 +235,7 @@ impl<'a> Input<'a> {
         Some(f64::from_le_bytes(*head))
     }
 
-    /// The bytes of `count` varints.
+    /// Consumes `count` varints and returns their bytes.
     fn varints(&mut self, count: u64) -> Option<&'a [u8]> {
         let all = self.0;
         for _ in 0..count {
@@ -267,7 +261,7 @@ impl<'a> Input<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Decodes a record; the whole of it is checked.
+    /// Decodes and validates a whole record.
     pub fn decode(bytes: &'a [u8]) -> Result<Record<'a>, Malformed> {
         let mut input = Input(bytes);
         let record = match input.byte() {
@@ -335,7 +329,7 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// The labels of the series defined here, in the order of their numbers.
+    /// Returns the labels of the series defined in this record, in number order.
     pub fn definitions(&self) -> impl Iterator<Item = &'a [u8]> {
         let mut input = Input(self.definitions);
         std::iter::from_fn(move || {
@@ -344,7 +338,7 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// Number, timestamp and value of each float. A number that no `u32` can hold comes out as `u32::MAX`.
+    /// Returns the series number, timestamp and value of each float. A number outside `u32` becomes `u32::MAX`.
     pub fn floats(&self) -> impl Iterator<Item = (u32, i64, f64)> {
         let (mut numbers, mut timestamps, mut values) =
             (Input(self.numbers), Input(self.timestamps), Input(self.values));
@@ -356,7 +350,7 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// Number, timestamp, start timestamp and value of each other row.
+    /// Returns the series number, timestamp, start timestamp and value of each row that is not a plain float.
     pub fn others(&self) -> impl Iterator<Item = (u32, i64, i64, Other)> {
         let mut input = Input(self.others);
         (0..self.others_count).map_while(move |_| input.other())
@@ -429,7 +423,7 @@ mod tests {
         fn rows_round_trip(rows in prop::collection::vec(row(), 0..50), shard in any::<u16>(), generation in any::<u32>()) {
             let mut writer = RowsWriter::default();
             let mut bytes = Vec::new();
-            // Twice, to see that the writer starts afresh.
+            // Run twice to check that `finish` resets the writer.
             for _ in 0..2 {
                 let mut next = 7;
                 for row in &rows {
@@ -472,7 +466,7 @@ mod tests {
                 }
             }
             prop_assert!(others.next().is_none());
-            // Any part of a record is no record.
+            // Every truncated record is rejected.
             for cut in 0..bytes.len() {
                 prop_assert!(Record::decode(&bytes[..cut]).is_err());
             }
