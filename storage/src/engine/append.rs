@@ -1,4 +1,4 @@
-//! The way in: [`Sink`] for the engine.
+//! The write path: the engine's implementation of [`Sink`].
 
 use super::{Durability, Engine};
 use crate::critical::Critical;
@@ -15,17 +15,17 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// A shard's rows are split into several log records at about this size.
+/// Approximate size in bytes at which a shard's rows are split into another WAL record.
 pub(super) const RECORD_BYTES: usize = 1 << 20;
 
-/// Working memory of a thread that appends.
+/// Per-thread reusable buffers for appends.
 #[derive(Default)]
 struct Scratch {
-    /// Where each shard's series begin in `order`.
+    /// End position of each shard's series in `order`.
     starts: Vec<u32>,
     /// Indices into the batch's series, sorted by shard.
     order: Vec<u32>,
-    /// Where the rows of one shard go.
+    /// Head slots of the current shard's series.
     slots: Vec<Option<u32>>,
     writer: RowsWriter,
     record: Vec<u8>,
@@ -35,19 +35,20 @@ thread_local! {
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// Whose rows these are.
+/// The source of a batch, which determines how it is validated.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Origin {
-    /// A writer's: measured by the clock, and told what was refused.
+    /// A client. Timestamps are checked against the clock, and rejected rows are reported.
     Writer,
-    /// Another node's that has let them in: everything is kept, since the answer says so. Labels are hashed again: they may lie.
+    /// Another node that already accepted the rows. No row is rejected for its timestamp, because the reply
+    /// acknowledges all of them. The labels of new series are untrusted and are hashed again.
     Replica {
-        /// The last deletion that had been made there.
+        /// Number of the last deletion that the sender had applied.
         deleted: i64,
     },
 }
 
-/// What becomes of a batch, gathered while it is worked through.
+/// The results of an append, accumulated while the batch is processed.
 struct Outcomes {
     now: i64,
     accept: std::ops::RangeInclusive<i64>,
@@ -119,7 +120,7 @@ impl Engine {
         };
         let mut outcomes = Outcomes {
             now,
-            // The last moment of all is what a flush of everything stops before.
+            // A full flush covers timestamps before `i64::MAX`, so a sample at `i64::MAX` could never be flushed.
             accept: oldest..=newest.min(i64::MAX - 1),
             origin,
             written: Written::default(),
@@ -131,7 +132,7 @@ impl Engine {
         };
         let appended =
             SCRATCH.with_borrow_mut(|scratch| self.append_all(batch, only, scratch, &mut outcomes));
-        // Once for the records of all shards, so that they share an fsync. After an error, too: some may be there.
+        // Wake the commit thread once, so that all shards share an fsync. Records may be pending even after an error.
         log.call();
         appended?;
         self.count(&outcomes);
@@ -149,7 +150,7 @@ impl Engine {
         Ok(Appended { durable, written, unknown, rejected })
     }
 
-    /// The log, if writes are taken at the moment.
+    /// Returns the WAL, or an error if the engine is read-only or too many bytes are waiting for an fsync.
     fn admit(&self) -> Result<Arc<Log>, Error> {
         self.check_writable()?;
         let log = self.log();
@@ -168,7 +169,7 @@ impl Engine {
         Ok(position)
     }
 
-    /// Logs a record that is committed only when the committing thread is called, or by [`Engine::commit`].
+    /// Appends a record without waking the commit thread. The caller must wake it or call [`Engine::commit`].
     fn log_part(&self, log: &Log, record: &[u8]) -> crate::Result<Position> {
         let position = self.noted(log.append_part(record))?;
         self.counters.wal_bytes.fetch_add(record.len() as u64, Relaxed);
@@ -203,14 +204,14 @@ impl Engine {
                 }
             }
             self.log_rows(shard.number, &mut state, writer, record)?;
-            // Also for rows that were there already: their first bringer may still be waiting for its fsync.
+            // Wait for the fsync even for duplicate rows, because the original write may not be durable yet.
             outcomes.upto = outcomes.upto.max(state.logged);
         }
         Ok(())
     }
 
-    /// Logs what was collected. The shard's lock is held, so that its records are in the order of its changes. The caller commits them, or
-    /// calls the committing thread behind the last.
+    /// Logs the rows in `writer`. The shard lock is held, so records are in the same order as the changes to the head.
+    /// The caller must commit, or wake the commit thread after the last record.
     pub(super) fn log_rows(
         &self,
         shard: Shard,
@@ -236,11 +237,11 @@ impl Engine {
     ) {
         let series = &batch.series[index as usize];
         let refused = outcomes.reject_out_of_bounds(batch, series, index);
-        // Nothing to keep, nothing to create a series for.
+        // Do not create a series whose rows were all rejected.
         if refused == series.floats_len + series.histograms_len {
             return;
         }
-        // One that was not there may have been created for a row before this one.
+        // An earlier entry of this batch may have created the series since it was looked up.
         let slot = match located.or_else(|| state.head.find(series.id)) {
             Some(slot) if series.checked && !state.head.has_labels(slot, batch.labels(series)) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
@@ -317,7 +318,7 @@ impl Engine {
         }
     }
 
-    /// Whether labels that another node has sent are canonical and have the id that it says.
+    /// Returns whether labels received from another node are canonical and hash to the claimed id.
     fn is_named_rightly(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let labels = batch.labels(series);
         model::labels::is_canonical(labels) && self.key.id(labels) == series.id
@@ -346,7 +347,7 @@ impl Engine {
     }
 }
 
-/// Reads the labels of series that are about to be created. They lie all over the request, and this loop waits for their cache misses together.
+/// Prefetches the labels of new series. They are scattered over the request, and this loop overlaps the cache misses.
 fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>) {
     const CACHE_LINE: usize = 64;
     let lines =
@@ -354,7 +355,7 @@ fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>)
     std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
-/// Gives a series its number in the current generation.
+/// Logs a definition of the series, assigning its number in the current WAL generation.
 pub(super) fn define(
     head: &mut crate::head::Head,
     slot: u32,
@@ -367,7 +368,7 @@ pub(super) fn define(
     define_as(&mut head.series[slot as usize], &labels, generation, next_number, writer);
 }
 
-/// [`define`] for a series whose labels are at hand.
+/// Like [`define`], for a series whose label bytes are already available.
 fn define_as(
     series: &mut Series,
     labels: &[u8],
@@ -380,7 +381,7 @@ fn define_as(
     *next_number += 1;
 }
 
-/// Sorts the wanted series by shard, by counting. `starts[s]` is where shard `s` ends in `order`.
+/// Counting-sorts the selected series by shard. Afterwards, `starts[s]` is the end of shard `s` in `order`.
 fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>, order: &mut Vec<u32>) {
     starts.clear();
     starts.resize(shards as usize + 1, 0);
@@ -404,7 +405,7 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
 }
 
 impl Outcomes {
-    /// Notes rows outside the accepted time, and returns how many there are.
+    /// Rejects the rows outside the accepted time range and returns their number.
     #[inline]
     fn reject_out_of_bounds(&mut self, batch: &Batch, series: &BatchSeries, index: u32) -> u32 {
         let floats = &batch.timestamps[series.floats()];
@@ -428,7 +429,7 @@ impl Outcomes {
         refused
     }
 
-    /// Notes all rows of a series that are within bounds.
+    /// Rejects all rows of a series that were not already rejected for their timestamp.
     fn reject_all(&mut self, batch: &Batch, series: &BatchSeries, index: u32, reason: RejectReason) {
         let floats = batch.timestamps[series.floats()].iter().copied();
         let histograms = batch.histograms[series.histograms()].iter().map(|h| h.timestamp);
@@ -439,7 +440,7 @@ impl Outcomes {
         }
     }
 
-    /// Takes back what was noted about a series that the caller will send again.
+    /// Discards the rejections of a series that the caller will resubmit.
     fn forget(&mut self, index: u32) {
         while self.rejected.last().is_some_and(|r| r.series == index) {
             self.rejected.pop();

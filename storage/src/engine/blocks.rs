@@ -1,17 +1,17 @@
-//! The one way to change which blocks a shard has, and what becomes of the files of those that leave.
+//! Changes to a shard's block list, and the deferred removal of obsolete block files.
 //!
 //! ```text
-//! change: out of the read set, in one step with what takes their place ─▶ left over
-//! sweep (maintenance): the list of contents says so ─▶ the files go, or to quarantine/ if they are damaged
+//! change: atomically replace blocks in the shard's list ─▶ their files become leftovers
+//! sweep (maintenance): update the contents list ─▶ delete the leftovers, or move damaged ones to quarantine/
 //! ```
 //!
-//! A crash in between brings files back. What was merged is there twice then, and is merged again; what was past the retention or was forgotten goes
-//! again.
+//! After a crash between the two steps, the obsolete blocks are loaded again. Compaction inputs are then merged again,
+//! and blocks that expired or belong to a forgotten shard are removed again.
 //!
-//! A block of the same name may come back as an import before its file is gone: an import that gives a file its name takes it off the list
-//! before, and a file is touched only while it is on the list.
+//! An import may bring back a block whose old file is still a leftover. The import takes the path off the leftover list
+//! before its rename, and the sweep only touches files that are on the list.
 //!
-//! Locks: maintenance ▸ what is left over ▸ the shard's.
+//! Lock order: maintenance ▸ leftovers ▸ shard.
 
 use super::flush::Maintenance;
 use super::{Engine, damage};
@@ -21,30 +21,30 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// What becomes of a file.
+/// The action to take on an obsolete block file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Removed,
-    /// It is damaged, and of this shard.
+    /// Move the damaged file of this shard to quarantine.
     SetAside(model::Shard),
 }
 
-/// Files of blocks that have left the read set.
+/// Obsolete block files that are waiting for the next sweep.
 #[derive(Default)]
 pub(super) struct LeftOver(Mutex<BTreeMap<PathBuf, Fate>>);
 
 impl LeftOver {
-    /// The file of this name is to stay.
+    /// Cancels the pending removal of a file.
     pub fn keep(&self, path: &Path) {
         self.0.lock().remove(path);
     }
 
-    /// Files that are of no use, whatever they were.
+    /// Schedules a file for deletion.
     pub fn add(&self, path: PathBuf) {
         self.0.lock().insert(path, Fate::Removed);
     }
 
-    /// By which the blocks were told from others.
+    /// Returns the block ids of the pending files.
     pub fn ids(&self) -> Vec<u128> {
         let all = self.0.lock();
         all.keys().filter_map(|path| block::Header::id_of_file_name(path.file_name()?.to_str()?)).collect()
@@ -56,8 +56,8 @@ impl LeftOver {
 }
 
 impl Engine {
-    /// Changes the blocks of a shard, and `also` its state, in one step for reads. `None`, with nothing changed, if a block that is to leave is not
-    /// there any more.
+    /// Applies `change` and runs `also` under one shard lock, so that reads see both or neither. Returns `None` and
+    /// changes nothing if a block to remove is no longer listed.
     pub(super) fn change<T>(
         &self,
         shard: &ShardStore,
@@ -81,13 +81,13 @@ impl Engine {
         Some(done)
     }
 
-    /// Removes or sets aside the files that are left over.
+    /// Deletes or quarantines the leftover files.
     pub(super) fn sweep(&self, _only_maintenance: &Maintenance) -> Result<()> {
         if self.left_over.is_empty() {
             return Ok(());
         }
         self.list_before_removal()?;
-        // No damaged file leaves its place before the damage is written down.
+        // Damage must be recorded durably before a damaged file is moved.
         self.damage.lock().save(&*self.vfs, &self.options.dir)?;
         let mut folders = BTreeSet::new();
         loop {

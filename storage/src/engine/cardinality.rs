@@ -1,18 +1,18 @@
-//! What the series in memory are made of.
+//! Cardinality statistics of the series in the heads.
 
 use super::{Cardinality, Engine};
 use model::labels::METRIC_NAME;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-/// The `limit` greatest, ties in the order of their names.
+/// Returns the `limit` largest counts, with ties ordered by name.
 fn top<'a>(counts: impl IntoIterator<Item = (&'a String, u64)>, limit: usize) -> Vec<(String, u64)> {
     let mut all: Vec<(&String, u64)> = counts.into_iter().collect();
     all.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(b.0)));
     all.into_iter().take(limit).map(|(name, count)| (name.clone(), count)).collect()
 }
 
-/// One label name over all shards.
+/// Statistics of one label name across all shards.
 #[derive(Default)]
 struct Name {
     /// Hashes of the values, since a value occurs in several shards.
@@ -21,7 +21,7 @@ struct Name {
 }
 
 impl Engine {
-    /// The `limit` greatest of each kind. Takes time and memory in proportion to the number of different labels.
+    /// Returns the top `limit` entries of each statistic. Time and memory are linear in the number of distinct labels.
     pub fn cardinality(&self, limit: usize) -> Cardinality {
         let hasher = RandomState::new();
         let mut names: HashMap<String, Name> = HashMap::new();

@@ -1,13 +1,14 @@
-//! Compaction: many blocks of a shard become one that has the same samples.
+//! Compaction: merges several blocks of a shard into one.
 //!
 //! ```text
-//! choose ([`super::levels`]) ─▶ series by series, merged from all of them into a new file ─▶ it takes their place, in one step
+//! choose blocks ([`super::levels`]) ─▶ merge series by series into a new file ─▶ atomically replace the inputs
 //! ```
 //!
-//! It holds up nothing: no lock is held while blocks are read and written, and the blocks stay in use until then. Should one of them be gone at the end,
-//! by retention, damage or because the shard was given up, the new file is of no use and goes.
+//! Compaction does not block reads or writes: no shard lock is held while merging, and the inputs stay in use until
+//! they are replaced. If an input was removed meanwhile (expired, damaged, or its shard was given up), the output is
+//! discarded.
 //!
-//! Replicas merge on their own. What they hold stays equal, and is compared by the windows that all blocks have digests of.
+//! Replicas compact independently. They are compared by per-window digests, which do not depend on block boundaries.
 
 use super::blocks::Fate;
 use super::levels::{self, Candidate};
@@ -19,35 +20,35 @@ use model::{Labels, Samples, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// With more blocks than this a shard does not wait to be quiet.
+/// Number of blocks above which a shard is compacted without waiting for the quiet period.
 const BLOCKS_MAX: usize = 512;
 
-/// What one call of [`Engine::compact`] did.
+/// The result of one call to [`Engine::compact`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
-    /// Blocks that were merged.
+    /// Number of input blocks.
     pub merged: u64,
-    /// Blocks that came out of it.
+    /// Number of output blocks.
     pub written: u64,
-    /// Bytes of these.
+    /// Total size of the output blocks.
     pub bytes: u64,
 }
 
-/// What is to be done.
+/// Selects which blocks a compaction run processes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Due {
-    /// Everything, in shards that no new block has come to lately.
+    /// All merges and pending deletions, in shards that have not received a new block recently.
     Quiet,
-    /// Blocks with something that was deleted, everywhere.
+    /// Only blocks with pending deletions, in all shards.
     Unclean,
 }
 
-/// One of the blocks that are merged, and where its reading is.
+/// A cursor over one input block.
 struct Input<'a> {
     block: &'a Arc<block::Reader>,
     labels: block::LabelCursor<'a>,
     samples: block::Reading,
-    /// Its next series.
+    /// Number of the next series to merge.
     next: u32,
     next_labels: Option<Labels>,
 }
@@ -74,13 +75,14 @@ impl<'a> Input<'a> {
 }
 
 impl Engine {
-    /// Merges blocks until nothing is due, and writes those anew that have something that was deleted. Blocking, and long: run it on a thread of its own
-    /// that gives way to others. `go_on` is asked before every series; an interrupted merge leaves everything as it was.
+    /// Merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for a long time, so
+    /// run it on a dedicated low-priority thread. `go_on` is called before each series; returning `false` cancels the
+    /// current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         self.compact_what_is(Due::Quiet, go_on)
     }
 
-    /// Writes all blocks anew that have something that was deleted, now.
+    /// Immediately rewrites all blocks with deleted samples.
     pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let done = self.compact_what_is(Due::Unclean, go_on)?;
         match self.shards.iter().filter(|shard| self.to_be_freed(shard).is_some()).count() {
@@ -120,7 +122,7 @@ impl Engine {
                         self.counters.blocks_merged.fetch_add(blocks.len() as u64, Relaxed);
                         self.counters.merged_bytes.fetch_add(merged, Relaxed);
                     }
-                    // The next maintenance puts what is readable of it in its place.
+                    // The next maintenance run salvages the damaged block.
                     Err(Error::Corrupt { .. }) => break,
                     Err(e) => return Err(e),
                 }
@@ -129,7 +131,7 @@ impl Engine {
         Ok(done)
     }
 
-    /// The blocks of a shard that are to become one.
+    /// Returns the next blocks of a shard to merge or rewrite.
     fn due(&self, shard: &ShardStore, now: Due) -> Option<Vec<Arc<block::Reader>>> {
         if now == Due::Unclean {
             return self.to_be_freed(shard).map(|block| vec![block]);
@@ -158,7 +160,7 @@ impl Engine {
         }
     }
 
-    /// Makes one block of several. Its bytes; `None` if it was interrupted.
+    /// Merges `blocks` into one. Returns its size in bytes (0 if there is no output), or `None` if cancelled.
     fn merge_blocks(
         &self,
         shard: &ShardStore,
@@ -201,7 +203,7 @@ impl Engine {
             builder.add(self.key.id(labels.as_bytes()), &labels, &merged)?;
         }
         drop(inputs);
-        // A deletion finds either the new block or those that it was made of, and no file in between.
+        // Block deletions, so that a deletion sees either the inputs or the output, and never misses the new file.
         let _deleted = self.deleted.read();
         if !shard.state.lock().has_blocks(blocks) {
             return Ok(Some(0));
@@ -214,7 +216,7 @@ impl Engine {
         Ok(Some(new.map_or(0, |block| block.meta().bytes)))
     }
 
-    /// The new block takes the place of those that it was made of, unless one of them is not in use any more.
+    /// Replaces `blocks` with `new`, or discards `new` if one of them is no longer listed.
     fn take_the_place(
         &self,
         shard: &ShardStore,
@@ -223,7 +225,7 @@ impl Engine {
         kept: TimeRange,
     ) {
         let first = blocks.iter().map(|block| block.meta().span.min).min();
-        // Only what may be removed has been left out.
+        // The output differs from the inputs only by the expired samples that were dropped.
         let differs =
             first.filter(|first| *first < kept.min).map(|_| TimeRange::new(i64::MIN, kept.min.0 - 1));
         let change = Change { remove: blocks.to_vec(), add: new.cloned().into_iter().collect(), differs };

@@ -1,19 +1,20 @@
-//! What a data directory must contain, so that a part that is missing at a start is noticed.
+//! The contents list: a manifest of the files that a data directory must have, so that startup detects missing ones.
 //!
 //! ```text
-//! <dir>/contents   the log's id, the first of its segments that is needed, and the name of every block
+//! <dir>/contents   the WAL's id, its first required segment, and the name of every block
 //!
-//! a flush    blocks ─▶ contents ─▶ checkpoint, "it is listed" ─▶ segments of the log go
-//! a removal  out of the read set ─▶ contents ─▶ the files go
+//! flush    write blocks ─▶ update contents ─▶ log checkpoint and LISTED marker ─▶ delete WAL segments
+//! removal  unlist blocks from the shard ─▶ update contents ─▶ delete the files
 //! ```
 //!
 //! Invariants:
-//! * What is listed was durable before, and leaves only after the list says so. Files that are not listed are no problem: a crash may
-//!   leave them.
-//! * The list, the blocks and the log prove each other: each may be from another moment only if nothing left the log in between.
-//! * A flush by a program that keeps no list does not say "it is listed" in the log. Then the list is out of date, and made anew.
+//! * A file is durable before it is listed, and is unlisted before it is deleted. Unlisted files are harmless; a crash
+//!   may leave some.
+//! * The list, the blocks and the WAL are cross-checked. They may come from different points in time only if no WAL
+//!   segment was deleted in between.
+//! * An older version that keeps no list logs no `LISTED` marker after a flush. The list is then stale and is rebuilt.
 //!
-//! Which segments follow the first one is known to the log itself ([`disk::log::Options::reach`]).
+//! The WAL itself tracks the segments after the first ([`disk::log::Options::reach`]).
 
 use super::Engine;
 use super::damage::{Finding, Ledger, block_source};
@@ -31,21 +32,21 @@ use std::sync::{Arc, Weak};
 pub(super) const FILE: &str = "contents";
 const TITLE: &str = "sarsen contents";
 
-/// Blocks of one shard, as its state has them.
+/// The block list of one shard.
 pub(super) type Blocks = [Arc<block::Reader>];
 
-/// What the file says now.
+/// The state last written to the contents file, used to skip redundant writes.
 #[derive(Default)]
 pub(super) struct Contents(Mutex<Option<Written>>);
 
 struct Written {
     log: u64,
     first: SegmentNumber,
-    /// What stands in each shard's state is replaced when it changes, so its address tells.
+    /// Each shard's block list. A list is replaced on every change, so pointer equality detects changes.
     blocks: Vec<Weak<Blocks>>,
 }
 
-/// What the file said when the directory was opened.
+/// The contents file as read at startup.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct List {
     log: u64,
@@ -53,14 +54,14 @@ pub(super) struct List {
     blocks: Vec<(Shard, String)>,
 }
 
-/// What is there of a directory.
+/// The files actually found in a data directory.
 pub(super) struct Found<'a> {
     pub log: &'a Log,
     pub blocks: &'a [Vec<Arc<block::Reader>>],
-    /// Files that are there and cannot be opened.
+    /// Block files that exist but cannot be opened.
     pub unreadable: &'a [(Shard, PathBuf)],
     pub ledger: &'a Ledger,
-    /// What is older may have been removed: on a full disk, without a word in the list.
+    /// Blocks that end before this timestamp may have expired. On a full disk they are deleted without being unlisted.
     pub removable: i64,
 }
 
@@ -75,13 +76,13 @@ fn render<'a>(
 ) -> String {
     let mut body = format!("log = {log:016x}\nfirst = {}\n", first.0);
     for (shard, name) in blocks {
-        // Into memory, which does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(body, "{}/{name}", shard.0);
     }
     body
 }
 
-/// Writes the list of `dir`: its log from a segment on, and the blocks of every shard.
+/// Writes the contents list of `dir`: the WAL id, its first required segment, and the blocks of every shard.
 pub(super) fn write(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -108,8 +109,8 @@ impl List {
         (render(list.log, list.first, names) == body).then_some(list)
     }
 
-    /// The list of `dir`. `None` if there is none: an older program has written the directory, or its owner has removed the list to accept
-    /// a loss. One that is damaged proves nothing either.
+    /// Reads the list of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version wrote the
+    /// directory, or if the operator removed it to accept a data loss.
     pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Option<List>> {
         Ok(match note::read(vfs, dir, FILE, TITLE)? {
             Note::Body(body) => List::parse(&body),
@@ -117,7 +118,7 @@ impl List {
         })
     }
 
-    /// What is listed and not there, as damage: of the log, and of blocks.
+    /// Returns damage findings for the listed WAL segments and blocks that are missing.
     pub fn missing(&self, found: &Found<'_>) -> Vec<Finding> {
         self.missing_log(found.log).into_iter().chain(self.missing_blocks(found)).collect()
     }
@@ -140,7 +141,7 @@ impl List {
         })
     }
 
-    /// One for each shard.
+    /// Returns one finding for each shard with missing blocks.
     fn missing_blocks(&self, found: &Found<'_>) -> Vec<Finding> {
         let opened = found.blocks.iter().enumerate().flat_map(|(shard, blocks)| {
             blocks.iter().map(move |block| (Shard(shard as u16), name(&block.meta().path)))
@@ -170,7 +171,7 @@ impl List {
     }
 }
 
-/// A gap in the log, or segments that are missing at its end.
+/// Returns the finding for segments that are missing in the middle or at the end of the WAL.
 pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), source: String) -> Finding {
     let what = format!(
         "the log's segments {} to {} in wal/: missing, with the samples that were in no block yet",
@@ -179,7 +180,7 @@ pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), so
     Finding { shard: None, range: TimeRange::ALL, source, what }
 }
 
-/// Why a directory is refused whose missing parts no other node has, and the ways out.
+/// Returns the error message for a directory with missing files and no replica, including the possible fixes.
 pub(super) fn refusal(missing: &[&str]) -> String {
     const SHOWN: usize = 3;
     let more = match missing.len().saturating_sub(SHOWN) {
@@ -194,7 +195,7 @@ pub(super) fn refusal(missing: &[&str]) -> String {
 }
 
 impl Engine {
-    /// Makes the list say what there is, with the segments of the log from `first` on, or all there are.
+    /// Updates the contents file. `first` is the first required WAL segment; `None` means the oldest existing one.
     pub(super) fn list_contents(&self, first: Option<SegmentNumber>) -> Result<()> {
         let mut written = self.contents.0.lock();
         let log = self.log();
@@ -216,8 +217,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Before files of blocks are removed that have left the read set. A full disk must not keep them from going: then they may be taken
-    /// for missing after a crash.
+    /// Updates the list before obsolete block files are deleted. Ignores a full disk, which must not prevent freeing
+    /// space; the files may then be reported as missing after a crash.
     pub(super) fn list_before_removal(&self) -> Result<()> {
         match self.list_contents(None) {
             Err(crate::Error::Disk(error)) if error.is_full() => Ok(()),
@@ -225,17 +226,17 @@ impl Engine {
         }
     }
 
-    /// Says in the log that the flush before is in the list. Older programs read it as a checkpoint of nothing.
+    /// Logs that the last flush is recorded in the list. Older versions read the marker as a no-op checkpoint.
     pub(super) fn log_listed(&self, log: &Log) -> Result<()> {
         let mut record = Vec::new();
         wal::encode_checkpoint(wal::LISTED, &mut record);
         self.log_record(log, &record).map(drop)
     }
 
-    /// After opening: from now on what is there is what must be there.
+    /// Writes the list at startup, so that the files found now are required from here on.
     pub(super) fn begin_list(&self, is_flush_listed: bool) -> Result<()> {
         match self.list_contents(None) {
-            // Reads go on. Maintenance writes the list when there is room.
+            // Reads still work. Maintenance writes the list once there is space.
             Err(crate::Error::Disk(error)) if error.is_full() => return Ok(()),
             listed => listed?,
         }

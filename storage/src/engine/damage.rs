@@ -1,21 +1,19 @@
-//! Where samples may be missing because bytes were damaged: found, written down, and kept until it is mended.
+//! The damage ledger: records where samples may be missing because of corruption, until they are repaired.
 //!
 //! ```text
-//! a block's page fails ─▶ the block is marked, reads of it fail ─▶ written down ─▶ what is readable goes to a new block,
-//!                                                                                  the file goes to quarantine/
-//! a block does not open ─▶ written down ─▶ quarantine/
-//! the log has a hole   ─▶ written down: all shards, all times
-//!                                              mended ─▶ crossed out ─▶ the file in quarantine/ is removed
+//! a page is corrupt    ─▶ mark the block ─▶ record ─▶ salvage to a new block ─▶ move the file to quarantine/
+//! a block cannot open  ─▶ record ─▶ move the file to quarantine/
+//! the WAL has a hole   ─▶ record for all shards and all time
+//! repaired             ─▶ close the entry ─▶ delete the file in quarantine/
 //! ```
 //!
 //! Invariants:
-//! * A damage is in the file `damage`, durably, before anything that was damaged leaves its place; so a crash at any point finds the
-//!   damaged bytes, or the word of them.
-//! * A mended damage of the log stays written down as mended for as long as the log has the hole, so that a restart does not find it
-//!   anew.
-//! * What is set aside gets a new number, so that a repair that compared the block while it was still in its place, by the digest of what it had
-//!   before it rotted, cannot mend it.
-//! * A torn tail of the log is no damage.
+//! * Damage is recorded durably in the file `damage` before the damaged file is moved, so after any crash either the
+//!   corrupt bytes or the record is found.
+//! * A repaired WAL entry is kept while the WAL still has the hole, so that a restart does not report it again.
+//! * An entry gets a new number when its block is quarantined. Otherwise a repair that compared the block's stored
+//!   digests, which predate the corruption, could close the entry.
+//! * A torn WAL tail is not damage.
 
 use super::Engine;
 use super::blocks::Fate;
@@ -31,52 +29,52 @@ use std::sync::atomic::Ordering::SeqCst;
 
 const FILE: &str = "damage";
 const TITLE: &str = "sarsen damage";
-/// The folder of files that are read no more.
+/// Name of the directory for damaged block files.
 const QUARANTINE: &str = "quarantine";
-/// Damages that are told apart. More become one of everything.
+/// Maximum number of ledger entries. Beyond it, the open entries collapse into one for all shards and all time.
 const ENTRIES_MAX: usize = 4096;
-/// Numbers are below this: there is room for a shard's behind each.
+/// Exclusive upper bound of entry numbers, which leaves 16 bits for the shard in a damage number.
 const NUMBERS_MAX: u64 = 1 << 48;
-/// Bytes of the text about one.
+/// Maximum length of an entry's description in bytes.
 const WHAT_MAX: usize = 512;
 
-/// The shards that a damage still concerns.
+/// The shards that an entry still affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Shards {
     All,
     Only(ShardSet),
 }
 
-/// One damage.
+/// One damaged location. It is *open* until it is repaired for all of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     number: u64,
     shards: Shards,
     range: TimeRange,
-    /// What tells it from others when it is found again: `block/<shard>/<file>`, `log/<segment>/<from>-<to>`, ...; no spaces.
+    /// Deduplication key without spaces, such as `block/<shard>/<file>` or `log/<segment>/<from>-<to>`.
     source: String,
     what: String,
 }
 
-/// All damages that are not mended.
+/// All unrepaired damage, plus repaired holes that are still in the WAL.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     entries: Vec<Entry>,
     next: u64,
-    /// Whether it says more than its file.
+    /// Whether there are unsaved changes.
     dirty: bool,
 }
 
-/// What opening has found.
+/// Newly detected damage, to be added to the ledger.
 pub(super) struct Finding {
-    /// `None`: any shard.
+    /// The affected shard, or `None` if any shard may be affected.
     pub shard: Option<model::Shard>,
     pub range: TimeRange,
     pub source: String,
     pub what: String,
 }
 
-/// The source of a damaged block.
+/// Returns the ledger key of a damaged block.
 pub(super) fn block_source(shard: model::Shard, file: &str) -> String {
     format!("block/{}/{file}", shard.0)
 }
@@ -144,7 +142,7 @@ impl Ledger {
         let (first, rest) = body.split_once('\n')?;
         let next = first.strip_prefix("next = ")?.parse().ok()?;
         let entries: Vec<Entry> = rest.lines().map(Entry::parse).collect::<Option<_>>()?;
-        // Each number is given once: of two damages with one, only one could be mended.
+        // Numbers must be unique: of two entries with the same number, only one could be closed.
         let numbered = entries.is_sorted_by(|a, b| a.number < b.number)
             && entries.last().is_none_or(|last| last.number < next)
             && next < NUMBERS_MAX;
@@ -152,7 +150,7 @@ impl Ledger {
         (numbered && ledger.render() == body).then_some(ledger)
     }
 
-    /// What was written down in `dir`.
+    /// Loads the ledger of `dir`. If the file is corrupt, all data is reported as possibly damaged.
     pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Ledger> {
         let parsed = match note::read(vfs, dir, FILE, TITLE)? {
             Note::Missing => return Ok(Ledger::default()),
@@ -174,7 +172,7 @@ impl Ledger {
         }))
     }
 
-    /// Makes its file say what it says.
+    /// Writes the ledger if it has unsaved changes.
     pub fn save(&mut self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         if self.dirty {
             note::write(vfs, dir, FILE, TITLE, &self.render())?;
@@ -183,24 +181,24 @@ impl Ledger {
         Ok(())
     }
 
-    /// Says the same in a copy of the directory.
+    /// Writes the ledger into a snapshot directory.
     pub fn copy_to(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         if self.entries.is_empty() { Ok(()) } else { note::write(vfs, dir, FILE, TITLE, &self.render()) }
     }
 
-    /// Whether it is written down, mended or not.
+    /// Returns whether there is an entry for `source`, open or not.
     pub fn knows(&self, source: &str) -> bool {
         self.entries.iter().any(|entry| entry.source == source)
     }
 
-    /// Writes one down, unless it is known.
+    /// Adds an entry, unless one with the same source exists.
     pub fn add(&mut self, finding: Finding) {
         if self.knows(&finding.source) {
             return;
         }
         self.dirty = true;
         if self.entries.len() >= ENTRIES_MAX {
-            // All of it is compared with the peers then, which ends well too.
+            // One entry for everything is safe: repair then compares all data with the peers.
             self.entries.retain(|entry| !entry.is_open());
             self.entries.truncate(ENTRIES_MAX / 2);
             self.add(Finding {
@@ -227,39 +225,39 @@ impl Ledger {
         self.next += 1;
     }
 
-    /// The same damage under a new number: a caller that knows the old one has not seen what is missing now.
+    /// Re-adds an entry under a new number, so that a repair started under the old number cannot close it.
     fn renew(&mut self, finding: Finding) {
         self.withdraw(&finding.source);
         self.add(finding);
     }
 
-    /// Forgets an entry that has this finding's source and another description, so that the finding is news.
+    /// Removes an entry with the same source but a different description, so that `finding` counts as new.
     pub fn withdraw_outgrown(&mut self, finding: &Finding) {
         if self.entries.iter().any(|entry| entry.source == finding.source && entry.what != finding.what) {
             self.withdraw(&finding.source);
         }
     }
 
-    /// After opening: mended damage of the log that was not found again is forgotten for good.
+    /// Drops the repaired WAL entries whose damage was not found again at startup.
     pub fn forget_gone(&mut self, found: &[String]) {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.is_open() || found.contains(&entry.source));
         self.dirty |= self.entries.len() < before;
     }
 
-    /// A block is whole again, because its file was put back.
+    /// Removes the entry for `source`, for example because a block file was restored.
     pub fn withdraw(&mut self, source: &str) {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.source != source);
         self.dirty |= self.entries.len() < before;
     }
 
-    /// Open damages, each once, with what it concerns.
+    /// Returns the time range and description of each open entry.
     pub fn open_places(&self) -> impl Iterator<Item = (TimeRange, &str)> {
         self.entries.iter().filter(|entry| entry.is_open()).map(|entry| (entry.range, &*entry.what))
     }
 
-    /// Whether `visible` in one of `asked` is concerned, in words.
+    /// Returns a query warning for each open entry that affects the range `visible` in the shards `asked`.
     pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
         let concerns = |entry: &&Entry| {
             let shard = match (&entry.shards, asked) {
@@ -271,7 +269,7 @@ impl Ledger {
         self.entries.iter().filter(concerns).map(|e| format!("samples may be missing: {}", e.what)).collect()
     }
 
-    /// One for each shard.
+    /// Returns one [`Damage`] per open entry and affected shard.
     fn damages(&self, shards: u32) -> Vec<Damage> {
         let mut all = Vec::new();
         for entry in self.entries.iter().filter(|entry| entry.is_open()) {
@@ -287,7 +285,7 @@ impl Ledger {
         all
     }
 
-    /// Crosses one out; the file in quarantine that is of no use any more.
+    /// Marks a damage number as repaired. Returns the name of the quarantined file if it can now be deleted.
     fn mend(&mut self, number: u64, shards: u32) -> Option<String> {
         let (number, shard) = (number >> 16, model::Shard(number as u16));
         let at = self.entries.iter().position(|entry| entry.number == number)?;
@@ -303,7 +301,7 @@ impl Ledger {
             return None;
         }
         let file = quarantined_name(&entry.source);
-        // The log may have its hole for some time yet.
+        // Keep a WAL entry, because the hole may remain in the WAL for some time.
         if file.is_some() || !entry.source.starts_with("log/") {
             self.entries.remove(at);
         }
@@ -311,36 +309,36 @@ impl Ledger {
     }
 }
 
-/// The name in quarantine of a source that is a block.
+/// Returns the file name in quarantine if `source` is a block.
 fn quarantined_name(source: &str) -> Option<String> {
     let (shard, file) = source.strip_prefix("block/")?.split_once('/')?;
     Some(format!("{shard}.{file}"))
 }
 
-/// Moves a block's file out of the way, durably.
+/// Durably moves a block file to quarantine.
 pub(super) fn quarantine_file(vfs: &dyn Vfs, dir: &Path, shard: model::Shard, path: &Path) -> Result<()> {
     let folder = dir.join(QUARANTINE);
     vfs.create_dir_all(&folder)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     match vfs.rename(path, &folder.join(format!("{}.{name}", shard.0))) {
-        // Its being gone is the damage.
+        // The damage is that the file is missing.
         Err(e) if e.is_not_found() => return Ok(()),
         renamed => renamed?,
     }
-    // The new name first: at no time there is none.
+    // Sync the new name first, so that the file always has a durable name.
     vfs.sync_dir(&folder)?;
     vfs.sync_dir(path.parent().unwrap_or(dir))?;
     Ok(())
 }
 
-/// Removes from quarantine what was mended, where a crash came between.
+/// Deletes quarantined files that have no ledger entry, which a crash during repair can leave behind.
 pub(super) fn sweep(vfs: &dyn Vfs, dir: &Path, ledger: &Ledger) -> Result<()> {
     let folder = dir.join(QUARANTINE);
     let entries = match vfs.list(&folder) {
         Err(e) if e.is_not_found() => return Ok(()),
         entries => entries?,
     };
-    // If the list itself was lost, nothing is known to be mended.
+    // If the ledger itself was corrupt, no file is known to be repaired.
     if ledger.knows(FILE) {
         return Ok(());
     }
@@ -353,8 +351,8 @@ pub(super) fn sweep(vfs: &dyn Vfs, dir: &Path, ledger: &Ledger) -> Result<()> {
 }
 
 impl Engine {
-    /// See [`model::Replica::damage`]. A block that was found damaged is written down here already, and quarantined by maintenance. Every read
-    /// asks: the shards are looked through only after new damage was found.
+    /// See [`model::Replica::damage`]. Records newly damaged blocks; maintenance quarantines them later. Every read
+    /// calls this, so it scans the shards only after new damage was found.
     pub(super) fn damages(&self) -> Vec<Damage> {
         let found = block::found_damaged();
         if self.damage_seen.load(SeqCst) != found {
@@ -369,7 +367,7 @@ impl Engine {
         let file = {
             let mut ledger = self.damage.lock();
             let file = ledger.mend(number, self.options.shards);
-            // A block that is still in its place is damaged all the same.
+            // Force a rescan: a damaged block that was not quarantined yet must be reported again.
             self.damage_seen.store(u64::MAX, SeqCst);
             ledger.save(&*self.vfs, &self.options.dir)?;
             file
@@ -394,17 +392,17 @@ impl Engine {
         damaged
     }
 
-    /// Writes down which blocks were found damaged. Should that fail, they are known all the same, and written down later.
+    /// Adds damaged blocks to the ledger. If saving fails, they stay in memory and are saved later.
     fn note(&self, damaged: &[(&ShardStore, Arc<block::Reader>)]) {
         for (shard, block) in damaged {
             self.damage.lock().add(finding(shard, block));
         }
-        // An engine that was opened to be looked into keeps it to itself.
+        // Saving always fails on a read-only engine.
         let _ = self.damage.lock().save(&*self.vfs, &self.options.dir);
     }
 
-    /// Takes damaged blocks out of the read set and puts what is readable of them in their place. The damage of what retention has
-    /// removed is forgotten.
+    /// Replaces damaged blocks with salvaged copies and quarantines their files. Also closes the entries whose time
+    /// range has expired.
     pub(super) fn quarantine(&self, maintenance: &Maintenance) -> Result<()> {
         self.forget_expired()?;
         let damaged = self.damaged_blocks();
@@ -412,10 +410,10 @@ impl Engine {
             return Ok(());
         }
         self.note(&damaged);
-        // Not before it is written down.
+        // The damage must be durable before any block is replaced.
         self.damage.lock().save(&*self.vfs, &self.options.dir)?;
         for (shard, block) in damaged {
-            // A deletion waits until the new file takes the place of the old one.
+            // Block deletions until the salvaged block has replaced the damaged one.
             let _deleted = self.deleted.read();
             let salvaged = self.salvage(shard, &block)?;
             let change = Change {
@@ -446,7 +444,7 @@ impl Engine {
         expired.into_iter().try_for_each(|number| self.mend(number))
     }
 
-    /// A block of those series of a damaged one that can be read.
+    /// Writes a new block with the readable series of a damaged block. Returns `None` if there are none.
     fn salvage(&self, shard: &ShardStore, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
         let meta = damaged.meta();
         let header = block::Header {
@@ -457,7 +455,7 @@ impl Engine {
         };
         let mut builder = self.builder(header)?;
         damaged.try_again();
-        // Which series a deletion concerns is told by their labels: the index may be what is damaged.
+        // Match deletions against each series' labels, because the index may be corrupt.
         let (deletions, damaged) = (damaged.deletions().clone(), &damaged.hiding(Arc::default()));
         let (mut cursor, mut reading) = (damaged.cursor(), block::Reading::default());
         let (mut samples, mut last) = (Samples::default(), None::<Labels>);
@@ -469,11 +467,11 @@ impl Engine {
             let labels = match read {
                 Ok(labels) => labels,
                 Err(Error::Corrupt { .. }) => continue,
-                // For want of files or memory nothing is given up: the next maintenance tries again.
+                // Other errors, such as running out of files or memory, must not drop data. Maintenance retries.
                 Err(e) => return Err(e),
             };
             let id = self.key.id(labels.as_bytes());
-            // What passes its checksum and makes no sense is not taken over.
+            // Drop series that pass their checksums but are inconsistent.
             let sound = last.as_ref().is_none_or(|last| block::order(last, &labels).is_lt())
                 && id.shard(self.options.shards) == shard.number
                 && samples.timestamps.is_sorted_by(|a, b| a < b)
@@ -542,7 +540,7 @@ mod tests {
             [(1 << 16, 0), (1 << 16 | 1, 1)]
         );
         assert_eq!(again.damages(4).len(), 5);
-        // A mended block is forgotten, a mended hole in the log is not while the log has it.
+        // A repaired block's entry is removed. A repaired WAL entry stays while the WAL has the hole.
         assert_eq!(again.mend(3, 4).as_deref(), Some("3.a.block"));
         assert_eq!(again.mend(3, 4), None);
         for damage in again.damages(4) {
@@ -608,7 +606,7 @@ mod tests {
         let random = move || u128::from(drawn.fetch_add(1, SeqCst));
         let options = crate::Options { shards: 4, ..crate::Options::new("/data", random) };
         let engine = Engine::open(vfs, options, Arc::new(|| model::Timestamp(1)), &|_| ()).unwrap();
-        // Other tests of this process find damaged blocks: then it has to look once more.
+        // Retry, because concurrent tests in this process also find damaged blocks, which forces a rescan.
         let answered = (0..10).any(|_| {
             engine.damages();
             let busy: Vec<_> = engine.shards.iter().map(|shard| shard.state.lock()).collect();

@@ -1,13 +1,15 @@
-//! Deleting series: what there is of them goes, what comes later stays.
+//! Series deletion. It removes the existing samples that match; samples written later are kept.
 //!
 //! ```text
-//! log ─▶ out of the heads, hidden in blocks ([`crate::block`]) ─▶ note          all of it while no row comes in
-//! later  the blocks are written anew without it ([`super::compact`])
+//! now    log ─▶ remove from heads, hide in blocks ([`crate::block`]) ─▶ write the note    (appends are blocked)
+//! later  rewrite the blocks without the deleted samples ([`super::compact`])
 //! ```
 //!
 //! Invariants:
-//! * A deletion is made once. After a crash before the note it is made again, and until then no row comes in.
-//! * Appends, flushes, merges, imports and repairs of damage hold [`Engine::deleted`] while rows are on their way, where a deletion does not find them.
+//! * A deletion takes effect once. It is reapplied after a crash before the note was written, which is safe because no
+//!   row is accepted between the WAL record and the note.
+//! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
+//!   that a deletion could not see.
 
 mod noted;
 
@@ -47,13 +49,13 @@ impl Engine {
         Ok(())
     }
 
-    /// As a copy of the data directory says it, with the blocks of this moment.
+    /// Returns the deletion state to write into a snapshot of the current blocks.
     pub(super) fn deletions_of_copy(&self) -> Noted {
         let noted = self.deleted.read();
         noted.after(noted.made(), &[], self).of_copy()
     }
 
-    /// Takes deletions out of the note that no block has anything of any more: what they name may be secret.
+    /// Drops fully applied deletions from the note, because their selectors may contain sensitive data.
     pub(super) fn forget_deletions(&self) -> Result<()> {
         if self.deleted.read().is_settled() {
             return Ok(());
@@ -68,7 +70,7 @@ impl Engine {
     }
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
-        // An import may have what was deleted, and its series are not known before it is complete.
+        // An import may contain deleted series, and its series are unknown until it is complete.
         self.give_up_imports(shard, None)?;
         let now = (self.clock)().0;
         let mut state = shard.state.lock();
@@ -91,18 +93,18 @@ impl Engine {
         let add = remove.iter().map(hiding).collect();
         state.change_blocks(now, Change { remove: remove.clone(), add, differs: None });
         drop(state);
-        // Queries that read the old blocks go on, also when the files go.
+        // Queries on the old readers must keep working even after the files are deleted.
         remove.iter().for_each(block::Reader::detach);
         Ok(())
     }
 
-    /// A block of a shard that may still have something that was deleted.
+    /// Returns an undamaged block of the shard that has pending deletions.
     pub(super) fn to_be_freed(&self, shard: &ShardStore) -> Option<Arc<block::Reader>> {
         let state = shard.state.lock();
         state.blocks.iter().find(|block| !block.deletions().is_empty() && block.damaged().is_none()).cloned()
     }
 
-    /// Takes note that a block has nothing that was deleted, if that is so.
+    /// Clears a block's pending deletions if none of them affects it, and returns whether that was the case.
     pub(super) fn settle_deletions(&self, shard: &ShardStore, block: &Arc<block::Reader>) -> Result<bool> {
         if block.hides_any()? {
             return Ok(false);

@@ -1,17 +1,19 @@
-//! Digests of what there is of a shard, and what is remembered of them.
+//! Computes and caches the digests of a shard's time ranges.
 //!
 //! ```text
-//! window ─▶ remembered? ─▶ one block's alone: the digest that the block has of it
-//!                        └▶ all the rest: a merged scan, remembered until something arrives in the window
+//! window ─▶ cached? ─▶ in only one block: use the block's stored digest
+//!                   └▶ otherwise: scan and merge, then cache until a sample arrives in the window
 //! ```
 //!
-//! The newest minutes are counted as rows arrive ([`crate::head::Minutes`]). [`Shard::summary`] and [`Shard::known`] say what is known in these ways, and scan nothing.
+//! Digests of recent minutes are maintained as rows arrive ([`crate::head::Minutes`]). [`model::Replica::summary`] and
+//! [`model::Replica::known_digests`] use only stored, cached and per-minute digests, and never scan.
 //!
-//! They follow from the data alone: what this node's clock says of the retention would make copies differ that are equal. Nodes compare only what
-//! is well within it.
+//! Digests ignore retention, because clock differences would make equal replicas look different. Nodes only compare
+//! ranges that are well within the retention.
 //!
-//! What two places have of one moment is merged before it is hashed, so digests add up only over places that share no time. A
-//! flush changes nothing that reads see and forgets nothing; an append forgets the windows that it touches.
+//! Samples with the same timestamp are merged before hashing, so digests can be added only for sources that do not
+//! overlap in time. A flush does not change visible data and keeps its cached digests. An append invalidates the
+//! windows that it touches.
 
 use super::Engine;
 use super::read::{Places, Selected};
@@ -22,29 +24,29 @@ use model::{Digest, Error, Samples, SeriesId, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most windows that are remembered of one shard, about 100 bytes each.
+/// Maximum number of cached windows per shard, at about 100 bytes each.
 const WINDOWS_MAX: usize = 2048;
 
-/// What is remembered of one shard, under its lock.
+/// One shard's digest cache, protected by the shard's lock.
 pub(crate) struct Digests {
     windows: BTreeMap<(Timestamp, Timestamp), Window>,
-    /// No window ends later.
+    /// Upper bound of the end of all cached windows.
     newest: Timestamp,
-    /// No window is longer.
+    /// Upper bound of the length of all cached windows, in milliseconds.
     longest: u64,
-    /// No window touches this: writes that follow each other look at no window at all. `None` if nothing is known.
+    /// A range known to overlap no cached window, so that consecutive writes to it skip the search.
     gap: Option<TimeRange>,
-    /// Counts what is asked, for tickets and to know what was not asked for lately.
+    /// Request counter, used for scan tickets and for LRU eviction.
     asked: u64,
 }
 
-/// One window that was asked for.
+/// A cache entry.
 struct Window {
-    /// Whose scan is to fill it in.
+    /// Identifies the scan that may store its result here.
     ticket: u64,
-    /// When it was asked for last.
+    /// Value of the request counter at the last access.
     used: u64,
-    /// `None` while it is scanned.
+    /// `None` while the scan is running.
     digest: Option<Digest>,
 }
 
@@ -55,7 +57,7 @@ impl Default for Digests {
 }
 
 impl Digests {
-    /// Forgets the windows that this touches. Called for every series of every append.
+    /// Invalidates the windows that overlap `range`. Called for every series of every append.
     #[inline]
     pub fn changed(&mut self, range: TimeRange) {
         let apart = |gap: TimeRange| gap.min <= range.min && range.max <= gap.max;
@@ -66,7 +68,7 @@ impl Digests {
 
     #[cold]
     fn forget(&mut self, range: TimeRange) {
-        // A window that begins more than the longest before cannot reach here.
+        // A window that starts more than `longest` before the range cannot overlap it.
         let from = range.min.0.saturating_sub_unsigned(self.longest);
         let near = self.windows.range((Timestamp(from), Timestamp::MIN)..=(range.max, Timestamp::MAX));
         let touched: Vec<_> = near.map(|(key, _)| *key).filter(|&(_, max)| max >= range.min).collect();
@@ -96,12 +98,12 @@ impl Digests {
         known.digest
     }
 
-    /// Before a scan of what is there now. What arrives from now on makes its outcome worthless.
+    /// Registers a scan of `window` and returns its ticket. A later change in the window invalidates the ticket.
     fn begin(&mut self, window: TimeRange) -> u64 {
         self.asked += 1;
         let (key, asked) = ((window.min, window.max), self.asked);
         if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&key) {
-            // Ends that move with time leave windows behind that are never asked for again.
+            // Evict the least recently used. Ranges whose ends move with time are never requested again.
             let oldest = self.windows.iter().min_by_key(|(_, window)| window.used).map(|(key, _)| *key);
             oldest.map(|key| self.windows.remove(&key));
             self.measure();
@@ -113,7 +115,7 @@ impl Digests {
         asked
     }
 
-    /// After a scan; nothing is remembered if something has arrived since.
+    /// Caches the result of a scan, unless its ticket was invalidated.
     fn finish(&mut self, window: TimeRange, ticket: u64, digest: Digest) {
         let known = self.windows.get_mut(&(window.min, window.max));
         if let Some(known) = known.filter(|known| known.ticket == ticket) {
@@ -122,14 +124,14 @@ impl Digests {
     }
 }
 
-/// Most windows of one range that are looked at one by one: ten years of two hours each.
+/// Maximum number of windows of one range that are examined individually: ten years of 2-hour windows.
 const WINDOWS_OF_RANGE_MAX: i128 = 43_800;
 
-/// What a head has: from the first sample to the last, and whether there may be one in a window.
+/// The head's time span, and a predicate for whether it may have samples in a window.
 type InHead<'a> = (Option<TimeRange>, &'a dyn Fn(TimeRange) -> bool);
 
-/// The digest of what blocks have in `range`, as far as their own digests tell it, and the parts that they do not tell: where several
-/// places share a window, or the head has something.
+/// Sums the blocks' stored digests over `range`. Also returns the subranges that need a scan, because several blocks
+/// share a window or the head has samples in it.
 fn settle(
     blocks: &[Arc<Reader>],
     range: TimeRange,
@@ -146,7 +148,7 @@ fn settle(
     let (mut sum, mut rest) = (Digest::default(), Vec::new());
     let mut places = &places[..];
     while let Some(((first, _), _)) = places.split_first() {
-        // Those that reach over each other are looked at together.
+        // Group the sources whose time spans overlap.
         let (mut count, mut whole) = (0, *first);
         while let Some((span, _)) = places.get(count).filter(|place| count == 0 || place.0.min <= whole.max) {
             whole.max = whole.max.max(span.max);
@@ -162,7 +164,7 @@ fn settle(
     (sum, rest)
 }
 
-/// The same, window by window.
+/// Like [`settle`], but handles each window of overlapping sources separately.
 fn settle_windows(
     places: &[(TimeRange, Option<&Reader>)],
     range: TimeRange,
@@ -191,7 +193,7 @@ fn settle_windows(
     }
 }
 
-/// The windows that a range touches, the first and the last cut off by it. `None` if there are too many.
+/// Returns the windows that overlap `range`, clipped to it, or `None` if there are too many.
 fn windows_of(range: TimeRange, window_ms: i64) -> Option<impl Iterator<Item = TimeRange>> {
     let (first, last) = (range.min.0.div_euclid(window_ms), range.max.0.div_euclid(window_ms));
     let window = move |number: i64| {
@@ -201,11 +203,11 @@ fn windows_of(range: TimeRange, window_ms: i64) -> Option<impl Iterator<Item = T
     (i128::from(last) - i128::from(first) < WINDOWS_OF_RANGE_MAX).then(|| (first..=last).map(window))
 }
 
-/// What is known of the digests of one shard at one moment, without a look at samples.
+/// A locked view of the digests of one shard that are available without scanning.
 struct Known<'a> {
     state: &'a mut State,
     window_ms: i64,
-    /// There is nothing outside.
+    /// Time bounds of all samples in the shard.
     bounds: TimeRange,
 }
 
@@ -217,14 +219,14 @@ impl Known<'_> {
         Known { state, window_ms, bounds }
     }
 
-    /// The part of a range where there may be something, widened to whole cells; none if there is nothing.
+    /// Clips `range` to the shard's bounds, widened to multiples of `cell_ms`. Returns `None` if they do not overlap.
     fn within(&self, range: TimeRange, cell_ms: i64) -> Option<TimeRange> {
         let (min, max) = (self.bounds.min.0, self.bounds.max.0);
         let range = TimeRange::new(range.min.0.max(floor(min, cell_ms)), range.max.0.min(ceil(max, cell_ms)));
         (self.bounds.overlaps(&range) && range.min <= range.max).then_some(range)
     }
 
-    /// The digest of a range.
+    /// Returns the digest of `range` if it is available without scanning.
     fn digest(&mut self, range: TimeRange) -> Option<Digest> {
         let Some(minutes) = self.within(range, MINUTE_MS) else { return Some(Digest::default()) };
         if let Some(digest) = self.state.head.minutes.digest(minutes) {
@@ -234,8 +236,7 @@ impl Known<'_> {
         unknown.is_empty().then_some(sum)
     }
 
-    /// The sum of what is known of a range, and the windows of which it is not: those that are neither remembered, nor counted by the minute, nor
-    /// one block's alone.
+    /// Returns the sum of the stored, cached and per-minute digests in `range`, and the windows that have none.
     fn look(&mut self, range: TimeRange) -> (Digest, Vec<TimeRange>) {
         let State { digests, head, blocks, .. } = &mut *self.state;
         let in_head = |window| head.may_touch(window);
@@ -256,8 +257,8 @@ impl Known<'_> {
         (sum, unknown)
     }
 
-    /// The digests of pieces of a range, in the order of time: what of it is not in a piece is not known. The first and the last reach to the
-    /// ends of the range or beyond.
+    /// Splits `range` into pieces with known digests, in time order. Gaps between pieces are unknown. A piece at either
+    /// end of the shard's data is extended to the end of `range`.
     fn summary(&mut self, range: TimeRange) -> Vec<(TimeRange, Digest)> {
         let Some(within) = self.within(range, self.window_ms) else {
             return vec![(range, Digest::default())];
@@ -276,7 +277,7 @@ impl Known<'_> {
                 next.peek().is_none_or(|part| !part.overlaps(window))
             };
             join(windows.filter(is_known).collect(), &mut pieces);
-            // The window in which the minutes begin may be known by them alone.
+            // The window in which the per-minute digests start may be known only through them.
             let is_last_known = unknown.last().is_none_or(|last| last.max < whole.max);
             at = if is_last_known { whole.max.0.saturating_add(1) } else { minutes_from };
         }
@@ -292,7 +293,7 @@ impl Known<'_> {
             (piece, counted.unwrap_or_else(|| self.look(piece).0))
         };
         let mut pieces: Vec<(TimeRange, Digest)> = pieces.into_iter().map(digest).collect();
-        // Outside of the bounds there is nothing.
+        // There are no samples outside the bounds, so extending the outer pieces does not change their digests.
         if let Some((first, _)) = pieces.first_mut().filter(|(first, _)| first.min <= self.bounds.min) {
             first.min.0 = first.min.0.min(floor(range.min.0, MINUTE_MS));
         }
@@ -303,18 +304,18 @@ impl Known<'_> {
     }
 }
 
-/// The first millisecond of the cell that `t` lies in.
+/// Returns the first millisecond of the cell that contains `t`.
 fn floor(t: i64, cell_ms: i64) -> i64 {
     t.saturating_sub(t.rem_euclid(cell_ms))
 }
 
-/// The last one.
+/// Returns the last millisecond of the cell that contains `t`.
 fn ceil(t: i64, cell_ms: i64) -> i64 {
     floor(t, cell_ms).saturating_add(cell_ms - 1)
 }
 
-/// Joins neighbours to longer pieces the further back they lie: one, one, two, four... What differs is mostly new, and only pieces that differ
-/// are looked at more closely.
+/// Joins adjacent cells into pieces of 1, 1, 2, 4, ... cells, going back in time. Replicas mostly differ in recent
+/// data, and only differing pieces are compared in more detail.
 fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
     let first = pieces.len();
     let (mut length, mut room) = (1usize, 1);

@@ -1,19 +1,21 @@
-//! Exemplars: all of them in memory, and in a log of their own.
+//! Exemplar storage. All exemplars are kept in memory and persisted in a separate log.
 //!
 //! ```text
-//! <dir>/exemplars/   segments (`disk::log`), made when the first exemplar comes: docs/format/exemplars.md
+//! <dir>/exemplars/   segments (`disk::log`), created when the first exemplar arrives: docs/format/exemplars.md
 //!
-//! exemplify ─▶ memory and log ─▶ maintain: fsync; a long log is written anew
+//! exemplify ─▶ memory and log ─▶ maintain: fsync, and rewrite the log if it has grown too long
 //! ```
 //!
-//! A write does not wait for the disk: a crash may take the exemplars of the last seconds. What is damaged in this log costs exemplars and nothing else, and is not reported.
-//! The log of the samples has none of them, because a release without exemplars would report such records as damage.
+//! Writes do not wait for the fsync, so a crash may lose the last few seconds of exemplars. Corruption in this log
+//! loses only exemplars and is not reported. They are kept out of the WAL because a release without exemplar support
+//! would report their records as damage.
 //!
-//! A shard that is forgotten leaves its exemplars here. They go with time, and with what is deleted; queries ask all nodes.
+//! Forgetting a shard keeps its exemplars until they expire or are deleted. Exemplar queries ask all nodes.
 //!
 //! Invariants:
-//! * The log is written anew only under the lock [`Engine::deleted`], so that nothing comes back that a deletion has taken away.
-//! * The last record of the log names the last deletion. If another program has made a later one, the log is worth nothing.
+//! * The log is rewritten only under the [`Engine::deleted`] lock, so deleted exemplars cannot reappear.
+//! * Each record carries the number of the last deletion. If a release without exemplar support applied a later
+//!   deletion, the whole log is discarded.
 
 mod latest;
 
@@ -26,30 +28,30 @@ use model::{Deletion, Error, Exemplar, exemplar, varint};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A record is not longer, unless it has only one exemplar.
+/// Maximum record size in bytes, unless the record has a single exemplar.
 const RECORD_BYTES: usize = 1 << 20;
-/// What may wait for the disk while the log is written anew.
+/// Unsynced bytes that trigger a commit while the log is rewritten.
 const PENDING_BYTES: usize = 8 << 20;
-/// A log is not written anew before it has grown by so much.
+/// The log is rewritten when it exceeds twice its size after the last rewrite plus this many bytes.
 const GROWTH_BYTES: u64 = 16 << 20;
 
 /// The exemplars of a node.
 pub(super) struct Exemplars {
     pub latest: Latest,
     journal: Journal,
-    /// The length of the log when it was written anew.
+    /// Size of the log after the last rewrite.
     written_bytes: u64,
 }
 
 enum Journal {
-    /// No exemplar has come yet.
+    /// No exemplar has been logged yet.
     None,
     Open(Arc<Log>),
-    /// It lacks something, and is to be written anew.
+    /// The log is incomplete or stale and must be rewritten.
     Failed,
 }
 
-/// `deleted` is the number of the last deletion.
+/// Encodes a log record. `deleted` is the number of the last applied deletion.
 fn record(deleted: i64, exemplars: &[Exemplar]) -> Vec<u8> {
     let mut record = Vec::new();
     varint::put(&mut record, varint::zigzag(deleted));
@@ -66,7 +68,7 @@ fn folder(dir: &Path) -> PathBuf {
     dir.join("exemplars")
 }
 
-/// Opens the log in this folder, or makes one.
+/// Opens or creates the exemplar log in `dir`.
 fn open(vfs: &Arc<dyn Vfs>, dir: &Path, visit: &mut dyn FnMut(log::Record<'_>)) -> Result<Arc<Log>> {
     let options = log::Options { preallocate: false, ..log::Options::default() };
     Ok(Arc::new(Log::recover(vfs.clone(), dir, options, visit)?.0))
@@ -76,7 +78,7 @@ fn length(log: &Log) -> u64 {
     log.segments().iter().map(|segment| segment.bytes).sum()
 }
 
-/// Writes exemplars to a log, and waits until they are durable.
+/// Appends exemplars to a log and waits until they are durable.
 fn write(log: &Log, deleted: i64, exemplars: &[Exemplar]) -> Result<()> {
     log.append_part(&record(deleted, &[]))?;
     for part in exemplar::parts(exemplars, RECORD_BYTES) {
@@ -89,7 +91,7 @@ fn write(log: &Log, deleted: i64, exemplars: &[Exemplar]) -> Result<()> {
 }
 
 impl Exemplars {
-    /// What the directory has. `deleted` is the last deletion that was made there.
+    /// Loads the exemplars from disk. `deleted` is the number of the last applied deletion.
     pub fn open(vfs: &Arc<dyn Vfs>, options: &Options, deleted: i64, only_read: bool) -> Result<Exemplars> {
         let mut exemplars = Exemplars {
             latest: Latest::new(options.exemplars_max),
@@ -122,7 +124,7 @@ impl Exemplars {
         Ok(exemplars)
     }
 
-    /// Appends to the log. If that fails, everything is written at the next maintenance.
+    /// Appends to the log. On failure, the next maintenance run rewrites it.
     fn log(&mut self, deleted: i64, new: &[Exemplar]) {
         if let Journal::Open(log) = &self.journal {
             let mut parts = exemplar::parts(new, RECORD_BYTES);
@@ -148,7 +150,7 @@ impl Engine {
         Ok(kept as u64)
     }
 
-    /// Takes away what was deleted, also from the disk. The caller has [`Engine::deleted`] for itself.
+    /// Removes deleted exemplars from memory and disk. The caller holds the write lock on [`Engine::deleted`].
     pub(super) fn delete_exemplars(&self, deleted: i64, new: &[Arc<Deletion>]) -> Result<()> {
         let log = {
             let Exemplars { latest, journal, .. } = &mut *self.exemplars.lock();
@@ -165,7 +167,7 @@ impl Engine {
         })
     }
 
-    /// Makes durable what has come since the last time.
+    /// Makes new exemplars durable, rewriting the log if necessary.
     pub(super) fn save_exemplars(&self) -> Result<()> {
         if self.check_writable().is_err() {
             return Ok(());
@@ -184,12 +186,12 @@ impl Engine {
         })
     }
 
-    /// After a failure everything is written the next time.
+    /// Passes `outcome` through, and schedules a rewrite of the log if it is an error.
     fn settle(&self, outcome: Result<()>) -> Result<()> {
         outcome.inspect_err(|_| self.exemplars.lock().journal = Journal::Failed)
     }
 
-    /// Writes the log anew.
+    /// Rewrites the log from memory.
     fn write_exemplars(&self, deleted: i64) -> Result<()> {
         let known = match &self.exemplars.lock().journal {
             Journal::Open(log) => Some(log.clone()),
@@ -208,7 +210,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes everything to the copy of the directory in `dir`, whose deletions end with 0.
+    /// Writes all exemplars into the snapshot directory `dir`, whose last deletion number is 0.
     pub(super) fn copy_exemplars(&self, dir: &Path) -> Result<()> {
         let all = self.exemplars.lock().latest.all();
         if !all.is_empty() {

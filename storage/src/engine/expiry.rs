@@ -1,17 +1,18 @@
-//! Retention: hidden at once, removed later.
+//! Time-based retention. Expired samples are hidden immediately and deleted after a grace period.
 //!
 //! ```text
-//!  readings of the cut-off     │ smallest │ smallest │  …  │ smallest │ now     the last `retention_grace` of running time
-//!                              └──────────┴──────────┴─ … ─┴──────────┘
-//!  removed: what is past the smallest of all           hidden from reads: what is past the one of now
+//!  cut-off readings  │ minimum │ minimum │  …  │ minimum │ now     the last `retention_grace` of running time
+//!                    └─────────┴─────────┴─ … ─┴─────────┘
+//!  deleted: before the minimum of all readings     hidden from reads: before the current cut-off
 //! ```
 //!
-//! A file that is removed is gone, while the clock and the retention can be set right again. So files go only when they were past the retention at
-//! every moment of the grace. Time in which the node does not run, or doubts its clock, does not count.
+//! A wrong clock or retention setting can be corrected, but deleting a file cannot be undone. So a file is deleted only
+//! if it was expired throughout the grace period. Downtime and time with a doubted clock are not counted.
+//!
+//! The readings are persisted, so that a frequently restarted node also frees space:
 //!
 //! ```text
-//! <dir>/retention   a note (`crate::note`) with the time at which it was written, and the readings, so that a node that is often restarted
-//!                   frees its space, too: docs/format/retention.md
+//! <dir>/retention   a note (`crate::note`) with its write time and the readings: docs/format/retention.md
 //! ```
 
 use super::blocks::Fate;
@@ -29,54 +30,54 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const FILE: &str = "retention";
 const TITLE: &str = "sarsen retention";
-/// The grace is divided into so many readings.
+/// Number of readings that the grace period is divided into.
 const READINGS: u64 = 24;
-/// The longest time without a note of how far it is.
+/// Maximum running time between saves of the readings.
 const SAVE_MS: u64 = 15 * 60_000;
-/// The shortest.
+/// Minimum running time between saves of the readings.
 const SAVE_MIN_MS: u64 = 5_000;
 
-/// What was seen in one piece of running time.
+/// The most conservative values observed during one interval of running time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reading {
-    /// The smallest cut-off.
+    /// Earliest retention cut-off.
     cut_off: i64,
-    /// The longest retention; `i64::MAX`: for ever.
+    /// Longest retention; `i64::MAX` means forever.
     retention_ms: i64,
     ran_ms: u64,
 }
 
-/// The readings of the last grace.
+/// The readings that cover the last grace period.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     readings: VecDeque<Reading>,
-    /// Until when running time was counted.
+    /// Running time of the last observation.
     counted_ms: u64,
     unsaved_ms: u64,
 }
 
-/// A part of the data.
+/// The amount of data in a time range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
-    /// Samples. Of blocks that lie partly in the range, as many as their share of its time.
+    /// Number of samples. Blocks that are partly in the range count in proportion to the overlap.
     pub samples: u64,
-    /// Bytes of blocks, in the same way.
+    /// Size of the blocks, prorated like `samples`.
     pub bytes: u64,
-    /// The time of the oldest sample.
+    /// Timestamp of the oldest sample.
     pub oldest: Option<Timestamp>,
 }
 
-/// A retention that was longer a short time ago: what it kept is hidden and still there.
+/// A recent reduction of the retention. The newly expired data is hidden but not deleted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortened {
-    /// What it was; `None`: for ever.
+    /// The previous retention; `None` means forever.
     pub was_ms: Option<i64>,
-    /// The running time after which files are removed.
+    /// Running time until the files are deleted.
     pub left_ms: u64,
 }
 
 impl Expiry {
-    /// As it was written down in `dir`, with the time of that.
+    /// Reads the saved readings and the time at which they were saved.
     fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<(Timestamp, Expiry)>> {
         Ok(match note::read(vfs, dir, FILE, TITLE)? {
             Note::Body(body) => Expiry::parse(&body),
@@ -84,7 +85,8 @@ impl Expiry {
         })
     }
 
-    /// Goes on with what the directory says, and tells the clock when that was. Older directories have no note: then their newest sample tells.
+    /// Restores the saved readings and tells `clock` when the directory was last in use. Without a note, the newest
+    /// sample provides that time.
     pub fn open(vfs: &dyn Vfs, options: &Options, clock: &Clock, shards: &[ShardStore]) -> Result<Expiry> {
         let newest = |shard: &ShardStore| {
             let state = shard.state.lock();
@@ -98,7 +100,7 @@ impl Expiry {
             clock.kept(at);
         }
         expiry.counted_ms = clock.running_ms();
-        // The retention that was in force until now: another may be set at once.
+        // Record the configured retention now, because it may be changed right after startup.
         let now = clock.cut_off(options.retention_ms);
         let now = now.map(|cut_off| (cut_off, options.retention_ms.unwrap_or(i64::MAX)));
         expiry.see(expiry.counted_ms, now, options.retention_grace_ms);
@@ -125,12 +127,12 @@ impl Expiry {
         Some((at, Expiry { readings, ..Expiry::default() }))
     }
 
-    /// The cut-off of now. `None`: there is none that could be believed, and the time since the last reading does not count.
+    /// Records the current cut-off and retention. With `None` the clock is doubted, and the elapsed time is ignored.
     fn see(&mut self, running_ms: u64, now: Option<(i64, i64)>, grace_ms: u64) {
         let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
         let Some((cut_off, retention_ms)) = now else { return };
         let piece_ms = grace_ms.div_ceil(READINGS);
-        // Of a longer time without a reading only so much is known.
+        // A long gap between observations counts as at most one interval.
         let elapsed_ms = elapsed_ms.min(piece_ms);
         self.unsaved_ms += elapsed_ms.max(1);
         match self.readings.back_mut().filter(|last| last.ran_ms + elapsed_ms <= piece_ms) {
@@ -150,7 +152,7 @@ impl Expiry {
         self.readings.iter().map(|reading| reading.ran_ms).sum()
     }
 
-    /// Everything before this was past the retention for the whole grace.
+    /// Returns the timestamp before which samples were expired throughout the grace period.
     fn removable(&self, cut_off: i64, grace_ms: u64) -> i64 {
         match self.ran_ms() >= grace_ms {
             true => self.readings.iter().map(|reading| reading.cut_off).fold(cut_off, i64::min),
@@ -158,7 +160,7 @@ impl Expiry {
         }
     }
 
-    /// Everything before this may have been removed by the start before, if it is past the retention now as well.
+    /// Returns the timestamp before which the previous run may have deleted data, capped at the cut-off `expired`.
     pub fn removable_at_start(vfs: &dyn Vfs, options: &Options, expired: i64) -> Result<i64> {
         let (_, expiry) = Expiry::read(vfs, &options.dir)?.unwrap_or_default();
         Ok(expiry.removable(expired, options.retention_grace_ms))
@@ -175,12 +177,12 @@ impl Expiry {
 }
 
 impl Engine {
-    /// The retention in force; `i64::MAX`: for ever.
+    /// Returns the current retention; `i64::MAX` means forever.
     pub(super) fn retention_ms(&self) -> i64 {
         self.kept.retention_ms.load(Relaxed)
     }
 
-    /// The first moment that reads see.
+    /// Returns the earliest timestamp that is visible to reads.
     pub(super) fn cut_off(&self) -> i64 {
         self.time.cut_off(self.retention()).unwrap_or(i64::MIN)
     }
@@ -189,12 +191,12 @@ impl Engine {
         Some(self.retention_ms()).filter(|retention_ms| *retention_ms < i64::MAX)
     }
 
-    /// The range that reads may see of `range`: samples past their retention are hidden before they are removed.
+    /// Clips `range` to the retention. Expired samples are hidden even before they are deleted.
     pub fn visible(&self, range: TimeRange) -> TimeRange {
         TimeRange { min: range.min.max(Timestamp(self.cut_off())), max: range.max }
     }
 
-    /// Everything before this may be removed for good: nothing, while the clock is doubted.
+    /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the clock is doubted.
     pub(super) fn removable(&self) -> i64 {
         if planted(Mistake::RemoveAtOnce) {
             return (self.clock)().0.saturating_sub(self.retention_ms());
@@ -202,12 +204,12 @@ impl Engine {
         self.expiry.lock().removable(self.cut_off(), self.options.retention_grace_ms)
     }
 
-    /// The first moment and the last that a writer may bring.
+    /// Returns the earliest and latest timestamp accepted from a client.
     pub(super) fn accepted(&self) -> (i64, i64) {
         self.time.bounds(self.retention(), self.options.future_max_ms)
     }
 
-    /// Reads the clock and the retention of now.
+    /// Records the current cut-off, and periodically saves the readings.
     pub(super) fn read_cut_off(&self) -> Result<()> {
         let retention_ms = self.retention_ms();
         let now = self.time.cut_off(self.retention()).map(|cut_off| (cut_off, retention_ms));
@@ -222,7 +224,7 @@ impl Engine {
     }
 
     fn save_expiry(&self, expiry: &mut Expiry) -> Result<()> {
-        // A time that is not believed must not speak against the right one later.
+        // Do not save a doubted time: it would make the correct time look wrong after a restart.
         if expiry.unsaved_ms > 0 && self.time.doubt().is_none() {
             note::write(&*self.vfs, &self.options.dir, FILE, TITLE, &expiry.render(self.time.now()))?;
             expiry.unsaved_ms = 0;
@@ -230,12 +232,13 @@ impl Engine {
         Ok(())
     }
 
-    /// Before the end. An engine that was opened only to be read, or whose disk has failed, writes nothing.
+    /// Saves the readings at shutdown, unless the engine was opened read-only or its disk has failed.
     pub(super) fn close_expiry(&self) -> Result<()> {
         if self.failed().is_some() { Ok(()) } else { self.save_expiry(&mut self.expiry.lock()) }
     }
 
-    /// Removes blocks that lie wholly before what may be removed, and whatever else is left over. How many bytes they had.
+    /// Deletes the blocks that are entirely expired or over the size limit, and sweeps all leftover files. Returns the
+    /// size of the expired blocks in bytes.
     pub(super) fn expire(&self, maintenance: &Maintenance, done: &mut Maintained) -> Result<u64> {
         let (removable, mut bytes) = (self.removable().max(self.oversize()), 0);
         let before = TimeRange::new(i64::MIN, removable.saturating_sub(1));
@@ -249,7 +252,7 @@ impl Engine {
             let (count, size) =
                 (remove.len() as u64, remove.iter().map(|block| block.meta().bytes).sum::<u64>());
             let change = Change { remove, differs: Some(before), ..Change::default() };
-            // Some may have been merged meanwhile: then the next maintenance removes them.
+            // If compaction replaced one of them meanwhile, the next maintenance run tries again.
             if self.change(shard, change, Fate::Removed, |_| ()).is_some() {
                 bytes += size;
                 done.expired += count;
@@ -260,7 +263,7 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// Removes at once what is past the retention, without the grace, and says how much that was. Nothing goes while the clock is doubted.
+    /// Deletes expired data without the grace period and returns its amount. Does nothing while the clock is doubted.
     pub fn purge(&self) -> Result<Amount> {
         let mut maintenance = self.maintenance.lock();
         let Some(cut_off) = self.time.cut_off(self.retention()) else { return Ok(Amount::default()) };
@@ -276,7 +279,7 @@ impl Engine {
         Ok(Amount { bytes, ..hidden })
     }
 
-    /// What is past the retention is left out when it would be flushed.
+    /// Flushes the heads if they contain expired samples, because a flush drops those.
     fn purge_heads(&self, maintenance: &mut Maintenance, cut_off: i64) -> Result<()> {
         let is_old =
             |shard: &ShardStore| shard.state.lock().head.oldest.is_some_and(|oldest| oldest < cut_off);
@@ -286,7 +289,7 @@ impl Engine {
         }
     }
 
-    /// How much there is in a range of time, hidden or not.
+    /// Returns the amount of data in `range`, including hidden data.
     pub fn amount(&self, range: TimeRange) -> Amount {
         let mut all = Amount::default();
         let mut saw = |t: i64| {
@@ -325,7 +328,7 @@ impl Engine {
         Amount { samples, bytes, ..all }
     }
 
-    /// What reads would not see any more with another retention.
+    /// Returns the amount of visible data that the given retention would hide.
     pub fn hidden_by(&self, retention_ms: Option<i64>) -> Amount {
         let cut_off =
             retention_ms.map_or(i64::MIN, |retention_ms| self.time.now().0.saturating_sub(retention_ms));
@@ -334,7 +337,7 @@ impl Engine {
         if range.min <= range.max && cut_off > i64::MIN { self.amount(range) } else { Amount::default() }
     }
 
-    /// What is hidden and not removed yet.
+    /// Returns the amount of data that is expired but not deleted yet.
     pub fn hidden(&self) -> Amount {
         match self.cut_off() {
             i64::MIN => Amount::default(),
@@ -342,7 +345,7 @@ impl Engine {
         }
     }
 
-    /// Whether the retention was longer during the last grace.
+    /// Returns details if the retention was reduced during the last grace period.
     pub fn shortened(&self) -> Option<Shortened> {
         self.expiry.lock().shortened(self.retention_ms(), self.options.retention_grace_ms)
     }
@@ -355,7 +358,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;
 
-    /// A reading every five minutes for so many hours, with a cut-off that moves on.
+    /// Simulates `hours` hours with an observation every five minutes and an advancing cut-off.
     fn run(expiry: &mut Expiry, hours: u64, cut_off: i64, retention_ms: i64) {
         for step in 0..hours * 12 {
             let running_ms = expiry.counted_ms + HOUR / 12;
@@ -370,7 +373,7 @@ mod tests {
         assert_eq!(expiry.removable(2_000, DAY), i64::MIN);
         run(&mut expiry, 2, 2_000, 5);
         assert!((1_000..1_100).contains(&expiry.removable(3_000, DAY)));
-        // A clock a year ahead, for 23 hours.
+        // The clock is far ahead for 23 hours.
         run(&mut expiry, 23, 1_000_000, 5);
         assert!(expiry.removable(1_000_000, DAY) < 3_000);
         assert_eq!(expiry.removable(500, DAY), 500, "it is right again");

@@ -1,15 +1,16 @@
-//! From the heads to blocks, and what follows from that for the log.
+//! Flushes the heads to blocks and truncates the WAL.
 //!
-//! Time is cut at a boundary `T`, in two steps a quarter of a window apart, so that little is written to the log twice:
+//! A flush at a time boundary `T` has two steps, a quarter of a window apart, so that few samples are logged twice:
 //!
-//! 1. *Cut*, when data reaches `T`: the log goes on in a new segment `S`, every shard in a new generation, and the few
-//!    samples from `T` on that are already in the head are logged again ("carried over").
-//! 2. *Flush*, when data has passed `T` by a quarter of a window: everything before `T` becomes blocks. Now every sample
-//!    of a segment before `S` is in a durable block or was carried over. A checkpoint says so, then those segments go.
+//! 1. *Cut*, when data reaches `T`: the WAL starts a new segment `S`, every shard starts a new generation, and the few
+//!    samples at or after `T` that are already in the head are logged again ("carried over").
+//! 2. *Flush*, a quarter of a window after `T`: all samples before `T` are written to blocks. Every sample in a segment
+//!    before `S` is now in a durable block or was carried over, so those segments are deleted after a checkpoint.
 //!
-//! A crash anywhere in between replays to the same content: what was flushed and is still in the log is merged away.
-//! When memory runs short, when the log has grown long, and when it has grown old without data moving on, everything is
-//! flushed: `T` is the end of time and nothing is carried over.
+//! After a crash at any point, replay restores the same data: samples in both a block and the WAL are deduplicated.
+//!
+//! Everything is flushed when the heads use too much memory, the WAL is too large, or the WAL is more than two windows
+//! old. Then `T` is `i64::MAX` and nothing is carried over.
 
 use super::blocks::Fate;
 use super::{Engine, append};
@@ -24,32 +25,32 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Most blocks that one flush makes of one shard. Data of more windows than this goes to longer blocks.
+/// Maximum number of blocks per shard and flush. If the data spans more windows, the blocks cover longer ranges.
 const BLOCKS_MAX: usize = 16;
-/// A carry-over commits when so much of it waits.
+/// Unsynced WAL bytes that trigger a commit during a carry-over.
 const CARRY_BYTES: usize = 8 << 20;
 
-/// A boundary in time and in the log.
+/// A flush boundary, in both sample time and WAL position.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
-    /// Samples before this are to be flushed.
+    /// Samples before this timestamp are to be flushed.
     before: i64,
-    /// The first segment that is needed afterwards...
+    /// First WAL segment that is still needed after the flush.
     segment: SegmentNumber,
-    /// ...and the first generation.
+    /// First WAL generation that is still needed after the flush.
     generation: u32,
-    /// When it was made.
+    /// Wall-clock time of the cut.
     at: Timestamp,
 }
 
-/// What maintenance remembers from one call to the next.
+/// State kept between maintenance runs.
 pub(super) struct Maintenance {
     generation: u32,
-    /// Made and not yet flushed.
+    /// A cut that has not been flushed yet.
     pending: Option<Cut>,
-    /// Up to where everything has been flushed.
+    /// The latest boundary that was flushed.
     flushed: i64,
-    /// Nothing in the log was written before this.
+    /// Wall-clock time of the last flushed cut, or of startup; used to estimate the age of the WAL.
     log_since: Timestamp,
 }
 
@@ -58,33 +59,33 @@ impl Maintenance {
         Maintenance { generation, pending: None, flushed: i64::MIN, log_since: now }
     }
 
-    /// Generations only go up.
+    /// Starts a new WAL generation and returns its number.
     pub fn next_generation(&mut self) -> u32 {
         self.generation += 1;
         self.generation
     }
 }
 
-/// What one call of [`Engine::maintain`] did.
+/// The result of one call to [`Engine::maintain`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Maintained {
-    /// Blocks written.
+    /// Number of blocks written.
     pub flushed: u64,
-    /// Blocks removed because of their age.
+    /// Number of blocks removed by retention.
     pub expired: u64,
-    /// Segments of the log removed.
+    /// Number of WAL segments removed.
     pub segments_removed: u64,
 }
 
-/// What maintenance looks at to decide.
+/// The inputs to the flush decision.
 #[derive(Clone, Copy, Debug)]
 struct View {
     now: i64,
     window: i64,
-    /// The span of time in the heads.
+    /// Oldest and newest timestamp in the heads.
     head: Option<(i64, i64)>,
     head_bytes: u64,
-    /// What of these a flush would free: packed samples, not the series themselves.
+    /// The part of `head_bytes` that a flush would free: sample data, but not series and their index.
     sample_bytes: u64,
     head_bytes_max: u64,
     wal_bytes: u64,
@@ -94,13 +95,13 @@ struct View {
     log_since: i64,
 }
 
-/// What to do next.
+/// The next flush action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Nothing,
     Cut(i64),
     Flush,
-    /// Everything, at once.
+    /// Cut and flush everything immediately.
     FlushAll,
 }
 
@@ -108,7 +109,7 @@ impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
         let Some((oldest, newest)) = self.head else {
-            // A log may also be long with what has left the heads since.
+            // Even with empty heads, the WAL can be large with samples that have since been removed.
             return if long_log {
                 Step::FlushAll
             } else if self.pending.is_some() {
@@ -118,9 +119,9 @@ impl View {
             };
         };
         let old_log = self.now.saturating_sub(self.log_since) > self.window.saturating_mul(2);
-        // When it is the series that take the memory, flushing all the time would only make many small blocks.
+        // If series rather than samples use the memory, repeated flushes would only create many small blocks.
         let full = self.head_bytes > self.head_bytes_max && self.sample_bytes > self.head_bytes_max / 8;
-        // Everything was to be flushed and could not be: once more.
+        // Retry a full flush that failed.
         let again = self.pending == Some(i64::MAX);
         if full || long_log || old_log || again {
             return Step::FlushAll;
@@ -142,13 +143,13 @@ impl View {
 }
 
 impl Engine {
-    /// Does what is due: flushes, retention, files of forgotten shards and damaged blocks out of the way, a look at the free space. Call it every few seconds. An error means that
-    /// something could not be done and is tried again at the next call.
+    /// Runs due background work: retention, the free space check, quarantining, flushes, and deleting obsolete files.
+    /// Call it every few seconds. Work that fails is retried by the next call.
     pub fn maintain(&self) -> Result<Maintained> {
         let mut maintenance = self.maintenance.lock();
         let mut done = Maintained::default();
         let read = self.read_cut_off();
-        // Removing first: it makes room. What fails does not keep the rest from being done.
+        // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);
         let looked = self.look_at_space(&mut maintenance);
         let quarantined = self.quarantine(&maintenance);
@@ -215,9 +216,9 @@ impl Engine {
         }
     }
 
-    /// Step 1: a new segment and a new generation.
+    /// Step 1: starts a new WAL segment and generation, and carries over the samples at or after `before`.
     fn cut(&self, maintenance: &mut Maintenance, before: i64) -> Result<Cut> {
-        // What is carried over stands behind the record of a deletion, and must not have what that took away.
+        // Block deletions: samples carried over after a deletion's record must not include the deleted ones.
         let _deleted = self.deleted.read();
         let log = self.log();
         let segment = self.noted(log.rotate())?;
@@ -245,7 +246,7 @@ impl Engine {
         Ok(Cut { before, segment, generation, at: (self.clock)() })
     }
 
-    /// Logs once more what is in the head of a shard in `range`.
+    /// Logs the shard's head samples in `range` again.
     fn carry_over(
         &self,
         shard: model::Shard,
@@ -282,7 +283,7 @@ impl Engine {
         self.log_rows(shard, state, writer, record)
     }
 
-    /// Step 2: blocks, then a shorter log.
+    /// Step 2: writes the blocks of the pending cut and truncates the WAL.
     fn flush(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
         let Some(cut) = maintenance.pending else { return Ok(()) };
         for shard in &self.shards {
@@ -294,7 +295,7 @@ impl Engine {
         wal::encode_checkpoint(cut.generation, &mut record);
         self.log_record(&log, &record)?;
         self.log_listed(&log)?;
-        // What was carried over must be durable before its first home goes.
+        // Carried-over samples must be durable before their original segments are deleted.
         self.commit()?;
         let before = log.segments().len();
         log.remove_before(cut.segment)?;
@@ -308,9 +309,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes what a shard has before `before`, and swaps it for the blocks.
+    /// Writes a shard's samples before `before` to blocks, and atomically replaces them in the head with those blocks.
     fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
-        // What is on its way to a block cannot be deleted.
+        // Block deletions, which cannot handle frozen samples.
         let _deleted = self.deleted.read();
         let (frozen, mut series) = {
             let mut state = shard.state.lock();
@@ -328,7 +329,7 @@ impl Engine {
         if !series.is_empty()
             && let Err(error) = self.write_blocks(shard, &mut series, removable, &mut blocks)
         {
-            // They are written again.
+            // Discard the blocks written so far; the retry writes them again.
             blocks.iter().for_each(|block| self.left_over.add(block.meta().path.clone()));
             return Err(error);
         }
@@ -337,7 +338,7 @@ impl Engine {
         let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
         self.counters.flushed_bytes.fetch_add(bytes, Relaxed);
         let last = blocks.iter().map(|block| block.meta().span.max.0).max();
-        // What may be removed was left out, and copies must not be told that it is there.
+        // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };
         let changed = self.change(shard, change, Fate::Removed, |state| {
@@ -350,7 +351,7 @@ impl Engine {
         Ok(written)
     }
 
-    /// One block for each window of time that has samples, without what may be removed.
+    /// Writes one block for each window that has samples, dropping the samples before `removable`.
     fn write_blocks(
         &self,
         shard: &crate::shard::ShardStore,
@@ -365,7 +366,7 @@ impl Engine {
         for (_, _, snapshot) in series.iter() {
             snapshot.windows(self.options.block_window_ms, &mut windows);
         }
-        // Wide, since the first and the last window reach beyond the ends of time.
+        // Use `i128`, because the first and last window extend beyond the range of `i64`.
         let mut length = i128::from(self.options.block_window_ms);
         let clamp = |t: i128| t.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64;
         while windows.len() > BLOCKS_MAX {
@@ -421,7 +422,7 @@ mod tests {
     #[test]
     fn a_window_is_cut_when_data_reaches_its_end_and_flushed_a_quarter_later() {
         let early = View { now: 1001, head: Some((950, 999)), ..VIEW };
-        // Data has not reached the boundary of 1000; the clock alone does not cut.
+        // Data has not reached the boundary at 1000. The clock alone does not trigger a cut.
         assert_eq!(View { flushed: 900, ..early }.decide(), Step::Nothing);
         let reached = View { now: 1001, head: Some((950, 1000)), ..VIEW };
         assert_eq!(reached.decide(), Step::Cut(1000));

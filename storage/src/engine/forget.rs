@@ -1,6 +1,7 @@
-//! Shards that this node gives up: head and blocks leave the read set at once and in memory, the files go with the next maintenance.
+//! Drops a shard that this node no longer owns. Its head and blocks become invisible immediately, and the next
+//! maintenance run deletes the files.
 //!
-//! A crash in between brings files back, and the log brings rows back. They are forgotten again by the node that wanted it.
+//! A crash can bring the files back, and WAL replay can bring rows back. The caller must then forget the shard again.
 
 use super::Engine;
 use super::blocks::Fate;
@@ -14,7 +15,7 @@ impl Engine {
         self.check_writable()?;
         let shard = self.shard(shard)?;
         let busy = || Error::Busy { reason: "blocks are being written", retry_after_s: 1 };
-        // A flush knows places in the head, and has blocks that are not in the read set yet.
+        // Exclude flushes: a running flush holds head slots and blocks that are not listed yet.
         let _maintenance = self.maintenance.try_lock().ok_or_else(busy)?;
         let remove = shard.state.lock().blocks.to_vec();
         let blocks = remove.len() as u64;

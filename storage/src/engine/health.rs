@@ -1,14 +1,14 @@
-//! Why no writes are taken at times, and how that ends.
+//! The states in which the engine rejects writes, and how it recovers from them.
 //!
 //! ```text
-//! healthy ──disk nearly full──▶ Full ──room again──▶ healthy
-//! healthy ──log ran into a full disk──▶ Interrupted ──room again: new log, everything flushed──▶ healthy
-//! healthy ──log failed otherwise──▶ Failed          (for good: fsync is never trusted again after an error)
+//! healthy ──disk nearly full──▶ Full ──space freed──▶ healthy
+//! healthy ──WAL write hit a full disk──▶ Interrupted ──space freed: reopen the WAL, flush everything──▶ healthy
+//! healthy ──other WAL failure──▶ Failed          (until restart: fsync is never trusted again after an error)
 //! ```
 //!
-//! Reads go on in every state. After a log has failed, heads hold rows that no log has, so a row that is "already there"
-//! proves nothing. Therefore, before writes are taken again, everything in the heads goes to blocks; and the state is
-//! looked at again under each shard's lock, so that no row slips in between.
+//! Reads work in every state. After a WAL failure the heads have rows that were never logged, so finding a duplicate in
+//! the head does not prove that a row is durable. The heads are therefore flushed completely before writes resume.
+//! Appends recheck the state under each shard's lock, so that no row is added in between.
 
 use super::{Engine, flush};
 use crate::Result;
@@ -17,7 +17,7 @@ use model::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Why no writes are taken.
+/// The reason for rejecting writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReadOnly {
     Full(String),
@@ -34,12 +34,12 @@ impl ReadOnly {
 }
 
 impl Engine {
-    /// The log of the moment.
+    /// Returns the current WAL.
     pub(super) fn log(&self) -> Arc<Log> {
         self.log.read().clone()
     }
 
-    /// Why no writes are taken until a restart on a healthy disk, if that is so.
+    /// Returns the reason if writes are rejected until a restart.
     pub fn failed(&self) -> Option<String> {
         match &*self.read_only.lock() {
             Some(ReadOnly::Failed(why)) => Some(why.clone()),
@@ -47,12 +47,12 @@ impl Engine {
         }
     }
 
-    /// Why no writes are taken at the moment, if that is so.
+    /// Returns the reason if writes are currently rejected.
     pub fn read_only(&self) -> Option<String> {
         self.read_only.lock().as_ref().map(|state| state.reason().to_owned())
     }
 
-    /// Whether writes are taken. Cheap when they are.
+    /// Returns an error if writes are rejected. The success path is one atomic load.
     #[inline]
     pub(super) fn check_writable(&self) -> std::result::Result<(), Error> {
         if !self.is_read_only.load(Relaxed) {
@@ -64,7 +64,7 @@ impl Engine {
         }
     }
 
-    /// Whether the log has every row of the heads. After a failure it may not, even if it was replaced by a new one.
+    /// Returns an error if the heads may have rows that are not in the WAL, which is possible after a WAL failure.
     pub(super) fn check_logged(&self) -> std::result::Result<(), Error> {
         match &*self.read_only.lock() {
             Some(ReadOnly::Interrupted(reason) | ReadOnly::Failed(reason)) => {
@@ -74,7 +74,7 @@ impl Engine {
         }
     }
 
-    /// Passes on the outcome of an operation on the log; after a failure no more writes are taken.
+    /// Passes the result of a WAL operation through, and makes the engine read-only if it is an error.
     pub(super) fn noted<T>(&self, outcome: std::result::Result<T, disk::Error>) -> Result<T> {
         if let Err(error) = &outcome {
             let mut now = self.read_only.lock();
@@ -91,7 +91,7 @@ impl Engine {
         Ok(outcome?)
     }
 
-    /// Stops taking writes while the disk is too full to flush, and takes them again when there is room.
+    /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
     pub(super) fn look_at_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
         let free = self.vfs.space(&self.options.dir)?.free;
         let reserve = self.options.disk_reserve_bytes;
@@ -116,10 +116,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Goes on with a new log after the old one ran into a full disk.
+    /// Reopens the WAL after it hit a full disk, flushes the heads, and resumes writes.
     fn resume(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
         let wal = self.options.dir.join("wal");
-        // What the old log holds is in the heads already.
+        // No replay is needed, because the heads already have all logged rows.
         let (log, _) = Log::recover(self.vfs.clone(), &wal, self.options.wal.clone(), &mut |_| ())?;
         let log = Arc::new(log);
         *self.log.write() = log.clone();
@@ -128,19 +128,19 @@ impl Engine {
             let mut state = shard.state.lock();
             state.log = log.clone();
             state.logged = None;
-            // Definitions may have been lost with the old log.
+            // Series definitions may have been lost in the failure, so start a new generation.
             state.generation = generation;
             state.next_number = 0;
         }
         self.flush_everything(maintenance, &mut flush::Maintained::default())?;
         let mut read_only = self.read_only.lock();
-        // Unless the new log has failed meanwhile.
+        // Stay read-only if the new WAL has failed permanently meanwhile.
         if matches!(*read_only, Some(ReadOnly::Interrupted(_))) {
             *read_only = None;
             self.is_read_only.store(false, Relaxed);
         }
         drop(read_only);
-        // The committing thread goes on with the new log.
+        // Wake the commit thread so that it switches to the new WAL.
         let _closing = self.closing.lock();
         self.closed.notify_all();
         Ok(())

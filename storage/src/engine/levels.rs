@@ -1,47 +1,47 @@
-//! Which blocks of a shard are merged next. Pure.
+//! The compaction policy: pure functions that choose which blocks of a shard to merge next.
 //!
 //! ```text
-//! a flush         ││││││││││││││││││││││││││││││││    2 h each
-//! the first merge │               │               │   16 of them: 32 h
-//! the second      │                               … │ 32 of those: 43 days
+//! flush           ││││││││││││││││││││││││││││││││    2 h each
+//! first merge     │               │               │   16 windows: 32 h
+//! second merge    │                               … │ 32 × 16 windows: 43 days
 //! ```
 //!
-//! Time is divided into cells, so that all replicas of a shard come to the same blocks without talking about it. A cell's blocks are merged when nothing
-//! in memory lies before its end any more: every sample is written three times in its life. What comes late lies beside the merged block until there is
-//! enough of it to be worth writing that block again.
+//! Time is divided into fixed *cells*, so that replicas produce the same blocks without coordination. A cell's blocks
+//! are merged once the head has no samples before the cell's end, so each sample is written three times. Late data
+//! stays in separate blocks until there is enough of it to justify rewriting the merged block.
 
 use model::TimeRange;
 use std::cmp::Reverse;
 
-/// Windows of a first merge.
+/// Length of a first-level cell, in windows.
 const FIRST: i64 = 16;
-/// Windows of the longest block.
+/// Maximum length of a cell, in windows.
 const LONGEST: i64 = 16 * 32;
-/// A block goes as a whole when its last sample is past the retention: none is longer than this part of it.
+/// A cell is at most `1 / PARTS_OF_RETENTION` of the retention, because a block is deleted only when all of it expired.
 const PARTS_OF_RETENTION: i64 = 8;
-/// A block is written again when the smaller ones together have at least this part of its bytes.
+/// A block is rewritten when the smaller blocks in its cell total at least `1 / WORTH` of its size.
 const WORTH: u64 = 4;
-/// Smaller blocks count as this large: what they cost is to be there.
+/// Minimum size counted for a block, which accounts for the fixed cost of each block.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// What counts of a block.
+/// The properties of a block that the policy uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub range: TimeRange,
     pub bytes: u64,
 }
 
-/// The lengths of cells, ascending. `retention_ms` is `i64::MAX` for ever.
+/// Returns the cell lengths in milliseconds, ascending. A `retention_ms` of `i64::MAX` means forever.
 pub(super) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
     let longest = (retention_ms / PARTS_OF_RETENTION / window_ms).min(LONGEST);
-    // Powers of two, so that each cell lies in one of every longer kind.
+    // Use powers of two, so that shorter cells nest in longer ones.
     let power = |windows: i64| if windows < 2 { 1 } else { 1 << windows.ilog2() };
     let (first, last) = (power(longest.min(FIRST)), power(longest));
     let lengths = if last < 4 * first { vec![last] } else { vec![first, last] };
     lengths.into_iter().filter(|&length| length > 1).map(|length| length * window_ms).collect()
 }
 
-/// The blocks to merge next, by their numbers; all samples before `until` are in blocks.
+/// Returns the indices of the blocks to merge next. All samples before `until` must already be in blocks.
 pub(super) fn choose(blocks: &[Candidate], cells: &[i64], until: i64) -> Option<Vec<usize>> {
     cells.iter().find_map(|&length| {
         let cell = |block: &Candidate| {
@@ -51,13 +51,13 @@ pub(super) fn choose(blocks: &[Candidate], cells: &[i64], until: i64) -> Option<
         };
         let mut inside: Vec<(i64, usize)> =
             blocks.iter().enumerate().filter_map(|(number, block)| Some((cell(block)?, number))).collect();
-        // The newest first: it is read most.
+        // Newest cell first, because it is read most.
         inside.sort_unstable_by_key(|&(cell, number)| (Reverse(cell), number));
         inside.chunk_by(|a, b| a.0 == b.0).find_map(|cell| worthwhile(blocks, cell))
     })
 }
 
-/// The largest block of a cell that is worth writing again, and all smaller ones.
+/// Returns the largest block of a cell that is worth rewriting, together with all smaller ones.
 fn worthwhile(blocks: &[Candidate], cell: &[(i64, usize)]) -> Option<Vec<usize>> {
     let bytes = |number: usize| blocks.get(number).map_or(0, |block| block.bytes.max(SMALL_BYTES));
     let mut cell: Vec<usize> = cell.iter().map(|&(_, number)| number).collect();
@@ -82,7 +82,7 @@ mod tests {
         Candidate { range: TimeRange::new(number * WINDOW, (number + 1) * WINDOW - 1), bytes }
     }
 
-    /// Merges until nothing is due. How many bytes that wrote.
+    /// Merges until no merge is due, and returns the number of bytes written.
     fn settle(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64) -> u64 {
         let mut written = 0;
         while let Some(chosen) = choose(blocks, cells, until) {
@@ -162,7 +162,7 @@ mod tests {
                         *by_cell.entry(a).or_default() += 1;
                     }
                 }
-                // Each is more than four times as large as all smaller ones together.
+                // Each remaining block is more than four times as large as all smaller ones together.
                 prop_assert!(by_cell.values().all(|&count| count <= 12), "{:?}", by_cell);
             }
         }

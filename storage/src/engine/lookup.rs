@@ -1,20 +1,20 @@
-//! Names and values of labels, and the label sets of series.
+//! Label name, label value and series queries.
 //!
-//! Dashboards ask for the same few lists at every load, and a block never changes. So what a block has to say to a question
-//! is read once:
+//! Dashboards request the same few lists on every load and blocks are immutable, so results are cached per query and
+//! block. A *text* is a label name or value in the result.
 //!
 //! ```text
-//! question ─▶ Found { texts, numbered
-//!                   | heads:  for each label of a head's index, the number of its text
-//!                   | blocks: the numbers of a block's texts; with their times once a range has cut it }
+//! query ─▶ Found { texts, numbered
+//!                | heads:  the text number of each label in a head's index
+//!                | blocks: the text numbers of each block; with time spans once a query covered only part of it }
 //! ```
 //!
-//! Every call marks the texts that the heads and blocks of this moment have in its range, and answers with those.
+//! Each call marks the texts that the current heads and blocks have in its time range, and returns those.
 //!
 //! Invariants:
-//! * Only what cannot change is remembered: the content of a block, and the labels that a head has given numbers. Whether a
-//!   head's series have samples in the range is looked up for every call.
-//! * Nothing is found through a block that its shard no longer has, whatever is remembered of it.
+//! * Only immutable facts are cached: block contents, and a head's label numbers. Whether a head series has samples in
+//!   the range is checked on every call.
+//! * Cache entries of blocks that the shard no longer has never contribute to a result.
 
 use super::Engine;
 use super::recent::Answer;
@@ -28,18 +28,18 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
-/// Up to so many series it is cheaper to look at their labels than at the lists of all texts.
+/// Maximum number of series for which reading their labels is cheaper than reading every text's posting list.
 const FEW: usize = 64;
 
-/// A question about labels, without its range.
+/// Cache key: a label query without its time range.
 #[derive(PartialEq, Eq)]
 pub(super) struct Question {
-    /// The label whose values are wanted; `None` for the names of all labels.
+    /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
 }
 
-/// The series of an index that satisfy one of the lists of matchers; `None` for all.
+/// Returns the series of `index` that match any selector, or `None` for all series.
 fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> Result<Option<Vec<u32>>> {
     if selectors.is_empty() || selectors.iter().any(Vec::is_empty) {
         return Ok(None);
@@ -48,7 +48,7 @@ fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> 
     Ok(Some(union(lists.collect::<Result<_>>()?)))
 }
 
-/// The same for a block, without series of which everything was deleted.
+/// Like [`matching_series`] for a block, but excludes fully deleted series.
 fn asked_of(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<Vec<u32>>> {
     let asked = matching_series(selectors, block)?;
     if block.deletions().is_empty() {
@@ -59,16 +59,16 @@ fn asked_of(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<
     Ok(Some(series))
 }
 
-/// Different texts, numbered in the order of their first appearance.
+/// A string interner that numbers strings in order of first appearance.
 #[derive(Default)]
 struct Texts {
-    /// One after the other.
+    /// All strings, concatenated.
     all: String,
-    /// Where each ends.
+    /// End offset of each string in `all`.
     ends: Vec<usize>,
     by_text: HashTable<u32>,
     hasher: RandomState,
-    /// The numbers of the first so many, by text.
+    /// String numbers in lexicographic order. Updated lazily, so it may lack the newest strings.
     sorted: Vec<u32>,
 }
 
@@ -78,7 +78,7 @@ impl Texts {
         &self.all[at.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[at]]
     }
 
-    /// The number of a text, which may be new.
+    /// Interns `text` and returns its number.
     fn number(&mut self, text: &str) -> u32 {
         let hash = self.hasher.hash_one(text);
         if let Some(&number) = self.by_text.find(hash, |&number| self.get(number) == text) {
@@ -93,12 +93,12 @@ impl Texts {
         number
     }
 
-    /// The marked texts in order, up to the limit.
+    /// Returns the marked texts in sorted order, up to `limit`.
     fn marked(&mut self, marks: &[bool], limit: Option<usize>) -> Limited<String> {
         if self.sorted.len() < self.ends.len() {
             let mut sorted = std::mem::take(&mut self.sorted);
             sorted.extend(sorted.len() as u32..self.ends.len() as u32);
-            // The stable sort finds what is in order already.
+            // The stable sort exploits the already sorted prefix.
             sorted.sort_by(|&a, &b| self.get(a).cmp(self.get(b)));
             self.sorted = sorted;
         }
@@ -116,38 +116,38 @@ impl Texts {
     }
 }
 
-/// The texts of a head.
+/// The cached texts of a head.
 #[derive(Default)]
 struct OfHead {
-    /// The index that they are of.
+    /// Id of the head index that `texts` refers to.
     index: u64,
-    /// For each name, or for each value of the name, in the order in which the index has them.
+    /// Text number of each label name, or of each value of the queried name, in index order.
     texts: Vec<u32>,
 }
 
-/// The texts of a block.
+/// The cached texts of a block.
 struct OfBlock {
     block: Weak<block::Reader>,
     texts: BlockTexts,
 }
 
 enum BlockTexts {
-    /// Enough while the block lies wholly in the range.
+    /// Text numbers only. Sufficient when the query range covers the whole block.
     Plain(Box<[u32]>),
-    /// With the times from the first sample to the last of each series that has the text, joined where they overlap: a range
-    /// overlaps one of these exactly if it overlaps one of those.
+    /// Text numbers with the time spans of the series that have them. Overlapping spans of a text are merged, which
+    /// does not change which ranges overlap them.
     Timed(Box<[(u32, TimeRange)]>),
 }
 
-/// What is remembered for one question.
+/// The cache entry of one query.
 #[derive(Default)]
 pub(super) struct Found {
     texts: Texts,
-    /// By shard.
+    /// Indexed by shard.
     heads: Vec<OfHead>,
-    /// By the block's number.
+    /// Keyed by block reader number.
     blocks: HashMap<u64, OfBlock>,
-    /// Whether it has learned something since it was tidied.
+    /// Whether anything was added since the last call to `tidy`.
     has_grown: bool,
 }
 
@@ -256,7 +256,7 @@ impl Found {
         let spans = series.iter().map(|&n| reading.span(block, n)).collect::<Result<Vec<TimeRange>>>()?;
         let mut found: Vec<(u32, TimeRange)> = Vec::new();
         let mut add = |text: u32, span: TimeRange| match found.last_mut() {
-            // Most series of a block are there all the time.
+            // Most series span the whole block, so most spans merge here.
             Some(last) if last.0 == text && last.1.overlaps(&span) => {
                 last.1 = last.1.hull(span);
             }
@@ -323,7 +323,7 @@ impl Answer for Found {
                 }
             }
         }
-        // Begins anew when most texts were only those of blocks that are gone.
+        // Reset the entry when most of its texts belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
             *self = Found::default();
             return Some(0);
@@ -333,7 +333,7 @@ impl Answer for Found {
 }
 
 impl Engine {
-    /// The names of all labels, or the values of the label `name`, of the series asked for.
+    /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
     pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>> {
         let question = Question { name: name.map(str::to_owned), selectors: query.selectors.clone() };
         self.lookups.ask(question, |question, found| {
@@ -342,7 +342,7 @@ impl Engine {
         })
     }
 
-    /// Tells of every text whether it is there now.
+    /// Returns, for each cached text, whether it currently occurs in the query's range.
     fn mark(&self, question: &Question, query: &LabelQuery, found: &mut Found) -> Result<Vec<bool>> {
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {
@@ -360,7 +360,7 @@ impl Engine {
         Ok(marks)
     }
 
-    /// The label sets of the series asked for.
+    /// Returns the label sets of the series that match `query`.
     pub(super) fn label_sets(&self, query: &LabelQuery) -> Result<Limited<Labels>> {
         let range = self.visible(query.range);
         if range.min > range.max {

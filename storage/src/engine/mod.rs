@@ -2,18 +2,18 @@
 //!
 //! ```text
 //! append ─▶ head of each shard ─▶ log record, under the shard's lock ─▶ fsync by the thread of the commit loop
-//! maintain ─▶ cut: new generation, carry over ─▶ flush: blocks ─▶ log segments before the cut go
-//! select ─▶ head and blocks of each shard, one consistent view a shard
+//! maintain ─▶ cut: new generation, carry over ─▶ flush: write blocks ─▶ delete log segments before the cut
+//! select ─▶ head and blocks of each shard, in one consistent view per shard
 //! ```
 //!
-//! An open engine has no threads and no clock of its own: the server calls [`Engine::commit_loop`] and
-//! [`Engine::maintain`], and hands in the clock.
+//! An open engine has no threads or clock of its own. The server passes in the clock and calls [`Engine::commit_loop`]
+//! and [`Engine::maintain`].
 //!
 //! Invariants:
-//! * a sample leaves the head only in the step that makes its block visible, and its log segment only after that block
-//!   is durable;
-//! * a series' definition precedes its use in the log, because records are appended under the shard's lock;
-//! * everything that replay does is settled by the conflict rule, so any record may be replayed any number of times.
+//! * A sample leaves the head only in the step that makes its block visible. Its WAL segment is deleted only after that
+//!   block is durable.
+//! * A series' definition precedes its use in the WAL, because records are appended under the shard's lock.
+//! * Replay is idempotent, because the conflict rule resolves duplicates.
 
 mod append;
 mod blocks;
@@ -67,19 +67,19 @@ use std::time::Duration;
 pub struct Engine {
     vfs: Arc<dyn Vfs>,
     files: Arc<block::Files>,
-    /// Names and values of labels, by what was asked.
+    /// Cache of label name and label value queries.
     lookups: recent::Recent<lookup::Question, lookup::Found>,
-    /// Series of blocks, by selector.
+    /// Cache of the block series that match each selector.
     selections: recent::Recent<Vec<Matcher>, selection::Found>,
     options: Options,
     kept: Kept,
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    /// The same clock, with what speaks for and against it.
+    /// The source of `clock`, which also tracks whether the time can be trusted.
     time: Clock,
     expiry: Mutex<expiry::Expiry>,
     identity: Identity,
     key: SeriesKey,
-    /// The log. Appends use the copy in their shard's state, which is replaced under the shard's lock.
+    /// The WAL. Appends use the handle in their shard's state, which is replaced under the shard's lock.
     log: RwLock<Arc<Log>>,
     shards: Box<[ShardStore]>,
     metadata: Mutex<BTreeMap<String, Metadata>>,
@@ -88,30 +88,30 @@ pub struct Engine {
     compacting: Mutex<()>,
     counters: Counters,
     read_only: Mutex<Option<health::ReadOnly>>,
-    /// Whether `read_only` says something.
+    /// Whether `read_only` is `Some`, readable without the lock.
     is_read_only: AtomicBool,
     damage: Mutex<damage::Ledger>,
-    /// [`crate::block::found_damaged`] when the shards were last looked through for damaged blocks.
+    /// Value of [`crate::block::found_damaged`] at the last scan for damaged blocks.
     damage_seen: AtomicU64,
     scrub: Mutex<scrub::Scrub>,
-    /// The deletions that were made. Rows that come, and flushes, hold it; a deletion has it for itself.
+    /// Deletion state. Appends, flushes and other movers of rows hold the read lock; a deletion holds the write lock.
     deleted: RwLock<deletion::Noted>,
     imports: sealed::Imports,
     left_over: blocks::LeftOver,
     contents: contents::Contents,
     closing: Mutex<bool>,
     closed: Condvar,
-    /// Keeps other processes out.
+    /// Lock on the data directory, which excludes other processes.
     _lock: Option<Box<dyn Send + Sync>>,
 }
 
 /// The options that may change while the engine is open.
 struct Kept {
-    /// `i64::MAX`: for ever.
+    /// `i64::MAX` means forever.
     retention_ms: AtomicI64,
-    /// 0: a write counts as done when it has been fsynced.
+    /// Interval between fsyncs. 0 means that each write waits for its fsync.
     interval_ms: AtomicU64,
-    /// What blocks may take; `u64::MAX`: everything.
+    /// Maximum total size of all blocks. `u64::MAX` means unlimited.
     bytes_max: AtomicU64,
 }
 
@@ -136,7 +136,7 @@ impl Kept {
     }
 }
 
-/// Monotonic counts, see [`Stats`].
+/// Counters reported in [`Stats`]. All but `series` are monotonic.
 #[derive(Default)]
 struct Counters {
     series: AtomicU64,
@@ -159,37 +159,34 @@ struct Counters {
 }
 
 impl Engine {
-    /// Whose data this is.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// The clock that it goes by.
     pub fn clock(&self) -> &Clock {
         &self.time
     }
 
-    /// Series in memory. One atomic read.
+    /// Returns the number of series in the heads, with one atomic load.
     pub fn series_count(&self) -> u64 {
         self.counters.series.load(Relaxed)
     }
 
-    /// Series created since the engine was opened. One atomic read.
+    /// Returns the number of series created since the engine was opened, with one atomic load.
     pub fn series_created(&self) -> u64 {
         self.counters.series_created.load(Relaxed)
     }
 
-    /// The folder of a shard's blocks.
     fn blocks_dir(&self, shard: model::Shard) -> PathBuf {
         self.options.dir.join("blocks").join("default").join(shard.0.to_string())
     }
 
-    /// For a block of one of the shards.
+    /// Starts a new block in its shard's directory.
     fn builder(&self, header: block::Header) -> Result<block::Builder<'_>> {
         block::Builder::new(&*self.vfs, &self.blocks_dir(header.shard), header, self.options.block_window_ms)
     }
 
-    /// When a write counts as done, now.
+    /// Returns the current durability setting.
     fn durability(&self) -> Durability {
         match self.kept.interval_ms.load(Relaxed) {
             0 => Durability::Fsync,
@@ -197,8 +194,8 @@ impl Engine {
         }
     }
 
-    /// Keeps samples for as long, and counts writes as done when, it says here instead of in [`Options`]. In force for what begins
-    /// afterwards. What a shorter retention hides is removed after [`Options::retention_grace_ms`]; until then a longer one brings it back.
+    /// Overrides the retention and durability from [`Options`] for operations that start afterwards. Data hidden by a
+    /// shorter retention is deleted after [`Options::retention_grace_ms`]; until then, a longer retention restores it.
     pub fn keep(&self, retention_ms: Option<i64>, durability: Durability) {
         self.kept.set(retention_ms, durability);
     }
@@ -215,9 +212,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Commits what is appended, all that is waiting with one fsync, until [`Engine::close`]. Run it on a thread of its
-    /// own. A log that ran into a full disk is waited for until there is room; any other failure ends the loop with an
-    /// error, and the engine takes no more writes.
+    /// Runs group commits until [`Engine::close`]: one fsync covers all pending records. Run it on a dedicated thread.
+    /// If the disk is full, it waits for space. Any other failure ends the loop with an error and makes the engine
+    /// read-only.
     pub fn commit_loop(&self) -> Result<()> {
         let _critical = Critical::begin("the commits");
         loop {
@@ -236,7 +233,7 @@ impl Engine {
         }
     }
 
-    /// Returns when the log is closed or has failed.
+    /// Commits pending records until the log is closed or fails.
     fn commit_until_closed(&self, log: &Log) -> Result<()> {
         while log.wait_pending() {
             if let Durability::Interval(interval) = self.durability() {
@@ -250,9 +247,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Makes everything durable and takes no more writes.
+    /// Makes all data durable and stops accepting writes.
     pub fn close(&self) -> Result<()> {
-        // Maintenance under way ends first, so that no block is half done.
+        // Wait for running maintenance, so that no block is left half written.
         let _maintenance = self.maintenance.lock();
         *self.closing.lock() = true;
         self.closed.notify_all();
@@ -262,7 +259,6 @@ impl Engine {
         outcome.and(self.save_exemplars()).and(self.close_expiry())
     }
 
-    /// What the engine holds and has done.
     pub fn stats(&self) -> Stats {
         let count = |c: &AtomicU64| c.load(Relaxed);
         let c = &self.counters;
@@ -307,7 +303,7 @@ impl Engine {
         stats
     }
 
-    /// What a copy of everything would take, roughly. Does not look at each series.
+    /// Estimates the size in bytes of a full copy of the data, without visiting each series.
     pub fn data_bytes(&self) -> u64 {
         let of = |shard: &ShardStore| {
             let state = shard.state.lock();
@@ -317,7 +313,7 @@ impl Engine {
         self.shards.iter().map(of).sum()
     }
 
-    /// What is known of every block.
+    /// Returns the metadata of every block.
     pub fn blocks(&self) -> Vec<block::Meta> {
         let shards = self.shards.iter();
         shards
@@ -325,7 +321,7 @@ impl Engine {
             .collect()
     }
 
-    /// Reads every block and compares all checksums. One line per damaged file.
+    /// Reads and verifies every block. Returns one error per damaged file.
     pub fn verify(&self) -> Vec<crate::Error> {
         let mut damaged = Vec::new();
         for shard in &self.shards {

@@ -1,4 +1,4 @@
-//! What can be set, and what can be asked.
+//! Engine configuration and statistics.
 
 use crate::identity::Identity;
 use disk::log;
@@ -6,63 +6,59 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How an engine is set up. Units are in the names.
+/// Engine configuration.
 #[derive(Clone)]
 pub struct Options {
-    /// The data directory.
     pub dir: PathBuf,
-    /// Number of shards, a power of two; fixed when the directory is created. That of `identity` if there is one.
+    /// Number of shards, a power of two. Fixed when the directory is created. Ignored if `identity` is set.
     pub shards: u32,
-    /// The identity that the directory must have. An empty directory is given it. Without it, an empty one gets an identity of its own.
+    /// Identity that the directory must have, or is given if empty. With `None`, an empty directory gets a random one.
     pub identity: Option<Identity>,
-    /// Samples older than this are refused and hidden. `None` keeps them for ever.
+    /// Age beyond which samples are rejected and hidden. `None` keeps them forever.
     pub retention_ms: Option<i64>,
-    /// Running time for which samples must have been past the retention before they are removed.
+    /// Running time for which samples must be expired before they are deleted.
     pub retention_grace_ms: u64,
-    /// Samples further in the future than this are refused.
+    /// Maximum distance into the future of an accepted sample.
     pub future_max_ms: i64,
-    /// The span of time of a freshly flushed block, aligned to the epoch.
+    /// Time range covered by a flushed block, aligned to the epoch.
     pub block_window_ms: i64,
-    /// Running time without a new block after which a shard's blocks are merged: data that is brought in from elsewhere comes to the same
-    /// windows again and again.
+    /// Running time without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
-    /// Most series in memory.
+    /// Maximum number of series in the heads.
     pub series_max: u64,
-    /// Memory of all heads above which they are flushed early.
+    /// Total head memory above which the heads are flushed early.
     pub head_bytes_max: u64,
-    /// Memory for what was read of blocks lately, and for what was found out of them.
+    /// Total size of the block page cache and the label and selector caches.
     pub block_cache_bytes: u64,
-    /// Bytes of the write-ahead log above which the heads are flushed early, so that a restart has a bounded log to read.
+    /// WAL size above which the heads are flushed early, which bounds the replay time.
     pub wal_bytes_max: u64,
-    /// Threads that fill the heads from the write-ahead log at a start; `None` for one per CPU.
+    /// Number of WAL replay threads; `None` means one per CPU.
     pub replay_threads: Option<usize>,
-    /// Most metric families to remember metadata of.
+    /// Maximum number of metric families with stored metadata.
     pub metadata_max: usize,
-    /// Most exemplars to keep, a hundredth of them of one series.
+    /// Maximum number of exemplars. One series may use at most 1% of them.
     pub exemplars_max: usize,
-    /// Free bytes on the disk below which no writes are taken, so that flushing and removing still work.
+    /// Free disk space below which writes are rejected, so that flushes and retention still work.
     pub disk_reserve_bytes: u64,
-    /// The write-ahead log's own options.
     pub wal: log::Options,
-    /// No other node has copies: a directory of which a part is missing is refused, for its owner to decide.
+    /// Whether no other node has replicas. If so, missing files make opening fail, so the operator can decide.
     pub alone: bool,
-    /// When a write counts as done.
     pub durability: Durability,
-    /// Gives 128 random bits: for the identity of a new directory, and for the ids of blocks.
+    /// Source of 128 random bits, for block ids and the identity of a new directory.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
 }
 
-/// When a write counts as done.
+/// Determines when a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// When it has been fsynced.
+    /// After its fsync.
     Fsync,
-    /// At once; the log is fsynced this often.
+    /// Immediately. The WAL is fsynced at this interval.
     Interval(Duration),
 }
 
 impl Options {
-    /// The defaults for a data directory, with a source of randomness.
+    /// Returns the default options.
     pub fn new(dir: impl Into<PathBuf>, random: impl Fn() -> u128 + Send + Sync + 'static) -> Options {
         Options {
             dir: dir.into(),
@@ -89,89 +85,86 @@ impl Options {
     }
 }
 
-/// How far opening has come.
+/// Progress of opening a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// What is being done: `blocks` or `wal`.
+    /// Current phase: `blocks` or `wal`.
     pub phase: &'static str,
-    /// Bytes done of this phase.
+    /// Work done in this phase: bytes for `wal`, shards for `blocks`.
     pub done_bytes: u64,
-    /// Bytes of this phase.
+    /// Total work in this phase, in the same unit.
     pub total_bytes: u64,
 }
 
-/// What an engine holds and has done since it was opened.
+/// Engine statistics. Counters start at zero when the engine is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Series in memory.
     pub series: u64,
-    /// Samples in memory, those of side buffers counted as often as they arrived.
+    /// Samples in memory, including duplicates in side buffers.
     pub head_samples: u64,
-    /// Memory of all heads, roughly.
+    /// Approximate memory usage of all heads.
     pub head_bytes: u64,
-    /// The span of time in memory.
+    /// Oldest and newest timestamp in the heads.
     pub head_range: Option<(i64, i64)>,
     /// Floats accepted.
     pub floats: u64,
     /// Histograms accepted.
     pub histograms: u64,
-    /// Rows refused as older than the retention.
+    /// Rows rejected as older than the retention.
     pub rejected_too_old: u64,
-    /// Rows refused as too far in the future.
+    /// Rows rejected as too far in the future.
     pub rejected_future: u64,
-    /// Rows refused because of the limit on series.
+    /// Rows rejected because of the series limit.
     pub rejected_series_limit: u64,
-    /// Rows refused because another series has their id.
+    /// Rows rejected because a different series has the same id.
     pub rejected_id_collision: u64,
-    /// Rows that were not on the straight path: late, with a start timestamp, or histograms.
+    /// Rows that missed the fast path: out-of-order floats, floats with a start timestamp, and histograms.
     pub out_of_order: u64,
-    /// Series created.
     pub series_created: u64,
     /// Idle series dropped from memory.
     pub series_dropped: u64,
-    /// Segments of the log.
+    /// Current number of WAL segments.
     pub wal_segments: u64,
-    /// Bytes appended to the log.
+    /// Total bytes appended to the WAL.
     pub wal_bytes: u64,
     /// Bytes appended that are not yet durable.
     pub wal_pending_bytes: u64,
-    /// Commits of the log, each with one fsync.
+    /// WAL commits, each with one fsync.
     pub wal_commits: u64,
-    /// Blocks.
+    /// Current number of blocks.
     pub blocks: u64,
-    /// Bytes of all blocks.
     pub block_bytes: u64,
-    /// Samples in all blocks.
     pub block_samples: u64,
-    /// Flushes done.
+    /// Completed flushes.
     pub flushes: u64,
-    /// Bytes of the blocks that flushes wrote.
+    /// Bytes of blocks written by flushes.
     pub flushed_bytes: u64,
     /// Blocks removed by retention.
     pub blocks_expired: u64,
-    /// Blocks that were merged to others.
+    /// Input blocks of compactions.
     pub blocks_merged: u64,
-    /// Bytes of the blocks that came out of that.
+    /// Bytes of blocks written by compactions.
     pub merged_bytes: u64,
-    /// Why no writes are taken.
+    /// The reason, if writes are currently rejected.
     pub read_only: Option<String>,
-    /// Damage found while opening, each with its place and what it means.
+    /// Descriptions of all unrepaired damage.
     pub suspect: Vec<String>,
 }
 
-/// What the heads' series are made of, to help the user find excess cardinality.
+/// Cardinality statistics of the heads, to help users find the source of excess series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cardinality {
     /// Series in memory.
     pub series: u64,
-    /// Different labels, counted once per shard.
+    /// Distinct name-value pairs, summed over shards.
     pub label_pairs: u64,
-    /// The metric names with most series.
+    /// Metric names with the most series.
     pub series_by_metric: Vec<(String, u64)>,
-    /// The label names with most values.
+    /// Label names with the most distinct values.
     pub values_by_label: Vec<(String, u64)>,
-    /// The label names whose values take most memory, in bytes, counted once a series.
+    /// Label names with the largest total value length in bytes, summed over series.
     pub bytes_by_label: Vec<(String, u64)>,
-    /// The labels, as `name=value`, with most series.
+    /// Labels, as `name=value`, with the most series.
     pub series_by_label_pair: Vec<(String, u64)>,
 }

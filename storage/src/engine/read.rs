@@ -1,4 +1,4 @@
-//! The way out: [`Source`] for the engine.
+//! The read path: the engine's implementation of [`Source`].
 
 use super::Engine;
 use crate::head::{Head, Snapshot, Table};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use thread_local::ThreadLocal;
 
-/// One series of a selection, wherever its samples are.
+/// A selected series, with references to its samples in the head and in blocks.
 pub(super) struct Selected {
     pub id: SeriesId,
     pub labels: Labels,
@@ -27,12 +27,12 @@ impl Selected {
     }
 }
 
-/// Where a caller that reads one series after the other is in its blocks: those of neighbours are mostly the same, in the same order.
+/// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
 #[derive(Default)]
 pub(super) struct Places(Vec<block::Reading>);
 
 impl Places {
-    /// Each may hold some pages, whatever the size of the cache.
+    /// Maximum number of cursors. Each pins a few pages, regardless of the cache size.
     const MAX: usize = 512;
 
     fn read(
@@ -57,16 +57,16 @@ struct Set {
     series: Vec<Selected>,
     visible: TimeRange,
     warnings: Vec<String>,
-    /// Of each thread that reads.
+    /// Block cursors of each reading thread.
     places: ThreadLocal<RefCell<Places>>,
 }
 
 thread_local! {
-    /// Where parts of a series are decoded before they are merged.
+    /// Buffers for the parts of a series before they are merged.
     static PARTS: RefCell<Vec<Samples>> = RefCell::default();
 }
 
-/// Merges what head and blocks have of one series in `range` into `into`.
+/// Replaces the contents of `into` with one series' samples in `range`, merged from the head and blocks.
 pub(super) fn combine(
     range: TimeRange,
     head: Option<&Snapshot>,
@@ -97,7 +97,7 @@ pub(super) fn combine(
             }
             let all: Vec<&Samples> = parts[..=blocks.len()].iter().chain(&side).collect();
             merge::merge(&all, into);
-            // A run of the side buffer is shared as a whole.
+            // Side buffer runs are decoded whole, so they may extend beyond the range.
             into.restrict(range);
             Ok(())
         }),
@@ -128,19 +128,19 @@ impl SeriesSet for Set {
     }
 }
 
-/// One shard's part of a selection while it is put together.
+/// Collects the selected series of one shard, joining head and block entries by id.
 pub(super) struct Gather<'a> {
     key: model::SeriesKey,
     range: TimeRange,
     series: &'a mut Vec<Selected>,
     by_id: Table,
     pub series_max: usize,
-    /// Whether the caller will look at the labels.
+    /// Whether the caller needs labels. If not, they are left empty.
     with_labels: bool,
 }
 
 impl Gather<'_> {
-    /// Adds what a head has in the range of the series in these slots.
+    /// Adds the series in `slots` that have head samples in the range.
     pub fn head(&mut self, head: &Head, slots: impl IntoIterator<Item = u32>) -> Result<(), Error> {
         for slot in slots {
             let series = &head.series[slot as usize];
@@ -151,7 +151,7 @@ impl Gather<'_> {
         Ok(())
     }
 
-    /// The windows of this length, by their numbers, in which the head has samples of what was gathered.
+    /// Returns the numbers of the windows in which the collected series have head samples.
     pub fn head_windows(&self, window_ms: i64) -> BTreeSet<i64> {
         let mut windows = BTreeSet::new();
         let heads = self.series.iter().filter_map(|series| series.head.as_ref());
@@ -159,7 +159,7 @@ impl Gather<'_> {
         windows
     }
 
-    /// Adds what a block has in the range of those of its series with these numbers that are wanted.
+    /// Adds the block series in `numbers` that overlap the range and satisfy `wanted`.
     pub fn block(
         &mut self,
         block: &Arc<block::Reader>,
@@ -184,8 +184,8 @@ impl Gather<'_> {
         Ok(())
     }
 
-    /// The series with these labels, new or from another place. Equal ids are the same series: the head compares labels
-    /// when it creates one.
+    /// Returns the entry for `id`, creating it if necessary. Equal ids mean equal labels, because the head checks for
+    /// id collisions on append.
     fn entry(&mut self, id: SeriesId, labels: impl FnOnce() -> Labels) -> Result<&mut Selected, Error> {
         let at = match self.by_id.find(id, |at| self.series[at].id) {
             Some(at) => at as usize,
@@ -209,7 +209,7 @@ impl Gather<'_> {
 }
 
 impl Engine {
-    /// The blocks of a shard that may have samples in `range`, and what its head has, in one consistent view.
+    /// Calls `head` with the shard's head and lists the blocks that overlap `range`, under one lock for consistency.
     pub(super) fn view_shard<T>(
         &self,
         shard: &crate::shard::ShardStore,
@@ -250,7 +250,7 @@ impl Engine {
         Ok(series)
     }
 
-    /// For one shard; what is gathered goes behind what is in `series`.
+    /// Creates a collector for one shard that appends to `series`.
     pub(super) fn gather<'a>(
         &self,
         range: TimeRange,
@@ -260,7 +260,7 @@ impl Engine {
         Gather { key: self.key, range, series, by_id: Table::default(), series_max: usize::MAX, with_labels }
     }
 
-    /// The shards that are asked about.
+    /// Returns the shards in `shards`, or all shards if `None`.
     pub(super) fn wanted<'a>(
         &'a self,
         shards: Option<&'a ShardSet>,
@@ -295,7 +295,7 @@ impl Source for Engine {
         let series =
             self.gather_all(&selection.matchers, visible, selection.series_max, selection.shards.as_ref())?;
         let warnings = self.damage.lock().warnings(visible, selection.shards.as_ref());
-        // A reader may ask for more than it selected by; it is still not shown what has expired.
+        // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.cut_off()), max: Timestamp::MAX };
         Ok(Box::new(Set { series, visible, warnings, places: ThreadLocal::new() }))
     }

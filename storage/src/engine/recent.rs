@@ -1,16 +1,16 @@
-//! Answers to the questions that were asked last, in bounded memory.
+//! An LRU cache of query results with bounded memory.
 //!
-//! Lock order: an answer ▸ a shard. The list of answers is locked by itself.
+//! Lock order: an answer ▸ a shard. No other lock is taken while the entry list is locked.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Most questions that are remembered; all of them are compared with a new one.
+/// Maximum number of entries. A lookup searches them linearly.
 const QUESTIONS_MAX: usize = 1024;
 
-/// What is remembered for one question. It may be forgotten at any time.
+/// A cached value that grows incrementally and may be evicted at any time.
 pub(super) trait Answer: Default {
-    /// Lets go of what is of no more use, and says how many bytes the rest takes; `None` if nothing was added since the last time.
+    /// Drops stale parts and returns the remaining size in bytes, or `None` if nothing was added since the last call.
     fn tidy(&mut self) -> Option<usize>;
 }
 
@@ -19,23 +19,22 @@ struct Entry<Q, A> {
     answer: Mutex<A>,
 }
 
-/// An entry and the bytes that its answer takes.
+/// An entry and the size of its answer in bytes.
 type Weighed<Q, A> = (Arc<Entry<Q, A>>, usize);
 
-/// See the module.
+/// An LRU cache from questions (keys) to answers (values).
 pub(super) struct Recent<Q, A> {
     bytes_max: usize,
-    /// The one asked last is at the end.
+    /// Most recently used last.
     entries: Mutex<Vec<Weighed<Q, A>>>,
 }
 
 impl<Q: PartialEq, A: Answer> Recent<Q, A> {
-    /// Remembers up to `bytes_max`.
     pub fn new(bytes_max: u64) -> Recent<Q, A> {
         Recent { bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX), entries: Mutex::default() }
     }
 
-    /// Calls `ask` with the question and what is remembered for it. Other callers with the same question wait.
+    /// Calls `ask` with the question and its cached or default answer. Other callers with the same question wait.
     pub fn ask<T>(&self, question: Q, ask: impl FnOnce(&Q, &mut A) -> T) -> T {
         let entry = self.recall(question);
         let mut answer = entry.answer.lock();
@@ -62,7 +61,7 @@ impl<Q: PartialEq, A: Answer> Recent<Q, A> {
         entry
     }
 
-    /// Takes note of how much memory an answer takes, and forgets what is too much: this one alone, or the oldest.
+    /// Updates an entry's size. Evicts that entry if it alone exceeds the limit, and otherwise the oldest as needed.
     fn weigh(&self, weighed: &Arc<Entry<Q, A>>, bytes: usize) {
         let mut entries = self.entries.lock();
         let Some(at) = entries.iter().position(|(known, _)| Arc::ptr_eq(known, weighed)) else { return };
@@ -89,7 +88,7 @@ impl<Q: PartialEq, A: Answer> Recent<Q, A> {
 mod tests {
     use super::*;
 
-    /// Takes as many bytes as it has been told, and counts how often it was asked.
+    /// An answer with a given size in bytes and a count of its uses.
     #[derive(Default)]
     struct Heavy(usize, u32);
 
@@ -113,7 +112,7 @@ mod tests {
         assert_eq!(ask(&recent, 1, 30), 2);
         assert_eq!(ask(&recent, 4, 101), 1);
         assert_eq!(ask(&recent, 4, 40), 1);
-        // That was too much by one: the second was the oldest.
+        // That exceeded the limit, and evicted entry 2 as the least recently used.
         assert_eq!([1, 3, 4].map(|question| ask(&recent, question, 20)), [3, 2, 2]);
         assert_eq!(ask(&recent, 2, 20), 1);
     }

@@ -1,4 +1,4 @@
-//! Opening: identity, blocks, then the log back into the heads.
+//! Opens a data directory: checks its identity, opens the blocks, and replays the WAL into the heads.
 
 mod replay;
 
@@ -28,17 +28,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// What a directory is opened for, and the lock that comes with it.
+/// The mode in which a directory is opened, with its directory lock.
 enum Use {
     Serve(Box<dyn Send + Sync>),
     Inspect(Option<Box<dyn Send + Sync>>),
 }
 
 impl Engine {
-    /// Opens a data directory, or makes a new one in an empty folder.
+    /// Opens a data directory, or initializes an empty one.
     ///
-    /// Fails when another process has it open, when it is not this program's, or when the disk fails. Damaged data is
-    /// no reason to fail: it is reported in [`super::Stats::suspect`].
+    /// Fails if another process has it open, if its identity or format does not match, or on a disk error. With
+    /// [`Options::alone`], it also fails if files are missing. Other damage is reported in [`super::Stats::suspect`].
     pub fn open(
         vfs: Arc<dyn Vfs>,
         mut options: Options,
@@ -58,11 +58,11 @@ impl Engine {
         Engine::load(vfs, options, clock.into(), progress, identity, Use::Serve(lock))
     }
 
-    /// Opens a data directory at rest to look into it. Nothing in it is changed, by this or by anything that is called
-    /// on the engine: no segment is made, no torn tail is cut, nothing left over is removed. Several may do this at a
-    /// time, also without the right to write. The number of shards is the directory's.
+    /// Opens a data directory for offline inspection. The engine never modifies it: it creates no segment, truncates no
+    /// torn tail and deletes no leftover file. Several processes may do this at once, and need no write permission.
+    /// The shard count is read from the directory.
     ///
-    /// Fails like [`Engine::open`], also when a server has the directory open, or when there is no data.
+    /// Fails like [`Engine::open`], and also if a server has the directory open or there is no data.
     pub fn open_read_only(
         vfs: Arc<dyn Vfs>,
         mut options: Options,
@@ -77,7 +77,7 @@ impl Engine {
                 let why = "a server has it open; ask that server (`--url`), or stop it first".to_owned();
                 return Err(Error::Refused { dir: dir.clone(), why });
             }
-            // A copy made without the lock file. No server uses it: a server would have made one.
+            // No lock file, so this is a copy. A running server would have created one.
             Err(e) if e.is_not_found() => None,
             Err(e) => return Err(e.into()),
         };
@@ -102,7 +102,7 @@ impl Engine {
         let mut ledger = Ledger::open(&*vfs, &dir)?;
         let mut unreadable = Vec::new();
         let mut blocks = Vec::new();
-        // An eighth for names and values of labels, one for series of selectors, the rest for what was read.
+        // The label cache and the selector cache get an eighth each, and the page cache gets the rest.
         let eighth = options.block_cache_bytes / 8;
         let files = block::Files::new(vfs.clone(), options.block_cache_bytes - 2 * eighth);
         for shard in 0..options.shards {
@@ -161,11 +161,11 @@ impl Engine {
                 removable,
             }),
         };
-        // Where its beginning is missing, the list says from where on.
+        // If the start of the WAL is missing, the contents list has already reported it.
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         let is_told = missing.iter().any(|finding| finding.shard.is_none());
         for range in recovered.corrupt.iter().filter(|range| !(is_told && range.segment < first)) {
-            // With its end: a hole that has grown is another damage than the one that was mended.
+            // The key includes the end offset, so a repaired hole that has grown counts as new damage.
             let source = format!("log/{}/{}-{}", range.segment.0, range.from, range.to);
             match recovered.missing.iter().find(|gap| (gap.0, 0) == (range.segment, range.from)) {
                 Some(gap) => missing.push(contents::missing_segments(*gap, source)),
@@ -181,12 +181,12 @@ impl Engine {
         if planted(Mistake::TakeMissingForEmpty) {
             missing.clear();
         }
-        // A gap that has grown by a segment begins where it did, and may hold the rows that mended it.
+        // A gap that has grown keeps its start and its key, but may have swallowed the rows that repaired it.
         missing
             .iter()
             .filter(|finding| finding.shard.is_none())
             .for_each(|gap| ledger.withdraw_outgrown(gap));
-        // Without a list it was accepted already, or an older program went on with it.
+        // Without a list, the operator has accepted the loss or an older version has already run with it.
         if options.alone && list.is_some() && matches!(usage, Use::Serve(_)) {
             let news = missing.iter().filter(|finding| !ledger.knows(&finding.source));
             let news: Vec<&str> = news.map(|finding| &*finding.what).collect();
@@ -209,7 +209,7 @@ impl Engine {
             lost.push((format!("log/orphans/{newest}/{orphans}"), what));
         }
 
-        // The shard and the time of what the log has lost are unknown.
+        // For data lost from the WAL, the shard and time range are unknown.
         let found =
             lost.iter().map(|(source, _)| source).chain(missing.iter().map(|finding| &finding.source));
         ledger.forget_gone(&found.cloned().collect::<Vec<_>>());
@@ -289,7 +289,8 @@ impl Engine {
     }
 }
 
-/// Opens the blocks of one shard; removes what an interrupted flush left; writes down what is damaged, for `unreadable` to be set aside.
+/// Opens the blocks of one shard and deletes temporary files. Records corrupt blocks in `ledger`, and adds them to
+/// `unreadable` to be quarantined.
 fn open_blocks(
     vfs: &Arc<dyn Vfs>,
     files: &Arc<block::Files>,
@@ -315,7 +316,7 @@ fn open_blocks(
             match block::Reader::open(files, &path) {
                 Ok(reader) => {
                     let source = damage::block_source(shard, &entry.name);
-                    // Either it was found damaged and is still to be set aside, or the user has put it back.
+                    // A block in the ledger is either waiting for quarantine or was restored by the operator.
                     if ledger.knows(&source) && reader.verify_bytes().is_ok() {
                         ledger.withdraw(&source);
                     }
@@ -325,7 +326,7 @@ fn open_blocks(
                     if let Some(found) = block::later_version(&**vfs, &path) {
                         return Err(disk::Error::Version { path, found, known: block::FORMAT_VERSION }.into());
                     }
-                    // The name is all that is left to tell the time.
+                    // Only the file name can still provide the time range.
                     let range = block::Header::range_of_file_name(&entry.name).unwrap_or(TimeRange::ALL);
                     let what = format!(
                         "{e}; its samples are missing from answers until other replicas have brought them, or the file is put back from a copy and the server restarted (removing the file `damage` accepts the loss)"

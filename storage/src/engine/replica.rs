@@ -1,4 +1,4 @@
-//! What a cluster needs besides: [`Replica`] for the engine.
+//! The engine's implementation of [`Replica`], the interface used by the cluster.
 
 use super::Engine;
 use super::append::Origin;
@@ -9,7 +9,7 @@ use model::{
 };
 use std::sync::Arc;
 
-/// Most bytes of one export, since places in a batch are 32 bits.
+/// Maximum size of one export in bytes, because batch offsets are 32 bits.
 const EXPORT_BYTES_MAX: usize = 1 << 30;
 
 impl Replica for Engine {
@@ -79,7 +79,7 @@ impl Replica for Engine {
         let (mut places, mut samples) = (Places::default(), Samples::default());
         let (mut bytes, mut exported) = (bytes_of(into), false);
         for series in &found {
-            // One at least, or it would never end.
+            // Always export at least one series, to guarantee progress.
             if bytes >= bytes_max && exported {
                 return Ok(Some(series.id));
             }
@@ -137,7 +137,7 @@ impl Engine {
     }
 }
 
-/// The bytes of a batch, roughly.
+/// Returns the approximate size of a batch in bytes.
 fn bytes_of(batch: &Batch) -> usize {
     let histograms = batch.histograms.iter().map(|row| row.histogram.memory()).sum::<usize>();
     batch.bytes.len()
@@ -146,7 +146,7 @@ fn bytes_of(batch: &Batch) -> usize {
         + histograms
 }
 
-/// Appends one series and its samples; the bytes that this takes, roughly.
+/// Appends a series and its samples to `batch`, and returns the approximate number of bytes added.
 fn push(batch: &mut Batch, id: SeriesId, labels: &Labels, samples: &Samples) -> usize {
     let labels = labels.as_bytes();
     batch.series.push(BatchSeries {
@@ -161,7 +161,7 @@ fn push(batch: &mut Batch, id: SeriesId, labels: &Labels, samples: &Samples) -> 
     });
     batch.bytes.extend_from_slice(labels);
     if !samples.starts.is_empty() || !batch.starts.is_empty() {
-        // Unset for all that came before, and for what has none now.
+        // Pad with 0 (unset) for earlier rows, and for this series if it has no start timestamps.
         batch.starts.resize(batch.timestamps.len(), 0);
         batch.starts.extend_from_slice(&samples.starts);
         batch.starts.resize(batch.timestamps.len() + samples.timestamps.len(), 0);

@@ -1,8 +1,8 @@
-//! Scrub: every byte of every block is read from the disk once a period and compared with its checksum, so that what rots unread is
-//! found while other copies are whole.
+//! Scrubbing reads every block from disk once per period and verifies its checksums, so that corruption in rarely read
+//! data is found while other replicas are still intact.
 //!
-//! It reads past the cache of blocks, which proves nothing and is for queries. Blocks go in the order of (shard, id); how far it is, is written down now and then, so that
-//! restarts do not keep it from ever ending.
+//! It bypasses the page cache, so it really reads the disk and evicts nothing. Blocks are visited in (shard, id) order.
+//! Progress is saved periodically, so that a round completes despite restarts.
 
 use super::Engine;
 use crate::note::{self, Note};
@@ -14,48 +14,48 @@ use std::sync::Arc;
 
 const FILE: &str = "scrub";
 const TITLE: &str = "sarsen scrub";
-/// How far it is, is written down after so many bytes.
+/// Number of bytes scrubbed between saves of the progress.
 const SAVE_BYTES: u64 = 1 << 30;
-/// Most bytes that [`pace`] gives at once, however far behind it is.
+/// Maximum number of bytes that [`pace`] returns, however far behind the scrub is.
 const STEP_MAX: u64 = 64 << 20;
 
-/// How far scrubbing is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
-    /// When this round began; the earliest moment before the first.
+    /// Start time of this round, or `Timestamp::MIN` before the first round.
     pub started: Timestamp,
-    /// Bytes of this round that are done.
+    /// Bytes verified in this round.
     pub done_bytes: u64,
-    /// Bytes there are; blocks come and go meanwhile.
+    /// Current size of all blocks, which can change during a round.
     pub total_bytes: u64,
     /// Damaged blocks found in this round.
     pub damaged: u64,
-    /// Rounds that were completed, ever.
+    /// Total number of completed rounds.
     pub rounds: u64,
-    /// Whether this round has seen everything.
+    /// Whether this round has finished.
     pub complete: bool,
 }
 
-/// How many bytes are due now, so that a round takes `period_ms` at an even pace. A new round begins when the period is over.
+/// Returns how many bytes to scrub now so that a round takes `period_ms` at an even rate. The next round starts when
+/// the period is over.
 pub fn pace(now: Timestamp, period_ms: i64, progress: &ScrubProgress) -> u64 {
     let elapsed = now.0.saturating_sub(progress.started.0);
     if progress.complete {
         return if elapsed >= period_ms { STEP_MAX } else { 0 };
     }
-    // A clock that was set back must not stop it, so a round that began in the future is due like a new one.
+    // If the clock was set back, treat the whole round as due instead of stalling it.
     let elapsed = if elapsed < 0 { period_ms } else { elapsed.min(period_ms) };
     let due = u128::from(progress.total_bytes) * elapsed.unsigned_abs() as u128
         / period_ms.max(1).unsigned_abs() as u128;
     (due as u64).saturating_sub(progress.done_bytes).min(STEP_MAX)
 }
 
-/// What scrubbing remembers.
+/// The scrub position and progress.
 #[derive(Default)]
 pub(super) struct Scrub {
     progress: ScrubProgress,
-    /// The last block that was completed in this round.
+    /// Shard and id of the last block completed in this round.
     after: Option<(u16, u128)>,
-    /// The block that is being read, and how far.
+    /// Id of the partly verified block, and the offset reached in it.
     inside: Option<(u128, usize)>,
     unsaved_bytes: u64,
 }
@@ -91,7 +91,7 @@ impl Scrub {
         Some(Scrub { progress, after, inside: None, unsaved_bytes: 0 })
     }
 
-    /// As it was written down in `dir`; from the beginning if that is of no use.
+    /// Loads the saved progress, or starts from scratch if it is missing or corrupt.
     pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Scrub> {
         let found = match note::read(vfs, dir, FILE, TITLE)? {
             Note::Body(body) => Scrub::parse(&body),
@@ -103,14 +103,13 @@ impl Scrub {
 }
 
 impl Engine {
-    /// How far scrubbing is.
     pub fn scrub_progress(&self) -> ScrubProgress {
         let total_bytes = self.blocks().iter().map(|meta| meta.bytes).sum();
         ScrubProgress { total_bytes, ..self.scrub.lock().progress }
     }
 
-    /// Reads about `budget_bytes` of blocks and compares their checksums; a new round begins after the last. A damaged block is
-    /// written down and quarantined by the next [`Engine::maintain`]. Blocking; one at a time.
+    /// Verifies about `budget_bytes` of block data, starting a new round if the last one is complete. The next
+    /// [`Engine::maintain`] records and quarantines any damaged block. Blocks the thread; calls are serialized.
     pub fn scrub_step(&self, budget_bytes: u64) -> Result<ScrubProgress> {
         let mut scrub = self.scrub.lock();
         let mut blocks: Vec<Arc<block::Reader>> =
@@ -136,7 +135,7 @@ impl Engine {
             let from = scrub.inside.filter(|inside| inside.0 == id).map_or(0, |inside| inside.1);
             let (read, whole) = match block.verify_some(from, left) {
                 Ok(outcome) => outcome,
-                // Damaged, or retention was faster, or the disk did not even open it: the rest is looked at all the same.
+                // The block is damaged, was just deleted, or could not be opened. Continue with the next one.
                 Err(_) => {
                     scrub.progress.damaged += u64::from(block.damaged().is_some());
                     (0, true)

@@ -1,9 +1,10 @@
-//! Blocks as files, to and from other nodes: [`SealedBlocks`] for the engine.
+//! Copies block files between nodes: the engine's implementation of [`SealedBlocks`].
 //!
-//! A peer that copies a block may be slower than retention: each piece finds the file again, or says that it is gone. What comes in is a [`Part`]
-//! until every page of it has passed; then it is visible like a block from a flush.
+//! A block may expire while a peer copies it, so each read looks the file up again and reports if it is gone. An
+//! incoming block is a [`Part`] until all of its pages are verified, and then becomes visible like a flushed block.
 //!
-//! Locks: an import's own comes before the shard's ([`crate::shard`]); the table of imports is locked inside of it, for a moment.
+//! Lock order: an import's lock ▸ shard ([`crate::shard`]). The import table is locked only briefly, and may be locked
+//! while an import's lock is held.
 
 use super::Engine;
 use super::blocks::Fate;
@@ -15,15 +16,15 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Imports that are open at a time. Each has a file and 4 bytes for each page of it.
+/// Maximum number of concurrent imports. Each holds an open file and 4 bytes per page.
 const IMPORTS_MAX: usize = 256;
-/// The longest tail: of a block of 32 GiB.
+/// Maximum size of a block's tail in bytes, enough for a 32 GiB block.
 const TAIL_MAX: usize = 4 << 20;
 
-/// Pieces come side by side, beginning and ending go alone. `None`: not begun, or over.
+/// One import. Piece writes take the read lock; starting and finishing take the write lock. `None` if not running.
 type Open = Arc<RwLock<Option<Part>>>;
 
-/// Imports under way, by shard and block.
+/// Running imports, by shard and block id.
 #[derive(Default)]
 pub(super) struct Imports(Mutex<BTreeMap<(Shard, u128), Open>>);
 
@@ -57,7 +58,7 @@ impl Engine {
         Ok(state.blocks.iter().find(|block| block.meta().id == id).cloned())
     }
 
-    /// Room for a file, beside what is kept in reserve.
+    /// Checks that a file of `bytes` bytes fits on the disk without using the reserve.
     fn check_room(&self, bytes: u64) -> Result<(), Error> {
         let free = self.vfs.space(&self.options.dir).map_err(crate::Error::from)?.free;
         let reserve = self.options.disk_reserve_bytes;
@@ -96,7 +97,7 @@ impl Engine {
         Ok(Import::Missing(missing))
     }
 
-    /// The block enters the read set together with what is remembered of digests.
+    /// Makes an imported block visible and, in the same step, invalidates the digests of its time span.
     fn enter(&self, shard: Shard, block: Arc<block::Reader>) -> Result<(), Error> {
         let change = Change { differs: Some(block.meta().span), add: vec![block], ..Change::default() };
         self.change(self.shard(shard)?, change, Fate::Removed, |_| ());
@@ -117,7 +118,7 @@ impl Engine {
                 imports.range((number, first)..=(number, last)).map(|(key, _)| key.1).collect();
             ids.into_iter().filter_map(|id| imports.remove(&(number, id))).collect()
         };
-        // A piece that is being written is waited for.
+        // Taking the write lock waits for piece writes in progress.
         open.iter().for_each(|open| drop(open.write().take()));
         let entries = match self.vfs.list(&dir) {
             Err(e) if e.is_not_found() => return Ok(()),
@@ -134,8 +135,8 @@ impl Engine {
 impl SealedBlocks for Engine {
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error> {
         let blocks = self.shard(shard)?.state.lock().blocks.to_vec();
-        // Also what is past the retention: a copy that lacks it could not bring it back.
-        // What was deleted is still in the file.
+        // Include expired blocks, so that the new replica can restore them if the retention is extended. Exclude blocks
+        // with pending deletions, because their files still contain the deleted samples.
         let whole = |block: &&Arc<block::Reader>| block.damaged().is_none() && block.deletions().is_empty();
         Ok(blocks.iter().filter(whole).map(|block| described(block)).collect())
     }
@@ -181,14 +182,14 @@ impl SealedBlocks for Engine {
         let part = part.as_ref().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
         let written = part.write(at, piece);
         if part.has_failed() {
-            // The kernel may show bytes that the disk never gets, now and after a restart of this program.
+            // The OS page cache may show bytes that never reach the disk, even after a process restart.
             part.discard(&*self.vfs)?;
         }
         Ok(written?)
     }
 
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error> {
-        // A deletion gives up all imports: it cannot look into them.
+        // Block deletions, which abandon all imports because they cannot filter incomplete files.
         let _deleted = self.deleted.read();
         if self.find_block(shard, id)?.is_some() {
             return Ok(());
@@ -198,13 +199,13 @@ impl SealedBlocks for Engine {
         let mut part = open.write();
         self.imports.forget(shard, id);
         let taken = part.take().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
-        // It may have been here, and its file may still be to be removed.
+        // An earlier copy of this block may still be scheduled for deletion under the same path.
         self.left_over.keep(&self.blocks_dir(shard).join(taken.file_name()));
         let finished = taken.finish(&self.files, &self.blocks_dir(shard), self.key, self.options.shards);
         let meta = match finished {
             Ok(meta) => meta,
             Err(e) => {
-                // What is wrong here cannot be told from what is right: it comes again from the beginning.
+                // It is unknown which part of the file is bad, so the import must start over.
                 let _ = taken.discard(&*self.vfs);
                 return Err(e.into());
             }

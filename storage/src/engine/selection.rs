@@ -1,7 +1,7 @@
-//! Which series of its blocks a selector selects.
+//! Caches which series of each block match a selector.
 //!
-//! Dashboards and rules select the same series again and again, and a block never changes. So the series that a selector finds
-//! in a block are remembered, with their ids and labels. Those of heads are looked up for every call.
+//! Dashboards and rules repeat the same selectors and blocks are immutable, so the matching series are cached with
+//! their ids and labels. Head series are looked up on every call.
 
 use super::recent::Answer;
 use crate::head::Table;
@@ -10,34 +10,34 @@ use model::{Labels, Matcher, SeriesId, SeriesKey, TimeRange};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-/// One series of a block.
+/// A matching series in one block.
 struct Place {
-    /// Its number there.
+    /// Series number in the block.
     number: u32,
-    /// Where it is in [`Selected::series`].
+    /// Index into [`Found::series`].
     at: u32,
 }
 
 struct OfBlock {
     block: Weak<block::Reader>,
     places: Box<[Place]>,
-    /// From the first sample of each series to its last, once a range has cut the block.
+    /// Time span of each series. Loaded once a query covers only part of the block.
     spans: Option<Box<[TimeRange]>>,
 }
 
-/// What a selector has found in blocks.
+/// The cache entry of one selector.
 #[derive(Default)]
 pub(super) struct Found {
-    /// Each once, whatever the number of its blocks.
+    /// The matching series, deduplicated across blocks.
     series: Vec<(SeriesId, Labels)>,
     by_id: Table,
-    /// By the block's number.
+    /// Keyed by block reader number.
     blocks: HashMap<u64, OfBlock>,
     has_grown: bool,
 }
 
 impl Found {
-    /// The series of a block that satisfy the matchers and have, or may have, samples in the range: number, id and labels.
+    /// Returns the number, id and labels of the block's series that match and may have samples in `range`.
     pub fn in_block<'a>(
         &'a mut self,
         key: SeriesKey,
@@ -107,7 +107,7 @@ impl Answer for Found {
             bytes += 2 * size_of::<(u64, OfBlock)>() + size_of_val(&*known.places) + spans;
             known.places.iter().for_each(|place| is_used[place.at as usize] = true);
         }
-        // Begins anew when most series were only in blocks that are gone.
+        // Reset the entry when most of its series belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
             *self = Found::default();
             return Some(0);

@@ -1,23 +1,23 @@
-//! Retention by size: what is oldest goes, of all shards, when the blocks take more than they may.
+//! Size-based retention: when the blocks exceed the size limit, the oldest windows are deleted in all shards.
 //!
-//! Blocks go as wholes, so none may have a large part of the data. How much time the bound leaves is told from the blocks that there are, and is to
-//! merging what a retention of so much time would be.
+//! Blocks are deleted whole, so no block may hold a large share of the data. Compaction therefore treats the time span
+//! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The blocks of all shards.
+/// A summary of the blocks of all shards.
 struct Blocks {
-    /// The time of each one's last sample, and its bytes.
+    /// Last timestamp and size in bytes of each block.
     ends: Vec<(i64, u64)>,
-    /// The time of the first sample of all.
+    /// Earliest timestamp in any block.
     oldest: i64,
 }
 
 impl Engine {
-    /// Lets blocks take so many bytes; `None`: as many as there are.
+    /// Limits the total size of the blocks in bytes. `None` means unlimited.
     ///
-    /// Only for data of which there is no other copy: another one would still have what goes here, and bring it back.
+    /// Use this only without replication, because repair would restore the deleted data from another replica.
     pub fn keep_bytes(&self, max: Option<u64>) {
         self.kept.bytes_max.store(max.unwrap_or(u64::MAX), Relaxed);
     }
@@ -35,13 +35,13 @@ impl Engine {
         Some((max, blocks))
     }
 
-    /// Blocks that end before this are too many. `i64::MIN`: none are.
+    /// Returns the timestamp before which blocks must be deleted to meet the size limit, or `i64::MIN` if it is met.
     pub(super) fn oversize(&self) -> i64 {
         self.blocks_bound()
             .map_or(i64::MIN, |(max, blocks)| first_to_keep(blocks.ends, self.options.block_window_ms, max))
     }
 
-    /// How long samples are kept: the retention, or as long as the blocks that may be there reach back.
+    /// Returns the effective retention: the configured one, or the time span that fits in the size limit if shorter.
     pub(super) fn kept_ms(&self) -> i64 {
         let by_size = self.blocks_bound().and_then(|(max, blocks)| {
             let newest = blocks.ends.iter().map(|&(end, _)| end).max()?;
@@ -53,7 +53,8 @@ impl Engine {
     }
 }
 
-/// The first window to keep, such that the blocks that end in it or later have no more than `max` bytes. All shards keep the same windows.
+/// Returns the start of the first window to keep, such that the blocks ending in it or later total at most `max` bytes.
+/// All shards keep the same windows.
 fn first_to_keep(mut ends: Vec<(i64, u64)>, window_ms: i64, max: u64) -> i64 {
     let mut bytes: u64 = ends.iter().map(|&(_, bytes)| bytes).sum();
     ends.sort_unstable();

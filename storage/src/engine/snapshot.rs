@@ -1,11 +1,11 @@
-//! Snapshots: a data directory with everything that there is at one moment, made of second names of the blocks' files. It costs no copy, and space only
-//! when the blocks would have gone otherwise.
+//! Snapshots: point-in-time copies of the data directory, made of hard links to the block files. A snapshot copies no
+//! block data, and uses space only for blocks that the engine has since deleted.
 //!
 //! ```text
-//! flush ─▶ <to>/blocks/ ─▶ <to>/wal/ with what is known of metrics ─▶ <to>/exemplars/ ─▶ contents ─▶ identity
+//! flush ─▶ <to>/blocks/ ─▶ <to>/wal/ with metric metadata ─▶ <to>/exemplars/ ─▶ contents ─▶ identity
 //! ```
 //!
-//! The identity comes last, and no directory with data is opened without one: half a snapshot is never taken for a whole.
+//! The identity is written last. Data without an identity is refused, so a partial snapshot cannot be used.
 
 use super::flush::Maintained;
 use super::{Engine, contents};
@@ -13,20 +13,20 @@ use crate::{Error, Result, identity, wal};
 use disk::log::{self, Log};
 use std::path::Path;
 
-/// What a snapshot has.
+/// The size of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Blocks.
+    /// Number of blocks.
     pub blocks: u64,
-    /// Their bytes.
+    /// Total size of the blocks.
     pub bytes: u64,
 }
 
 impl Engine {
-    /// Makes a snapshot in the folder `to`, which must be new or empty and on the file system of the data. It has everything that was acknowledged
-    /// before; without the head, only what is in blocks already. The directory that comes of it can be opened like any other.
+    /// Creates a snapshot in `to`, which must be new or empty and on the same file system as the data. With `with_head`
+    /// it contains all acknowledged samples, otherwise only those in blocks. It can be opened like any data directory.
     pub fn snapshot(&self, to: &Path, with_head: bool) -> Result<Snapshot> {
-        // No file of a block is removed meanwhile.
+        // The maintenance lock keeps block files from being deleted.
         let mut maintenance = self.maintenance.lock();
         if with_head {
             self.flush_everything(&mut maintenance, &mut Maintained::default())?;
@@ -64,7 +64,7 @@ impl Engine {
         Ok(snapshot)
     }
 
-    /// A log that has nothing but what is known of metrics.
+    /// Creates a WAL in `dir` that contains only the metric metadata.
     fn log_of_metadata(&self, dir: &Path) -> Result<Log> {
         self.vfs.create_dir_all(dir)?;
         let options = log::Options { preallocate: false, ..self.options.wal.clone() };

@@ -1,10 +1,10 @@
-//! Which deletions were made, and what blocks and the log still have of them.
+//! Persistent deletion state: which deletions were applied, and which blocks and WAL segments still need them.
 //!
 //! ```text
 //! <dir>/deletions   a note (`crate::note`): docs/format/deletions.md
 //! ```
 //!
-//! Invariant: a block that is not in the note is free of all deletions that were made.
+//! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
 
 use crate::engine::Engine;
 use crate::faults::{Mistake, planted};
@@ -21,16 +21,16 @@ use std::sync::Arc;
 const FILE: &str = "deletions";
 const TITLE: &str = "sarsen deletions";
 
-/// What the note says.
+/// The contents of the `deletions` note.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Noted {
-    /// The last deletion that was made.
+    /// Number of the last applied deletion.
     made: i64,
-    /// Those that some block is not free of, and those that the log may have rows from before of, in their order.
+    /// Deletions that are still pending for a block or may affect rows in the WAL, in order.
     deletions: Vec<Arc<Deletion>>,
-    /// By deletion the last segment of the log that can have it.
+    /// By deletion number, the last WAL segment that can contain its record.
     logged: BTreeMap<i64, SegmentNumber>,
-    /// By block the last deletion that it is free of.
+    /// By block id, the number of the last deletion that the block's file already reflects.
     blocks: BTreeMap<u128, i64>,
 }
 
@@ -71,14 +71,14 @@ impl Noted {
                     let (block, free) = rest.split_once(' ')?;
                     noted.blocks.insert(u128::from_str_radix(block, 16).ok()?, free.parse().ok()?);
                 }
-                // A later release may know more.
+                // Ignore keys added by later releases.
                 _ => {}
             }
         }
         Some(noted)
     }
 
-    /// What a directory says. Hides in its blocks what was deleted.
+    /// Loads the note of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt note in `lost`.
     pub fn open(
         vfs: &dyn Vfs,
         dir: &Path,
@@ -91,7 +91,7 @@ impl Noted {
             Note::Damaged => None,
         };
         let noted = read.unwrap_or_else(|| {
-            // The cluster makes the deletions again that it still knows of.
+            // The cluster reapplies the deletions that it still knows about.
             let what = "the file `deletions` is damaged: samples that were deleted of late may be there again; delete them once more";
             lost.push((FILE.to_owned(), what.to_owned()));
             Noted::default()
@@ -105,18 +105,18 @@ impl Noted {
         Ok(noted)
     }
 
-    /// The last deletion that was made.
+    /// Returns the number of the last applied deletion.
     pub fn made(&self) -> i64 {
         self.made
     }
 
-    /// Those that the log has, or has lost, each with the last segment that can have it.
+    /// Returns the deletions that should be in the WAL, each with the last segment that can contain its record.
     pub fn logged(&self) -> VecDeque<(SegmentNumber, Arc<Deletion>)> {
         let segment = |deletion: &Arc<Deletion>| self.logged.get(&deletion.number).copied();
         self.deletions.iter().filter_map(|deletion| Some((segment(deletion)?, deletion.clone()))).collect()
     }
 
-    /// The same after some more, with the blocks and the log of this moment.
+    /// Returns the state after the deletions `new`, based on the engine's current blocks and WAL segments.
     pub fn after(&self, made: i64, new: &[Arc<Deletion>], engine: &Engine) -> Noted {
         let mut blocks = BTreeMap::new();
         for shard in &engine.shards {
@@ -124,7 +124,8 @@ impl Noted {
             let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
-        // Files that are still to be removed come back after a crash. A block that leaves its shard meanwhile is in one of the two.
+        // Leftover files are loaded again after a crash, so they need entries too. A block that is removed from its
+        // shard concurrently is seen by at least one of the two loops.
         for id in engine.left_over.ids() {
             let free = self.blocks.get(&id).copied().unwrap_or(self.made);
             let known = blocks.entry(id).or_insert(free);
@@ -143,12 +144,12 @@ impl Noted {
         Noted { made, deletions, logged, blocks }
     }
 
-    /// Whether neither a block nor the log has anything that was deleted.
+    /// Returns whether no block or WAL segment contains deleted samples.
     pub fn is_settled(&self) -> bool {
         self.deletions.is_empty()
     }
 
-    /// Lets in what comes from where `deleted` was the last deletion.
+    /// Rejects data from a sender whose last applied deletion, `deleted`, is older than this node's.
     pub fn admit(&self, deleted: i64) -> std::result::Result<(), Error> {
         if deleted < self.made {
             return Err(Error::Busy { reason: "series were deleted meanwhile", retry_after_s: 1 });
@@ -156,7 +157,7 @@ impl Noted {
         Ok(())
     }
 
-    /// The same for a copy of the directory. The cluster that begins with it counts its deletions from 1, so these end with 0.
+    /// Renumbers the deletions to end at 0, because a cluster restored from a snapshot counts its own from 1.
     pub fn of_copy(self) -> Noted {
         let Noted { made, deletions, logged, blocks } = self;
         let earlier = |deletion: Arc<Deletion>| {

@@ -1,35 +1,35 @@
-//! The exemplars that stay: those with the latest times, of a series and of all.
+//! Keeps the exemplars with the latest timestamps, within a per-series and a total limit.
 //!
-//! Which these are does not depend on the order in which they come, so copies that have heard the same keep the same.
+//! Eviction goes by timestamp, not arrival order, so replicas that received the same exemplars keep the same ones.
 
 use model::{Deletion, Exemplar, Labels, Matcher, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Memory for labels that is allowed for each exemplar, on average.
+/// Average label memory allowed per exemplar, in bytes.
 const LABEL_BYTES: usize = 1024;
 
-/// A bounded set of exemplars. Both of its maps have the same ones.
+/// A bounded set of exemplars. Both indexes contain the same exemplars.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Latest {
     by_series: BTreeMap<Labels, BTreeSet<Exemplar>>,
     by_time: BTreeSet<(i64, Exemplar)>,
-    /// Memory of all labels.
+    /// Total size of the series labels and exemplar labels.
     label_bytes: usize,
     max: usize,
 }
 
 impl Latest {
-    /// Keeps no more than so many, and of one series a hundredth.
+    /// Creates a set of at most `max` exemplars, and at most 1% of that per series.
     pub fn new(max: usize) -> Latest {
         Latest { max, ..Latest::default() }
     }
 
-    /// Adds one, and takes away what there is no room for. Whether this one is new, and stays.
+    /// Inserts an exemplar and evicts the oldest ones if over a limit. Returns whether it was new and was kept.
     pub fn insert(&mut self, exemplar: &Exemplar) -> bool {
         let mut exemplar = exemplar.clone();
         match self.by_series.get_key_value(&exemplar.series) {
             Some((_, known)) if known.contains(&exemplar) => return false,
-            // All of a series share one copy of its labels.
+            // All exemplars of a series share one copy of its labels.
             Some((series, _)) => exemplar.series = series.clone(),
             None => self.label_bytes += exemplar.series.as_bytes().len(),
         }
@@ -65,7 +65,7 @@ impl Latest {
         }
     }
 
-    /// Takes away what a deletion concerns; whether there was any.
+    /// Removes the exemplars that match `deletion` and returns whether there were any.
     pub fn delete(&mut self, deletion: &Deletion) -> bool {
         let concerned = self.by_series.iter().filter(|(series, _)| deletion.concerns(series));
         let deleted =
@@ -79,19 +79,19 @@ impl Latest {
         self.by_time.is_empty()
     }
 
-    /// All of them, in their order.
+    /// Returns all exemplars in sorted order.
     pub fn all(&self) -> Vec<Exemplar> {
         self.by_series.values().flatten().cloned().collect()
     }
 
-    /// Takes away what is older than this.
+    /// Removes the exemplars before timestamp `oldest`.
     pub fn expire(&mut self, oldest: i64) {
         while let Some((_, exemplar)) = self.by_time.first().filter(|(time, _)| *time < oldest).cloned() {
             self.remove(&exemplar);
         }
     }
 
-    /// Those in `range` of the series that satisfy one of these lists of matchers, in their order.
+    /// Returns the exemplars in `range` whose series match any of `selectors`, in sorted order.
     pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
         let satisfies = |series: &Labels, selector: &Vec<Matcher>| {
             selector.iter().all(|matcher| matcher.matches(series.get(&matcher.name).unwrap_or_default()))

@@ -1,18 +1,18 @@
-//! The log back into the heads.
+//! Replays the WAL into the heads.
 //!
 //! ```text
 //!                              ┌─ shard 0 ─┐
 //! log ─▶ the caller's thread ─▶├─ shard 1 ─┤─▶ a thread with the heads of shards 0, 2, 4, …
 //!        reads and checks      ├─ shard 2 ─┤─▶ a thread with the heads of shards 1, 3, 5, …
 //!                              └─ …       ─┘
-//!                          records that gather
+//!                          buffered records
 //! ```
 //!
-//! The caller's thread does all that concerns files. Rows gather until a shard has a good piece of them, because the labels of one shard fit
-//! into a processor's cache and those of all shards do not. A record that is not rows goes to every thread, after all rows before it.
+//! The caller's thread does all I/O. Rows are buffered and processed in batches per shard, because one shard's labels
+//! fit in the CPU cache and those of all shards do not. Other record types go to every thread, after all earlier rows.
 //! With one thread, the caller fills the heads itself.
 //!
-//! Invariant: the outcome depends neither on the number of threads nor on which of them is faster.
+//! Invariant: the result does not depend on the number of threads or on their scheduling.
 
 use crate::head::{Head, Outcome};
 use crate::wal::{self, Other, Record, Rows};
@@ -24,20 +24,20 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
-/// More threads than this would wait for the one that reads.
+/// Maximum number of worker threads. More would only wait for the reading thread.
 const PARTS_MAX: usize = 8;
 
-/// Memory for the records that gather, of all shards together.
+/// Maximum total size of the buffered records of all shards.
 const GATHERED_BYTES_MAX: usize = 8 << 20;
 
-/// A record's segment and its offset there.
+/// The segment and offset of a record.
 type Place = (SegmentNumber, u64);
 
-/// Some records, one after the other.
+/// A batch of records.
 #[derive(Default)]
 struct Piece {
     bytes: Vec<u8>,
-    /// Where each record stands in the log, and where it ends in `bytes`.
+    /// Each record's WAL position and its end offset in `bytes`.
     records: Vec<(Place, usize)>,
 }
 
@@ -48,43 +48,44 @@ impl Piece {
     }
 }
 
-/// What the log said.
+/// The result of a replay.
 pub(super) struct Replayed {
-    /// By shard.
+    /// Indexed by shard.
     pub heads: Vec<Head>,
     pub metadata: BTreeMap<String, Metadata>,
-    /// The greatest generation.
+    /// The highest generation seen.
     pub generation: u32,
-    /// Rows without a definition, by generation. Those of a generation that a checkpoint ended do not count: what they
-    /// said was said again.
+    /// Number of rows whose series definition is missing, by generation. Generations ended by a checkpoint are omitted,
+    /// because their rows were flushed or logged again.
     pub orphans: BTreeMap<u32, u64>,
-    /// Whether the last flush is in the list of the directory's contents.
+    /// Whether the last flush is recorded in the contents list.
     pub is_listed: bool,
-    /// Records that make no sense.
+    /// Positions of malformed records.
     pub malformed: BTreeSet<Place>,
 }
 
-/// Hands the records of a log to the groups that have their shards.
+/// Dispatches WAL records to the workers that own their shards.
 pub(super) struct Replay {
-    /// Deletions that the log must have, each with the last segment that can have it. One that was lost is made where it would have been.
+    /// Deletions expected in the WAL, each with the last segment that can contain its record. If the record is
+    /// missing, the deletion is applied after that segment.
     deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
-    /// What gathers, by shard.
+    /// Buffered records, indexed by shard.
     pieces: Vec<Piece>,
-    /// The length at which a piece is handed over.
+    /// Size in bytes at which a shard's batch is dispatched.
     piece_bytes: usize,
     parts: Vec<Filler>,
 }
 
-/// Where a group of shards is filled.
+/// The worker that replays a group of shards.
 enum Filler {
-    /// On the caller's thread.
+    /// Runs on the caller's thread.
     Here(Box<ShardGroup>),
-    /// On a thread of its own.
+    /// Runs on its own thread.
     Beside(SyncSender<Piece>),
 }
 
 impl Replay {
-    /// Fills `heads`, one for each shard, with the records that `read` gives. `now` is the time when it begins; for `deletions` see [`Replay`].
+    /// Replays the records that `read` provides into `heads`, one per shard. See [`Replay`] for `deletions`.
     pub fn run<T>(
         threads: Option<usize>,
         key: SeriesKey,
@@ -143,7 +144,7 @@ impl Replay {
         })
     }
 
-    /// Takes the next record of the log.
+    /// Processes the next WAL record.
     pub fn record(&mut self, record: disk::log::Record<'_>) {
         let place = (record.segment, record.offset);
         self.make_up(Some(record.segment));
@@ -165,7 +166,7 @@ impl Replay {
         }
     }
 
-    /// Makes the deletions that should have come before this segment, or before the end.
+    /// Applies the expected deletions whose records were not found before `segment`, or all of them if `None`.
     fn make_up(&mut self, segment: Option<SegmentNumber>) {
         let is_due = |(last, _): &mut (SegmentNumber, _)| segment.is_none_or(|segment| *last < segment);
         while let Some((last, deletion)) = self.deletions.pop_front_if(is_due) {
@@ -198,7 +199,7 @@ impl Replay {
     fn send(&mut self, part: usize, piece: Piece) {
         match &mut self.parts[part] {
             Filler::Here(group) => group.take(piece),
-            // Fails only if the thread has panicked, which shows when it is joined.
+            // Fails only if the thread has panicked, which the join reports.
             Filler::Beside(sender) => drop(sender.send(piece)),
         }
     }
@@ -208,7 +209,7 @@ impl Replayed {
     fn of(mut parts: Vec<ShardGroup>, shards: usize) -> Replayed {
         let mut all = Replayed {
             heads: Vec::with_capacity(shards),
-            // Every part has seen every record that is not rows.
+            // Every worker saw all records other than rows, so the first worker's copy is complete.
             metadata: std::mem::take(&mut parts[0].metadata),
             is_listed: parts[0].is_listed,
             generation: 0,
@@ -229,10 +230,10 @@ impl Replayed {
     }
 }
 
-/// A number of a series that the log did not define.
+/// Placeholder slot for a series number that the WAL did not define.
 const UNDEFINED: u32 = u32::MAX;
 
-/// One shard while the log is read.
+/// The replay state of one shard.
 #[derive(Default)]
 struct ReplayShard {
     head: Head,
@@ -240,18 +241,18 @@ struct ReplayShard {
     slots: Slots,
 }
 
-/// The slots of a shard's series by their numbers. Numbers follow each other, but where a part of the log is lost some are missing, and a
-/// record that makes no sense may name any: memory is that of the definitions that were there, whatever their numbers.
+/// Maps a shard's WAL series numbers to head slots. Numbers are normally consecutive, but lost or corrupt records can
+/// produce any number, so memory is proportional to the number of definitions and not to the largest number.
 #[derive(Default)]
 struct Slots {
     near: Vec<u32>,
-    /// Those far beyond what was defined so far.
+    /// Sparse storage for numbers far beyond the count of definitions so far.
     far: HashMap<u32, u32>,
     defined: usize,
 }
 
 impl Slots {
-    /// Places of `near` that may be empty, besides one for each definition.
+    /// Number of unused entries allowed in `near`, in addition to one per definition.
     const GAP_MAX: usize = 4096;
 
     fn clear(&mut self) {
@@ -281,15 +282,15 @@ impl Slots {
     }
 }
 
-/// The shards that one thread fills. The fields are those of [`Replayed`].
+/// The shards replayed by one worker. See [`Replayed`] for the result fields.
 struct ShardGroup {
     key: SeriesKey,
     now: i64,
-    /// How many parts there are.
+    /// Number of workers.
     count: usize,
-    /// How many shards all parts have together.
+    /// Total number of shards of all workers.
     shards_count: usize,
-    /// Of shard `s`, if this part has it, at `s / count`.
+    /// This worker's shards. Shard `s` is at index `s / count`.
     shards: Vec<ReplayShard>,
     metadata: BTreeMap<String, Metadata>,
     generation: u32,
@@ -407,7 +408,7 @@ mod tests {
 
     const SHARDS: u16 = 5;
 
-    /// A record of rows, which may name series that nothing defined and a shard that there is not; a checkpoint; or nonsense.
+    /// Generates a rows record (possibly with undefined series or an invalid shard), a checkpoint, or garbage.
     fn record() -> impl Strategy<Value = Vec<u8>> {
         let floats = prop::collection::vec((0u32..6, 0i64..1000), 0..6);
         let rows = (0..=SHARDS, 1u32..4, 0u32..3, prop::collection::vec(0u8..9, 0..3), floats).prop_map(
@@ -430,7 +431,7 @@ mod tests {
         prop_oneof![8 => rows, 1 => checkpoint, 1 => Just(vec![9]), 1 => Just(vec![1, 2, 3])]
     }
 
-    /// Everything that is known after these records, as text.
+    /// Replays `records` and renders the result as text.
     fn outcome(records: &[Vec<u8>], threads: usize, piece_bytes: usize) -> String {
         let heads = (0..SHARDS).map(|_| Head::default()).collect();
         let key = SeriesKey([1, 2, 3, 4]);
