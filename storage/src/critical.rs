@@ -1,10 +1,11 @@
-//! Work that a panic must not leave half done.
+//! Marks critical sections: operations that a panic must not leave incomplete.
 //!
-//! In the middle of an append the head has rows that the log lacks, and numbers for series that no record defines yet. If that stayed after a panic, rows that are
-//! acknowledged later would be gone after a restart, or stand under another series. Going on would have to trust the very memory that was left half
-//! changed, so the program ends instead, at once and before any lock is released: its next start replays the log, which is whole up to the last record.
+//! During an append, the head has rows that are not in the WAL yet, and series numbers that no record defines yet. If
+//! the process continued after a panic there, rows acknowledged later would be lost or attributed to the wrong series
+//! after a restart. The in-memory state cannot be trusted, so the process exits before any lock is released. The next
+//! start replays the WAL, which is consistent up to its last record.
 //!
-//! The engine only says where a thread is. The program asks in its panic hook, and ends: see `server::log`.
+//! This module only records which section a thread is in. The panic hook in `server::log` checks it and exits.
 
 use std::cell::Cell;
 
@@ -12,19 +13,19 @@ thread_local! {
     static WORK: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// What this thread is in the middle of, if a panic must not leave it half done.
+/// Returns the name of the critical section that this thread is in, if any.
 pub fn work() -> Option<&'static str> {
     WORK.try_with(Cell::get).ok().flatten()
 }
 
-/// Exists while such work is done.
+/// Guard that marks the current thread as being in a critical section until it is dropped.
 #[must_use]
 pub(crate) struct Critical {
     around: Option<&'static str>,
 }
 
 impl Critical {
-    /// Begins some work, which may be a part of other such work.
+    /// Enters a critical section. Sections may be nested.
     pub fn begin(work: &'static str) -> Critical {
         Critical { around: WORK.replace(Some(work)) }
     }

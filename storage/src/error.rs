@@ -1,45 +1,41 @@
-//! What can go wrong in one node's engine, by what a caller can do about it.
+//! Storage engine errors, grouped by how a caller can react.
 
 use std::path::PathBuf;
 
-/// A result in this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A failure of the engine.
+/// A storage engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Bytes on disk fail their checksum or make no sense; they are never returned. The file must be repaired from a
-    /// copy or set aside.
+    /// Data on disk failed its checksum or is malformed, and is not returned. The file must be repaired from a replica
+    /// or quarantined.
     #[error("corrupt {} at byte {offset}: {what}", path.display())]
     Corrupt {
-        /// The damaged file.
         path: PathBuf,
-        /// Where in it.
+        /// Byte offset of the corruption in the file.
         offset: u64,
-        /// What was expected and what was found.
+        /// Description of the defect.
         what: String,
     },
-    /// A data directory that must not be served from.
+    /// The data directory cannot be used safely.
     #[error("data directory {}: {why}", dir.display())]
     Refused {
-        /// The directory.
         dir: PathBuf,
-        /// Why, and the way out.
+        /// The reason and how to fix it.
         why: String,
     },
-    /// The file system or the log failed.
+    /// A file system or WAL operation failed.
     #[error(transparent)]
     Disk(#[from] disk::Error),
-    /// A limit was reached.
+    /// A limit was exceeded.
     #[error("{what}: {got} is over the limit of {max} ({})", model::error::way_out(key))]
     Limit {
-        /// What was counted, for a person.
+        /// Human-readable name of the limited quantity.
         what: &'static str,
         /// The configuration key that sets the limit, or [`model::error::FIXED`].
         key: &'static str,
-        /// The limit in force.
         max: u64,
-        /// What was asked for.
+        /// The value that exceeded the limit.
         got: u64,
     },
 }

@@ -1,40 +1,39 @@
-//! Mistakes that can be made on purpose, so that the simulation shows that it would notice them; as in the crate `cluster`.
+//! Bugs that can be injected to verify that the simulation detects them. The `cluster` crate has the same mechanism.
 //!
-//! Without the feature `planted-bugs`, which nothing that is shipped turns on, nothing is left of them.
+//! They are compiled out without the `planted-bugs` feature, which no release enables.
 
-/// A mistake.
+/// An injectable bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mistake {
-    /// What another node sends of a block is believed: neither its pages are checked nor whose its series are.
+    /// A block import verifies neither page checksums nor that the series belong to the shard.
     TrustSender,
-    /// A block that came from another node is visible before the disk has it.
+    /// An imported block becomes visible without an fsync.
     ShowUnsynced,
-    /// A replica acknowledges rows that it drops, since they are too old by its own clock.
+    /// A replica acknowledges rows but drops them because they are too old by its own clock.
     DropByOwnClock,
-    /// Retention removes files at once.
+    /// Retention deletes files immediately.
     RemoveAtOnce,
-    /// What is missing of a directory is taken for never having been there.
+    /// Files missing from the data directory are treated as if they had never existed.
     TakeMissingForEmpty,
-    /// What the disk gives of a block is used without a look at its checksums.
+    /// Block pages are used without verifying their checksums.
     BelieveTheDisk,
-    /// Where several blocks have samples of one series, merging keeps those of the first.
+    /// Compaction keeps only the first block's samples of a series that is in several blocks.
     MergeTheFirstOnly,
-    /// Merging forgets native histograms.
+    /// Compaction drops native histograms.
     MergeFloatsOnly,
-    /// Merging forgets series that the first block does not have.
+    /// Compaction drops series that are not in the first block.
     MergeKnownSeries,
-    /// A block that was written takes its place before the disk has it.
+    /// A newly written block becomes visible without an fsync.
     ShowUnwritten,
-    /// After a restart blocks show again what was deleted.
+    /// Deleted samples in blocks reappear after a restart.
     ForgetDeletions,
-    /// A deletion leaves what is in memory.
+    /// A deletion skips the head.
     DeleteBlocksOnly,
-    /// A deletion leaves what is in blocks.
+    /// A deletion skips the blocks.
     DeleteHeadOnly,
 }
 
 impl Mistake {
-    /// All of them.
     pub const ALL: [Mistake; 13] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
@@ -57,19 +56,19 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
 }
 
-/// From now on this thread makes this mistake, or none.
+/// Injects a bug on the current thread, or clears it with `None`.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(mistake: Option<Mistake>) {
     PLANTED.set(mistake);
 }
 
-/// Whether this thread is to make this mistake.
+/// Returns whether this bug is injected on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(mistake: Mistake) -> bool {
     PLANTED.get() == Some(mistake)
 }
 
-/// Never: nothing is planted in what is shipped.
+/// Always returns `false`, because bug injection is compiled out.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline(always)]
 pub const fn planted(_: Mistake) -> bool {

@@ -1,7 +1,7 @@
-//! Whose data directory this is.
+//! The identity file, which ties a data directory to one cluster, node and disk.
 //!
 //! ```text
-//! <dir>/identity   text, one `key = value` a line, the last line is the checksum of all before it:
+//! <dir>/identity   text, one `key = value` per line; the last line is the checksum of the preceding ones:
 //!     sarsen data directory
 //!     format = 1
 //!     cluster = 0123456789abcdef0123456789abcdef
@@ -11,42 +11,41 @@
 //! <dir>/lock       held by the process that has the directory open
 //! ```
 //!
-//! A directory with data but without identity, with a damaged one, or with one of another format never serves. The file
-//! appears by rename after it was fsynced, and nothing else is written before it.
+//! A directory is refused if it has data but no identity file, or if the file is corrupt or has another format version.
+//! The file is fsynced and renamed into place before any data is written.
 
 use crate::{Error, Result};
 use disk::{OpenMode, Vfs};
 use model::SeriesKey;
 use std::path::Path;
 
-/// The format of everything under a data directory.
+/// Format version of the whole data directory.
 pub const FORMAT: u32 = 1;
 
 const FILE: &str = "identity";
 const TITLE: &str = "sarsen data directory";
-/// No identity is longer; a longer file is damaged.
+/// Maximum size of the identity file in bytes. A longer file is corrupt.
 const BYTES_MAX: u64 = 4096;
 
 /// The owner of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster: also the secret behind series ids.
+    /// Cluster id. Also the secret from which the series id key is derived.
     pub cluster: u128,
-    /// The node.
     pub node: u128,
-    /// The disk: a directory that was wiped gets another one.
+    /// Disk id. A wiped directory gets a new one.
     pub disk: u128,
     /// Number of shards, fixed for the life of the data.
     pub shards: u32,
 }
 
 impl Identity {
-    /// The key with which labels become series ids.
+    /// Returns the key for hashing labels into series ids.
     pub fn key(&self) -> SeriesKey {
         SeriesKey::of_cluster(self.cluster)
     }
 
-    /// Why a directory with this identity is not the one meant, and the way out.
+    /// Returns a description of the mismatch and its fix if this identity differs from `meant`.
     fn foreign_to(&self, meant: &Identity) -> Option<String> {
         let differs = |what: &str, found: u128, meant: u128, way_out: &str| {
             (found != meant)
@@ -113,8 +112,9 @@ impl Identity {
         })
     }
 
-    /// Reads the identity of `dir`, which must be the `given` one if there is one; or gives it to an empty directory. Without it,
-    /// an empty directory gets a new one with this many shards; `random` gives 128 random bits at a time.
+    /// Reads the identity of `dir` and checks it against `given`, or creates it if the directory has no data.
+    ///
+    /// Without `given`, only the shard count is checked, and a new identity gets its ids from `random`.
     pub fn open(
         vfs: &dyn Vfs,
         dir: &Path,
@@ -160,7 +160,7 @@ impl Identity {
     }
 }
 
-/// The identity of `dir`, without opening anything; `None` if it has none or does not exist. A damaged one is an error.
+/// Reads the identity of `dir` without locking it. Returns `None` if there is none, and an error if it is corrupt.
 pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
     read(vfs, dir)
 }

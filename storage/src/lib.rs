@@ -1,15 +1,16 @@
-//! One node's engine.
+//! The storage engine of one node.
 //!
 //! ```text
-//! <dir>/identity  lock             whose data this is                        identity
-//! <dir>/wal/                       the segment log, in the records of        wal
-//! <dir>/blocks/default/<shard>/    immutable files                           block
-//! <dir>/damage  quarantine/  scrub what rotted, and the search for it        engine
-//! memory                           the newest samples of active series       head
+//! location                          contents                                    module
+//! <dir>/identity  lock              owner of the data                           identity
+//! <dir>/wal/                        write-ahead log segments                    wal
+//! <dir>/blocks/default/<shard>/     immutable block files                       block
+//! <dir>/damage  quarantine/  scrub  known damage, bad files, scrub progress     engine
+//! memory                            recent samples of active series             head
 //! ```
 //!
-//! [`Engine`] puts them together and implements the seams [`model::Sink`] and [`model::Source`]. Everything is
-//! synchronous, over [`disk::Vfs`], without threads, clock or randomness of its own.
+//! [`Engine`] combines these and implements [`model::Sink`] and [`model::Source`]. All I/O is synchronous and goes
+//! through [`disk::Vfs`]. The caller provides the clock, randomness and background threads.
 
 pub mod block;
 pub mod codec;

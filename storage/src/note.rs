@@ -1,24 +1,23 @@
-//! Small text files in the data directory that are replaced as a whole: a title, lines, and a checksum as the last line.
+//! Notes: small text files in the data directory that are replaced atomically. Each has a title line, a body, and a
+//! checksum line.
 
 use crate::Result;
 use disk::{OpenMode, Vfs};
 use std::path::Path;
 
-/// Longer than any of them becomes.
+/// Maximum number of bytes read from a note; far above any real size.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// What was found of a note.
+/// The result of reading a note.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// There is none.
     Missing,
-    /// There is one, and it cannot be trusted.
+    /// The file exists but has a bad checksum or title.
     Damaged,
     /// The lines after the title.
     Body(String),
 }
 
-/// Title, lines and checksum.
 fn render(title: &str, body: &str) -> String {
     let text = format!("{title}\n{body}");
     format!("{text}crc32 = {:08x}\n", crc32fast::hash(text.as_bytes()))
@@ -32,7 +31,6 @@ fn parse(title: &str, text: &str) -> Option<String> {
     Some(before.strip_prefix(title)?.strip_prefix('\n')?.to_owned())
 }
 
-/// Reads the note `name` in `dir`.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str) -> Result<Note> {
     let file = match vfs.open(&dir.join(name), OpenMode::Read) {
         Ok(file) => file,
@@ -45,7 +43,7 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str) -> Result
     Ok(body.map_or(Note::Damaged, Note::Body))
 }
 
-/// Replaces the note `name` in `dir`, durably: after a crash there is the old one or the new one.
+/// Atomically and durably replaces the note `name` in `dir`.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str, body: &str) -> Result<()> {
     Ok(disk::replace_file(vfs, dir, name, render(title, body).as_bytes())?)
 }

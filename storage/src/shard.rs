@@ -1,7 +1,8 @@
-//! One shard of the node: its head and its blocks behind one lock.
+//! One shard of a node: its head and its blocks, protected by one lock.
 //!
-//! Lock order: maintenance ▸ deletions ▸ an import's own ▸ what is left over of forgotten shards ▸ shard ▸ the engine's log, its state of health ▸ the log's own lock. No thread holds two shards' locks. Nothing that waits for the
-//! disk happens under a shard's lock.
+//! Lock order: maintenance ▸ deletions ▸ an import's lock ▸ leftovers of forgotten shards ▸ shard ▸ the engine's log
+//! and health state ▸ the log's internal lock. No thread holds two shard locks, or waits for the disk while it holds
+//! a shard lock.
 
 use crate::block;
 use crate::engine::Digests;
@@ -14,40 +15,39 @@ use std::sync::Arc;
 
 /// The head and the blocks of one shard.
 pub(crate) struct ShardStore {
-    /// Its number.
     pub number: model::Shard,
     pub state: Mutex<State>,
 }
 
-/// What a shard's lock protects.
+/// The state protected by a shard's lock.
 pub(crate) struct State {
     pub head: Head,
-    /// Where its records go.
+    /// The WAL that this shard's records are appended to.
     pub log: Arc<Log>,
-    /// The WAL generation of this shard's records; all of a shard's records are in the order of its generations.
+    /// Current WAL generation. A shard's records are logged in generation order.
     pub generation: u32,
-    /// The number that the next series defined in this generation gets.
+    /// WAL series number for the next series defined in this generation.
     pub next_number: u32,
-    /// The end of this shard's last record in the log.
+    /// End position of this shard's last WAL record.
     pub logged: Option<Position>,
     pub blocks: Blocks,
-    /// The running time at which a block came last, otherwise than by merging.
+    /// Running time at which a block was last added, not counting compaction.
     pub blocks_since_ms: u64,
-    /// What is remembered of digests; appends forget what they change.
+    /// Digest cache. Appends invalidate the entries that they affect.
     pub digests: Digests,
 }
 
-/// The sealed blocks of a shard. Replaced as a whole, together with what leaves the head, so that a reader never misses a sample;
-/// [`State::change_blocks`] is the only way.
+/// The sealed blocks of a shard. Only [`State::change_blocks`] replaces the list, under the same lock that removes
+/// flushed samples from the head, so a reader never misses a sample.
 pub(crate) struct Blocks(Arc<[Arc<block::Reader>]>);
 
 impl Blocks {
-    /// As they are found when the directory is opened.
+    /// Wraps the blocks found when the data directory is opened.
     pub fn opened(blocks: Vec<Arc<block::Reader>>) -> Blocks {
         Blocks(blocks.into())
     }
 
-    /// The blocks of this moment. Their address tells them from those of any other moment.
+    /// Returns the current list. Every change allocates a new list, so pointer equality detects changes.
     pub fn shared(&self) -> &Arc<[Arc<block::Reader>]> {
         &self.0
     }
@@ -61,17 +61,18 @@ impl Deref for Blocks {
     }
 }
 
-/// What happens to the blocks of a shard in one step.
+/// An atomic change to a shard's block list.
 #[derive(Default)]
 pub(crate) struct Change {
     pub remove: Vec<Arc<block::Reader>>,
     pub add: Vec<Arc<block::Reader>>,
-    /// Where the shard may have other samples afterwards than before.
+    /// Time range in which the change may alter the shard's samples.
     pub differs: Option<TimeRange>,
 }
 
 impl State {
-    /// `false`, with nothing changed, if a block that is to leave is not there any more. A file that is there already is not added again.
+    /// Applies `change`, skipping added blocks whose file is already listed. Returns `false` and changes nothing if a
+    /// block to remove is no longer in the list.
     pub fn change_blocks(&mut self, now: i64, change: Change) -> bool {
         let Change { remove, mut add, differs } = change;
         let leaves = |block: &Arc<block::Reader>| remove.iter().any(|other| Arc::ptr_eq(block, other));
@@ -89,12 +90,12 @@ impl State {
         true
     }
 
-    /// Whether all of these blocks are in use.
+    /// Returns whether all of `blocks` are still in the shard's block list.
     pub fn has_blocks(&self, blocks: &[Arc<block::Reader>]) -> bool {
         blocks.iter().all(|block| self.blocks.iter().any(|other| Arc::ptr_eq(block, other)))
     }
 
-    /// What the shard has of this time has changed, otherwise than by rows that [`crate::head::Minutes`] has counted.
+    /// Invalidates the digests of `range` after a change that [`crate::head::Minutes`] has not counted.
     pub fn changed(&mut self, now: i64, range: TimeRange) {
         self.digests.changed(range);
         self.head.minutes.mix(now, range);
