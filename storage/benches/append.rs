@@ -1,7 +1,7 @@
-//! The write path on a real disk: series created, then scrapes appended, with a thread that commits as in the server.
+//! Benchmarks the write path on a real disk: creates series, then appends scrapes while a commit thread runs.
 //!
-//! `cargo bench -p storage --bench append -- [series] [scrapes]`; prints CPU time of the whole process, with commits
-//! and, at the end, the flush of everything to blocks.
+//! Run with `cargo bench -p storage --bench append -- [series] [scrapes]`. Prints the CPU time of the whole process,
+//! including commits, and then the cost of flushing everything to blocks.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
 mod fleet;
@@ -14,7 +14,7 @@ use std::time::Instant;
 use storage::{Engine, Options};
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
     let default = if std::env::args().any(|a| a == "--bench") { (100_000, 40) } else { (2_000, 3) };
     let mut numbers = std::env::args().skip(1).filter_map(|a| a.parse::<usize>().ok());
     let (series, scrapes) = (numbers.next().unwrap_or(default.0), numbers.next().unwrap_or(default.1));

@@ -1,12 +1,12 @@
-//! Bytes and nanoseconds a sample, of the codec and of whole blocks.
+//! Measures bytes and nanoseconds per sample, for the codec and for whole blocks.
 //!
 //! ```text
 //! cargo bench -p storage --bench codec                    a synthetic fleet
 //! cargo bench -p storage --bench codec -- FILE            the output of `promtool tsdb dump`; `-` reads standard input
 //! ```
 //!
-//! Every value is compared bit for bit after decoding. Times are of one thread, the best of several runs: on a shared
-//! machine only the best says something.
+//! Decoded values are verified bit for bit. Times are single-threaded and the best of several runs, because other
+//! statistics are too noisy on a shared machine.
 
 use model::{Labels, Matcher, Samples, Shard, TimeRange};
 use std::collections::BTreeMap;
@@ -198,7 +198,7 @@ fn blocks(fleet: &Fleet, shards: u32, samples: f64) {
     );
 }
 
-/// Lines such as `{__name__="up", job="node"} 1 1795359501412`.
+/// Parses lines such as `{__name__="up", job="node"} 1 1795359501412`.
 fn parse(mut input: impl BufRead) -> Fleet {
     let mut fleet = BTreeMap::<String, Samples>::new();
     let mut line = String::new();
@@ -235,7 +235,7 @@ fn parse(mut input: impl BufRead) -> Fleet {
     fleet
 }
 
-/// A generator good enough for benchmarks (xorshift).
+/// A xorshift random number generator, good enough for benchmarks.
 struct Random(u64);
 
 impl Random {
@@ -247,7 +247,7 @@ impl Random {
     }
 }
 
-/// What servers usually expose, in rough proportion.
+/// The kinds of series that servers typically expose.
 #[derive(Clone, Copy)]
 enum Kind {
     Constant,

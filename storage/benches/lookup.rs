@@ -1,8 +1,8 @@
-//! What dashboards ask at every load: names and values of labels, and few series of many.
+//! Benchmarks typical dashboard queries: label names, label values, and selecting a few series out of many.
 //!
-//! `cargo bench -p storage --bench lookup -- [series] [hours] [WORDS]`; with words, only what is named so. Scrapes every 15 s, in
-//! blocks of two hours, and ten minutes more in memory. Times are of the one thread that works: the first round, which finds
-//! nothing remembered, and the best of many more.
+//! Run with `cargo bench -p storage --bench lookup -- [series] [hours] [WORDS]`. `WORDS` filters the cases by name. The
+//! data is scraped every 15 s and stored in 2-hour blocks, with ten more minutes in the head. Times are
+//! single-threaded: the first round, with cold caches, and the best of many more.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 
 use model::{
@@ -18,7 +18,7 @@ const WINDOW: i64 = 7_200_000;
 const FIRST: i64 = 1_700_000_000_000 / WINDOW * WINDOW;
 const STEP: i64 = 15_000;
 
-/// Eleven labels: two of them with 2 values, one with 1,000.
+/// Returns eleven labels. With the default 20,000 series, `cpu` and `mode` have 2 values and `instance` has 1,000.
 fn labels(i: usize) -> Labels {
     let (host, series) = (i / 20, i % 20);
     let pairs = [
@@ -59,7 +59,7 @@ fn fill(engine: &Engine, series: usize, scrapes: std::ops::Range<i64>) {
     for scrape in scrapes {
         let rows = Arc::get_mut(&mut batch).unwrap();
         for (i, (time, value)) in rows.timestamps.iter_mut().zip(&mut rows.values).enumerate() {
-            // Targets are scraped at moments of their own.
+            // Each target has its own scrape offset.
             *time = FIRST + scrape * STEP + (i / 20 * 7919) as i64 % STEP;
             let wave = ((scrape as usize * 37 + i * 11) % 1000) as f64;
             let counter = (i * 1000 + scrape as usize * (i % 97)) as f64;
@@ -73,7 +73,7 @@ fn fill(engine: &Engine, series: usize, scrapes: std::ops::Range<i64>) {
     }
 }
 
-/// Prints how long `work` takes, and how many things it found.
+/// Prints the duration and result count of `work`.
 fn time(what: &str, mut work: impl FnMut() -> usize) {
     let mut words = std::env::args().skip(1).filter(|a| a != "--bench" && a.parse::<usize>().is_err());
     if words.next().is_some_and(|words| !what.contains(&words)) {
@@ -94,7 +94,7 @@ fn time(what: &str, mut work: impl FnMut() -> usize) {
 }
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
     let default = if std::env::args().any(|a| a == "--bench") { (20_000, 6) } else { (200, 2) };
     let mut numbers = std::env::args().skip(1).filter_map(|a| a.parse::<usize>().ok());
     let (series, hours) = (numbers.next().unwrap_or(default.0), numbers.next().unwrap_or(default.1));
@@ -104,7 +104,7 @@ fn main() {
     let clock = Arc::new(move || Timestamp(end));
     let engine =
         Engine::open(Arc::new(disk::RealVfs), Options::new(dir.path(), rand()), clock, &|_| ()).unwrap();
-    // A window at a time, as time would have it.
+    // Flush one window at a time, as a running server would.
     for from in (0..flushed).step_by((WINDOW / STEP) as usize) {
         fill(&engine, series, from..flushed.min(from + WINDOW / STEP));
         engine.flush_all().unwrap();
@@ -113,7 +113,7 @@ fn main() {
     println!("{series} series, {hours} h, {} blocks", engine.stats().blocks);
 
     let all = TimeRange::ALL;
-    // Cuts the first window, as "the last hours" does.
+    // This range starts inside the first window, like a dashboard's "last N hours".
     let last = TimeRange::new(FIRST + 10 * 60_000, end);
     let query = |range, selectors| LabelQuery { selectors, range, limit: None, shards: None };
     for (name, range) in [("all", all), ("cut", last)] {
@@ -170,7 +170,7 @@ fn main() {
     engine.close().unwrap();
 }
 
-/// Ids of blocks that are never the same twice.
+/// Returns a generator of unique block ids.
 fn rand() -> impl Fn() -> u128 {
     let drawn = std::sync::atomic::AtomicU64::new(1);
     move || u128::from(drawn.fetch_add(1, std::sync::atomic::Ordering::Relaxed))

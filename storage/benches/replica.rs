@@ -1,7 +1,7 @@
-//! What a node does for the others: rows by id, answers with digests, digests of windows, exports.
+//! Benchmarks replica operations: appends by series id, reads with digests, window digests and exports.
 //!
-//! `cargo bench -p storage --bench replica -- [series]`; an hour of 15 s scrapes, in memory and in blocks. CPU time of the one
-//! thread that works, the best of several rounds.
+//! Run with `cargo bench -p storage --bench replica -- [series]`. The data is one hour of 15 s scrapes, first in the
+//! head and then in blocks. Times are single-threaded wall-clock times, mostly the best of several rounds.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 
 mod fleet;
@@ -23,7 +23,7 @@ fn open(dir: &std::path::Path) -> Arc<Engine> {
     Engine::open(Arc::new(disk::RealVfs), options, clock, &|_| ()).unwrap()
 }
 
-/// The best time of a few rounds, in nanoseconds for each of `count`.
+/// Returns the best time of `rounds` runs in nanoseconds, divided by `count`.
 fn best(rounds: usize, count: u64, mut work: impl FnMut()) -> f64 {
     let time = |_| {
         let began = Instant::now();
@@ -33,7 +33,7 @@ fn best(rounds: usize, count: u64, mut work: impl FnMut()) -> f64 {
     (0..rounds).map(time).fold(f64::INFINITY, f64::min)
 }
 
-/// Seconds that it took to append all scrapes but the first, with labels in the batches or without.
+/// Appends all scrapes and returns the seconds taken, excluding the first. Later replicated batches have no labels.
 fn fill(engine: &Engine, series: usize, replicated: bool) -> f64 {
     let mut batches = fleet::batches(engine.key(), series);
     let mut took = 0.0;
@@ -69,7 +69,7 @@ fn fill(engine: &Engine, series: usize, replicated: bool) -> f64 {
     took
 }
 
-/// Reads everything as a query does; with digests, as the answer to a peer.
+/// Reads all samples as a query does, optionally computing digests as for a reply to a peer.
 fn select(engine: &Engine, samples: u64, with_digests: bool) {
     let range = TimeRange::new(FIRST, FIRST + SCRAPES * 15_000);
     let matchers = vec![Matcher::equal("job", "node-exporter")];
@@ -88,7 +88,7 @@ fn select(engine: &Engine, samples: u64, with_digests: bool) {
 }
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
     let full = std::env::args().any(|a| a == "--bench");
     let series = std::env::args().skip(1).find_map(|a| a.parse().ok());
     let series = series.unwrap_or(if full { 100_000 } else { 1000 });

@@ -1,7 +1,7 @@
-//! A start after `kill -9`: one process creates series and ends without closing, another one opens the directory.
+//! Benchmarks a start after `kill -9`: one process creates series and exits without closing, and another reopens them.
 //!
-//! `cargo bench -p storage --bench restart -- [series] [scrapes]`; processes of their own, so that CPU time and memory are of one
-//! thing only. The allocator is the server's.
+//! Run with `cargo bench -p storage --bench restart -- [series] [scrapes]`. Separate processes isolate the CPU time and
+//! memory of each phase. Uses the same allocator as the server.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
 mod fleet;
@@ -33,7 +33,7 @@ fn create(dir: &Path, series: usize, scrapes: usize) {
     std::thread::spawn(move || committing.commit_loop().unwrap());
     for scrape in 0..scrapes {
         let (mut wall, mut used) = (0.0, 0.0);
-        // Made piece by piece, so that they take no memory worth mentioning; the time for it does not count.
+        // Build a few batches at a time, so that they use little memory. Building them is not timed.
         for from in (0..series).step_by(20_000) {
             let batches = (from..(from + 20_000).min(series)).step_by(2000).map(|from| {
                 let mut batch = fleet::batch(engine.key(), from..(from + 2000).min(series));
@@ -62,7 +62,7 @@ fn create(dir: &Path, series: usize, scrapes: usize) {
         stats.head_bytes / stats.series
     );
     println!("log: {} MiB", stats.wal_bytes >> 20);
-    // Nothing is closed and nothing dropped: what `kill -9` leaves.
+    // Exit without closing or dropping anything, like `kill -9`.
     std::process::exit(0);
 }
 
@@ -89,7 +89,7 @@ fn reopen(dir: &Path, series: usize, scrapes: usize) {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|a| a != "--bench").collect();
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
     let default = if std::env::args().any(|a| a == "--bench") { (1_000_000, 2) } else { (2_000, 2) };
     let mut numbers = arguments.iter().filter_map(|a| a.parse::<usize>().ok());
     let (series, scrapes) = (numbers.next().unwrap_or(default.0), numbers.next().unwrap_or(default.1));
@@ -102,7 +102,7 @@ fn main() {
         };
     }
     let dir = tempfile::tempdir().unwrap();
-    // Twice, since a start leaves a log that the next one reads.
+    // Open twice, because the second start also reads the WAL that the first one left.
     for role in ["create", "open", "open"] {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let status =

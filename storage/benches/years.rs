@@ -1,7 +1,7 @@
-//! Years of two-hour windows under an accelerated clock: what grows with the age of a node's data, and what does not.
+//! Simulates years of 2-hour windows with an accelerated clock, to show which costs grow with the age of the data.
 //!
-//! `cargo bench -p storage --bench years -- [years] [shards]`. The files lie in memory where the machine has `/dev/shm`, since a real disk would
-//! sync for hours.
+//! Run with `cargo bench -p storage --bench years -- [years] [shards]`. Uses `/dev/shm` if available, because the
+//! fsyncs would take hours on a real disk.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
 mod fleet;
@@ -19,7 +19,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const HOUR: i64 = 3_600_000;
 const WINDOW: i64 = 2 * HOUR;
 const FIRST: i64 = 1_700_000_000_000 / WINDOW * WINDOW;
-/// Few series and scrapes keep the run short. So many series leave hardly a shard empty.
+/// Average number of series per shard: few enough for a short run, but enough that hardly any shard is empty.
 const SERIES_OF_SHARD: usize = 5;
 const SCRAPES: i64 = 8;
 
@@ -29,15 +29,15 @@ fn open(dir: &Path, shards: u32) -> Arc<Engine> {
     static DRAWN: AtomicU64 = AtomicU64::new(1);
     let mut options = Options::new(dir, || DRAWN.fetch_add(1, Relaxed).into());
     (options.shards, options.compaction_quiet_ms, options.disk_reserve_bytes) = (shards, 0, 0);
-    // Each flush begins a segment, and memory is slow to reserve.
+    // Each flush starts a segment, and preallocation is slow on a memory file system.
     options.wal.preallocate = false;
-    // The cache has a bound of its own, which would hide all other growth.
+    // Keep the cache small, or its growth would hide all other memory growth.
     options.block_cache_bytes = 4 << 20;
     Engine::open(Arc::new(disk::RealVfs), options, Arc::new(|| Timestamp(NOW.load(Relaxed))), &|_| ())
         .unwrap()
 }
 
-/// The best of many reads of one metric over the last hour, in microseconds.
+/// Returns the best time, in microseconds, to read the last hour of one metric.
 fn last_hour_us(engine: &Engine) -> f64 {
     let range = TimeRange::new(NOW.load(Relaxed) - HOUR, NOW.load(Relaxed));
     let matchers = vec![Matcher::equal("__name__", "node_metric_family_0_total")];
@@ -53,7 +53,7 @@ fn last_hour_us(engine: &Engine) -> f64 {
 }
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
     let windows_of_year = if std::env::args().any(|a| a == "--bench") { 365 * 12 } else { 4 };
     let mut numbers = std::env::args().filter_map(|a| a.parse::<u32>().ok());
     let (years, shards) = (numbers.next().unwrap_or(5), numbers.next().unwrap_or(64));
@@ -78,7 +78,7 @@ fn main() {
             engine.flush_all().unwrap();
             blocks_max = blocks_max.max(engine.stats().blocks);
             if engine.compact(&mut || true).unwrap().merged > 0 {
-                // This removes the files that were merged.
+                // Delete the input files of the compaction.
                 engine.maintain().unwrap();
             }
         }

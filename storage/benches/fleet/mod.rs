@@ -1,15 +1,15 @@
-//! What the benchmarks write: the series of a fleet of hosts, in batches, and what doing so costs this process.
+//! Shared benchmark helpers: batches for a synthetic fleet of hosts, and CPU and memory measurement.
 #![allow(dead_code, reason = "every benchmark uses a part of it")]
 
 use model::{Batch, BatchSeries, Labels, SeriesKey};
 use std::sync::Arc;
 
-/// Series of one host: its node exporter's, and those of five pods.
+/// Number of series per host: those of its node exporter and of five pods.
 const HOST_SERIES: usize = 800;
 const NODE_SERIES: usize = 500;
 const POD_SERIES: usize = 60;
 
-/// Ten labels and about 230 bytes, as a series in a Kubernetes cluster has.
+/// Returns ten labels totaling about 230 bytes, typical of a series in a Kubernetes cluster.
 pub fn labels(i: usize) -> Labels {
     let (host, series) = (i / HOST_SERIES, i % HOST_SERIES);
     let mut pairs = vec![
@@ -44,13 +44,13 @@ pub fn labels(i: usize) -> Labels {
     Labels::from_pairs(pairs.iter().map(|(n, v)| (*n, v.as_str()))).unwrap()
 }
 
-/// The first `series` series with one float each, 2,000 to a batch.
+/// Returns batches of 2,000 series with one float each, covering the first `series` series.
 pub fn batches(key: SeriesKey, series: usize) -> Vec<Arc<Batch>> {
     let from = (0..series).step_by(2000);
     from.map(|from| Arc::new(batch(key, from..(from + 2000).min(series)))).collect()
 }
 
-/// These series with one float each.
+/// Returns a batch with one float for each series in the range.
 pub fn batch(key: SeriesKey, series: std::ops::Range<usize>) -> Batch {
     let mut batch = Batch::default();
     for i in series {
@@ -72,14 +72,14 @@ pub fn batch(key: SeriesKey, series: std::ops::Range<usize>) -> Batch {
     batch
 }
 
-/// CPU seconds of this process, user and system.
+/// Returns the user and system CPU seconds of this process.
 pub fn cpu() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
     (fields[11].parse::<f64>().unwrap() + fields[12].parse::<f64>().unwrap()) / 100.0
 }
 
-/// Resident memory of this process.
+/// Returns the resident memory of this process in MiB.
 pub fn memory_mib() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with("VmRSS")).unwrap();

@@ -1,4 +1,4 @@
-//! What is accepted, what is refused, and which value wins.
+//! Tests of which rows an append accepts or rejects, and of the conflict rule.
 
 use crate::world::*;
 use model::{RejectReason, Sink, Written};
@@ -20,7 +20,7 @@ fn a_series_is_created_only_from_labels_that_were_checked() {
     checked.series[0].checked = true;
     let appended = engine.append(&Arc::new(checked), Some(&[0])).unwrap();
     assert_eq!((appended.unknown, appended.written.floats), (vec![], 1));
-    // Known from now on.
+    // The series now exists, so unchecked labels are accepted.
     let appended = Rows::default().floats(&*engine, &a, &[(2, 2.0)]).unchecked().append(&engine);
     assert_eq!((appended.unknown, appended.written.floats), (vec![], 1));
     assert_eq!(floats(&engine, &a), [(1, 1.0), (2, 2.0)]);
@@ -31,7 +31,7 @@ fn every_sample_goes_to_its_series_however_senders_order_them() {
     let world = World::real();
     let engine = world.open();
     let all: Vec<_> = (0..200).map(|i| labels("a", i)).collect();
-    // Created by two senders in turn, with a series that comes twice.
+    // Two senders create the series in turn, and one series appears twice in a batch.
     let orders: [Vec<usize>; 5] = [
         (0..200).step_by(2).chain([0]).collect(),
         (1..200).step_by(2).collect(),
@@ -95,7 +95,7 @@ fn rows_out_of_bounds_are_refused_one_by_one_and_the_rest_is_kept() {
     expected.sort_by_key(|r| (r.0, r.1));
     assert_eq!(rejected, expected);
     assert_eq!(floats(&engine, &a), [(9_000, 3.0), (10_100, 4.0)]);
-    // A series of which nothing was kept does not exist.
+    // A series whose rows were all rejected is not created.
     assert!(!read_all(&engine).contains_key(&b));
     assert_eq!(engine.stats().series, 1);
     assert_eq!((engine.stats().rejected_too_old, engine.stats().rejected_future), (3, 2));
@@ -149,7 +149,7 @@ fn timestamps_far_apart_and_negative_are_kept() {
     same(floats(&world.open(), &a));
 }
 
-/// What happens to an engine between two appends.
+/// An operation on the engine between two appends.
 #[derive(Clone, Copy, Debug)]
 enum Between {
     Nothing,
@@ -167,8 +167,8 @@ fn between() -> impl Strategy<Value = Between> {
     ]
 }
 
-/// A row: series, timestamp, start timestamp, value. Few of each, so that they meet. Value 9 is a histogram, 8 a stale
-/// marker.
+/// Generates a series, timestamp, start timestamp and value from small domains, so that rows collide. Value 9 stands
+/// for a histogram and 8 for a stale marker.
 fn row() -> impl Strategy<Value = (u32, i64, i64, u64)> {
     (0u32..3, 0i64..60, prop_oneof![4 => Just(0i64), 1 => 1i64..3], 0u64..10)
         .prop_map(|(series, t, start, v)| (series, t * 97, start, v))
@@ -177,7 +177,7 @@ fn row() -> impl Strategy<Value = (u32, i64, i64, u64)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// The conflict rule, out-of-order samples, flushes, restarts: whatever the order, the content is that of a simple map.
+    /// With any order of conflicts, out-of-order samples, flushes and restarts, the engine matches a simple map.
     #[test]
     fn content_does_not_depend_on_the_order_of_arrival_nor_on_flushes_and_restarts(
         rows in prop::collection::vec((prop::collection::vec(row(), 1..40), between()), 1..12)
@@ -245,7 +245,7 @@ fn samples_from_all_of_time_are_kept_through_flush_and_restart() {
     let now = 1_700_000_000_000;
     world.set_now(now);
     let engine = world.open();
-    // Enough around each moment for packed chunks that span thousands of years, and for more windows than blocks.
+    // Write enough samples to get chunks that span thousands of years, and more windows than a flush has blocks.
     let year_one = -62_135_596_800_000;
     let moments = [i64::MIN, i64::MIN + 1000, -(1 << 61), year_one, -1, 0, 1_000_000_000_000, now - 100_000];
     let rows: Vec<(i64, f64)> =
@@ -255,7 +255,7 @@ fn samples_from_all_of_time_are_kept_through_flush_and_restart() {
     sorted.dedup_by_key(|row| row.0);
     let straight = labels("straight", 0);
     write(&engine, &straight, &sorted);
-    // The first alone, and all the wrong way round.
+    // One series with only the earliest timestamp, and one with all samples in reverse order.
     write(&engine, &labels("first", 0), &[(i64::MIN, 1.0)]);
     let late: Vec<(i64, f64)> = sorted.iter().rev().copied().collect();
     write(&engine, &labels("late", 0), &late);
@@ -274,7 +274,7 @@ fn samples_from_all_of_time_are_kept_through_flush_and_restart() {
     check(&engine);
     engine.flush_all().unwrap();
     check(&engine);
-    // Nothing twice, and not a block for every window since the beginning of time.
+    // No sample is stored twice, and the number of blocks is bounded.
     let stats = engine.stats();
     assert_eq!(stats.block_samples + stats.head_samples, 2 * sorted.len() as u64 + 1);
     assert!(stats.blocks <= 3 * 2 * 16, "{} blocks", stats.blocks);

@@ -1,4 +1,4 @@
-//! Files of blocks that change, fail or go while the engine uses them.
+//! Tests of block files that change, fail or disappear while the engine uses them.
 
 use crate::world::*;
 use disk::fault::{Fault, Operation, Rule};
@@ -12,7 +12,7 @@ use storage::block::Meta;
 
 const SERIES: u32 = 20;
 
-/// Two windows of one shard, with values that fill several pages.
+/// Opens an engine with one shard and two flushed windows, whose values fill several pages.
 fn filled(mut world: World) -> (World, Arc<Engine>) {
     world.options.shards = 1;
     world.set_now(2 * WINDOW);
@@ -41,7 +41,7 @@ fn select(engine: &Engine, range: TimeRange) -> Result<Box<dyn SeriesSet>, Error
     engine.select(&Selection { matchers: vec![], range, series_max: usize::MAX, shards: None })
 }
 
-/// How many series could not be read. What is read must be what was written.
+/// Returns the number of unreadable series, and checks that all other series return only samples that were written.
 fn refused(set: Result<Box<dyn SeriesSet>, Error>, whole: &BTreeMap<Labels, Plain>) -> usize {
     let set = match set {
         Ok(set) => set,
@@ -62,7 +62,7 @@ fn refused(set: Result<Box<dyn SeriesSet>, Error>, whole: &BTreeMap<Labels, Plai
     refused
 }
 
-/// The damage of one block is found by a read, set aside, and the rest is served.
+/// Checks that a read detects the damaged block, that maintenance quarantines it, and that the rest is served.
 fn is_set_aside(engine: &Engine, damaged: &Meta, whole: &BTreeMap<Labels, Plain>) {
     assert!(refused(select(engine, TimeRange::ALL), whole) > 0, "nobody has noticed");
     engine.maintain().unwrap();
@@ -137,7 +137,7 @@ fn a_file_that_is_cut_or_replaced_or_removed_under_a_running_engine_is_damage() 
         let (whole, meta) = (read_all(&engine), first(&engine));
         let other = engine.blocks().into_iter().find(|other| other.id != meta.id).unwrap();
         change(&meta.path, &other.path);
-        // A file that has lost its name stays whole for a reader that has it open: what the disk has now is for scrub to find.
+        // An open handle still reads the original file after `mv` or `rm`, so only the scrub detects the change.
         if what == "mv" || what == "rm" {
             assert_eq!(engine.scrub_step(u64::MAX).unwrap().damaged, 1);
             engine.maintain().unwrap();
@@ -177,7 +177,7 @@ fn blocks_cost_no_map_and_few_open_files_however_many_there_are() {
     assert!(open <= 64, "{open} open files for {blocks} blocks");
 }
 
-/// A query that has begun gives all that it selected, whatever happens to the files.
+/// Checks that a running query returns all selected data even though `change` removes block files.
 fn goes_on(what: &str, change: impl FnOnce(&World, &Engine)) {
     let (world, engine) = filled(World::real());
     let whole = read_all(&engine);
@@ -190,7 +190,7 @@ fn goes_on(what: &str, change: impl FnOnce(&World, &Engine)) {
         set.read(i, TimeRange::ALL, &mut samples).unwrap_or_else(|e| panic!("{what}: {e}"));
         assert_eq!(plain(&samples), whole[&set.labels(i)], "{what}");
     }
-    // What no query reads any more takes no room on the disk.
+    // Once the query ends, no deleted file stays open and uses disk space.
     drop(set);
     #[cfg(target_os = "linux")]
     for entry in std::fs::read_dir("/proc/self/fd").unwrap().flatten() {
@@ -207,7 +207,7 @@ fn a_query_goes_on_when_its_blocks_are_removed_or_set_aside() {
         engine.maintain().unwrap();
     });
     goes_on("a block that is set aside", |world, engine| {
-        // Damaged in a place that the query does not need.
+        // Corrupt the footer, which the query does not read again.
         let meta = first(engine);
         let file = world.vfs.open(&meta.path, OpenMode::Write).unwrap();
         let mut bytes = [0; 8];

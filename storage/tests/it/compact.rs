@@ -1,4 +1,4 @@
-//! Compaction: few blocks with the same samples, whatever happens meanwhile.
+//! Tests that compaction reduces the number of blocks and preserves the samples, despite interruptions and crashes.
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use storage::{Compacted, Engine};
 
-/// Windows of a first merge.
+/// Number of windows in a first-level compaction cell.
 const CELL: i64 = 16;
 
 fn world(vfs: Arc<dyn Vfs>, shards: u32) -> World {
@@ -20,7 +20,7 @@ fn world(vfs: Arc<dyn Vfs>, shards: u32) -> World {
     world
 }
 
-/// Some samples of some series in one window; series come and go.
+/// Returns the samples of one window. The set of series varies between windows.
 fn rows(window: i64) -> impl Iterator<Item = (Labels, Vec<(i64, f64)>)> {
     let row =
         move |series: i64, n: i64| (window * WINDOW + n * 100 + series, (window * 7 + n * series) as f64);
@@ -29,7 +29,7 @@ fn rows(window: i64) -> impl Iterator<Item = (Labels, Vec<(i64, f64)>)> {
         .map(move |series| (labels("m", series as u32), (0..10).map(|n| row(series, n)).collect()))
 }
 
-/// Writes windows, each to a block of its own in every shard.
+/// Writes and flushes each window separately, creating one block per window and shard.
 fn fill(world: &World, engine: &Engine, windows: std::ops::Range<i64>) {
     for window in windows {
         world.set_now((window + 1) * WINDOW);
@@ -49,7 +49,7 @@ fn files(vfs: &dyn Vfs, shard: u32) -> Vec<String> {
     names.into_iter().map(|entry| entry.name).collect()
 }
 
-/// By window, and of all time.
+/// Returns the digests of each window, of all time, and of a range that splits merged blocks.
 fn digests(engine: &Engine, shard: u16, windows: i64) -> Vec<Digest> {
     let window = |number| TimeRange::new(number * WINDOW, (number + 1) * WINDOW - 1);
     let ranges =
@@ -96,7 +96,7 @@ fn replicas_with_merged_blocks_and_without_are_compared_without_a_look_at_sample
             assert_eq!(compact(&engine).written, 3);
         }
         drop(engine);
-        // Values begin every block: a page of them fails whatever reads it.
+        // Corrupt the first page of every block, which holds values, so that any read of samples fails.
         for name in files(&vfs, 0) {
             let path = Path::new("/data/blocks/default/0").join(name);
             vfs.open(&path, disk::OpenMode::Write).unwrap().write_all_at(&[0xff; 4], 20).unwrap();
@@ -157,7 +157,7 @@ fn what_was_merged_before_an_interruption_counts() {
     let world = world(Arc::new(CrashVfs::new()), 1);
     let engine = world.open();
     fill(&world, &engine, 0..2 * CELL + 1);
-    // Eight series each.
+    // Each merge has eight series, so this interrupts the second merge.
     let mut left = 12;
     let done = engine.compact(&mut || {
         left -= 1;
@@ -174,7 +174,7 @@ fn late_samples_are_merged_in_and_the_retention_holds() {
     world.options.retention_ms = Some(200 * WINDOW);
     let engine = world.open();
     fill(&world, &engine, 0..CELL);
-    // The same timestamps with greater values, as a second sender may bring them.
+    // Write the same timestamps with greater values, as a second sender might.
     let late = labels("m", 1);
     let again: Vec<_> = (0..CELL).map(|window| (window * WINDOW + 1, 1e9 + window as f64)).collect();
     write(&engine, &late, &again);
@@ -190,7 +190,7 @@ fn late_samples_are_merged_in_and_the_retention_holds() {
     assert_eq!(engine.stats().blocks, 1);
 }
 
-/// Power fails at any point of merging, and of the removal of what was merged.
+/// Simulates a power failure at every point of a merge and of the removal of its inputs.
 #[test]
 fn a_crash_leaves_the_merged_blocks_or_the_one_that_came_of_them() {
     let vfs = CrashVfs::new();
@@ -224,7 +224,7 @@ fn a_crash_leaves_the_merged_blocks_or_the_one_that_came_of_them() {
     );
 }
 
-/// Five years of windows of two hours in one shard. The benchmark `years` has all 64.
+/// Simulates five years of 2-hour windows in one shard. The `years` benchmark uses all 64 shards.
 #[test]
 fn five_years_are_a_few_thousand_files_and_every_sample_is_written_three_times() {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();

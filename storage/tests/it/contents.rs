@@ -1,4 +1,4 @@
-//! Directories of which a part is missing, or is from another moment than the rest.
+//! Tests of data directories with missing files, or with parts from different points in time.
 #![expect(clippy::disallowed_methods, reason = "the tests take files away behind the engine's back")]
 
 use crate::world::*;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::{Engine, Error};
 
-/// A directory with blocks and with several segments of the log, and what it holds.
+/// A data directory with blocks and several WAL segments, and its number of samples.
 struct Filled {
     world: World,
     samples: usize,
@@ -19,7 +19,7 @@ fn count(engine: &Engine) -> usize {
     read_all(engine).values().map(|series| series.floats.len()).sum()
 }
 
-/// Samples of one window, of many series, so that the log turns over several times.
+/// Writes one window of many series, enough to rotate the WAL several times.
 fn fill(engine: &Engine, world: &World, window: i64) {
     world.set_now(window * WINDOW + WINDOW / 2);
     for step in 0..20 {
@@ -72,8 +72,8 @@ fn refusal(world: &mut World) -> String {
     }
 }
 
-/// Takes something away from a whole directory: its only owner is told, and it is whole again with everything back; with other copies it is
-/// damage; and a loss can be accepted.
+/// Removes files with `take` and checks three cases: a single node refuses to start until the files are restored, a
+/// replicated node reports damage, and removing the contents list accepts the loss.
 fn check(what: &str, names: &str, take: impl Fn(&Path)) {
     let mut filled = filled();
     let dir = filled.world.options.dir.clone();
@@ -84,7 +84,7 @@ fn check(what: &str, names: &str, take: impl Fn(&Path)) {
         let why = refusal(&mut filled.world);
         assert!(why.contains(names) && why.contains("remove the file `contents`"), "{what}: {why}");
     }
-    // What is there stays when the missing part is put back over it.
+    // Restoring the files over the existing directory makes it complete again.
     copy(&whole, &dir);
     filled.world.options.alone = true;
     let engine = filled.world.open();
@@ -105,7 +105,7 @@ fn check(what: &str, names: &str, take: impl Fn(&Path)) {
     assert!(!damages.is_empty() && !engine.stats().suspect.is_empty(), "{what}");
     assert!(engine.stats().suspect.iter().any(|place| place.contains(names)), "{what}: {damages:?}");
     drop(engine);
-    // It is remembered until it is mended.
+    // The damage survives restarts until it is repaired.
     let engine = filled.world.open();
     assert_eq!(engine.damage(), damages, "{what}");
     damages.iter().for_each(|damage| engine.mended(damage.number).unwrap());
@@ -183,7 +183,7 @@ fn parts_of_a_directory_from_different_moments_are_noticed() {
             engine.flush_all().unwrap();
             fill(&engine, &filled.world, 2);
             drop(engine);
-            // A copy whose parts were read before and after a flush, and the list with either.
+            // Simulate a copy that was made partly before and partly after a flush, with either contents list.
             fs::remove_dir_all(dir.join(older)).unwrap();
             copy(&before.join(older), &dir.join(older));
             if list == older {
@@ -199,7 +199,7 @@ fn parts_of_a_directory_from_different_moments_are_noticed() {
 fn a_log_that_was_cut_off_is_damage() {
     let filled = filled();
     let last = files(&filled.world.options.dir.join("wal")).pop().unwrap();
-    // An orderly end says how far it reaches.
+    // A clean shutdown records the end of the WAL.
     let engine = filled.world.open();
     engine.close().unwrap();
     drop(engine);
@@ -236,7 +236,7 @@ fn a_list_that_an_older_program_has_left_behind_is_made_anew() {
     let dir = filled.world.options.dir.clone();
     let before = dir.with_extension("before");
     copy(&dir, &before);
-    // What the older program does: it removes what is past the retention and flushes, and its checkpoint is the last word of the log.
+    // Simulate an older version: it deletes an expired block and flushes, and logs no marker after its checkpoint.
     let engine = filled.world.open();
     let expired = engine.blocks()[0].path.clone();
     engine.flush_all().unwrap();
@@ -272,7 +272,7 @@ fn what_is_removed_on_purpose_is_not_missed() {
     engine.maintain().unwrap();
     assert!(engine.stats().blocks_expired > 0);
     drop(engine);
-    // Also when it is to be kept for longer from now on.
+    // The expired blocks are not reported as missing even after the retention is extended.
     filled.world.options.retention_ms = None;
     let engine = filled.world.open();
     engine.flush_all().unwrap();
@@ -294,7 +294,7 @@ fn what_was_deleted_stays_away_when_the_log_has_lost_the_deletion() {
     fill(&engine, &world, 2);
     let after = count(&engine);
     drop(engine);
-    // The first segments have the samples that were deleted, one of those behind them has the deletion.
+    // The first segments contain the deleted samples, and a later one contains the deletion record.
     let segments = files(&world.options.dir.join("wal"));
     assert!(segments.len() > 4, "{segments:?}");
     for cut in 1..segments.len() - 1 {
@@ -305,7 +305,7 @@ fn what_was_deleted_stays_away_when_the_log_has_lost_the_deletion() {
         copied.set_now(2 * WINDOW + WINDOW / 2);
         copy(&world.options.dir, &copied.options.dir);
         fs::remove_file(files(&copied.options.dir.join("wal")).remove(cut)).unwrap();
-        // What the segment has lost is known as damage; nothing may be there that was deleted.
+        // The lost segment is reported as damage, but no deleted sample may reappear.
         let there = read_all(&copied.open());
         let times = there.values().flat_map(|series| series.floats.iter().map(|row| row.0));
         let old = times.filter(|t| *t < 2 * WINDOW).count();

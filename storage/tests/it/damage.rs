@@ -1,4 +1,4 @@
-//! Bytes that rot: found, never returned, set aside, remembered, and forgotten when other replicas have brought what was lost.
+//! Tests that corrupt data is detected, never returned, quarantined, and reported until it is repaired.
 
 use crate::world::*;
 use disk::crash::Exploration;
@@ -17,7 +17,7 @@ fn small(vfs: Arc<dyn Vfs>) -> World {
     world
 }
 
-/// Two windows of floats with noise, starts and histograms, so that every section of a block has something.
+/// Writes two windows of noisy floats, start timestamps and histograms, so that no block section is empty.
 fn fill(engine: &Engine) {
     for series in 0..40u32 {
         let noise = |t: i64| {
@@ -48,7 +48,7 @@ fn flip(vfs: &dyn Vfs, path: &Path, at: u64, bit: u8) {
     file.sync_data().unwrap();
 }
 
-/// Reads everything; the errors, and whatever was given must be as it was.
+/// Reads everything and returns the number of corruption errors. Checks that all returned samples are in `before`.
 fn errors(engine: &Engine, before: &BTreeMap<Labels, Plain>) -> usize {
     let selection =
         Selection { matchers: vec![], range: TimeRange::ALL, series_max: usize::MAX, shards: None };
@@ -75,7 +75,7 @@ fn errors(engine: &Engine, before: &BTreeMap<Labels, Plain>) -> usize {
     errors
 }
 
-/// What a peer would send: everything, once more.
+/// Simulates a repair by copying all samples from `peer`.
 fn bring_back(engine: &Engine, peer: &Engine) {
     for shard in 0..engine.shards() {
         let (shard, mut from) = (Shard(shard as u16), 0);
@@ -124,7 +124,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
         let engine = world.open();
         let opened = engine.blocks().len() == 2;
         errors(&engine, &whole);
-        // Whatever reads did not need, scrub does.
+        // The scrub finds corruption in bytes that the reads did not need.
         let scrubbed = engine.scrub_step(u64::MAX).unwrap();
         assert!(scrubbed.complete && (scrubbed.damaged == 1) == opened, "{section:?}: {scrubbed:?}");
         engine.maintain().unwrap();
@@ -135,7 +135,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
         assert_eq!(engine.stats().suspect.len(), 1);
         assert!(!vfs.exists(&meta.path).unwrap());
         assert_eq!(vfs.list(Path::new("/data/quarantine")).unwrap().len(), 1);
-        // The other window is served whole.
+        // The other window is unaffected.
         let later = TimeRange::new(WINDOW, 2 * WINDOW);
         assert_eq!(read(&engine, &[], later), read(&peer, &[], later));
         let left = read(&engine, &[], meta.range)
@@ -147,7 +147,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
             assert!(left > 0, "what else is in the block can be read");
         }
 
-        // A restart remembers, with the same number.
+        // The damage survives a restart with the same number.
         drop(engine);
         let engine = world.open();
         assert_eq!(engine.damage(), damages);
@@ -187,7 +187,7 @@ fn who_compared_a_block_before_it_was_set_aside_cannot_mend_it() {
     assert!(errors(&engine, &whole) > 0);
     let compared = engine.damage();
     assert_eq!(compared.len(), 1);
-    // The footer says what the block had: nothing seems to be missing.
+    // The digest comes from the intact footer, so nothing appears to be missing.
     assert_eq!(engine.digest(Shard(0), TimeRange::ALL).unwrap(), before);
     engine.maintain().unwrap();
     engine.mended(compared[0].number).unwrap();
@@ -264,12 +264,12 @@ fn a_hole_in_the_log_is_remembered_until_it_is_mended_and_not_found_twice() {
     flip(&*world.vfs, &Path::new("/data/wal").join(first), 1500, 4);
     let engine = world.open();
     let damages = engine.damage();
-    // The shard is unknown.
+    // The affected shard is unknown, so all shards are reported.
     assert_eq!(
         damages.iter().map(|d| (d.shard.0, d.range)).collect::<Vec<_>>(),
         [(0, TimeRange::ALL), (1, TimeRange::ALL)]
     );
-    // The log with the hole goes, the damage stays.
+    // The damage is still reported after the segment with the hole is deleted.
     engine.flush_all().unwrap();
     drop(engine);
     let engine = world.open();
@@ -322,7 +322,7 @@ fn scrub_goes_through_every_byte_in_steps_and_goes_on_after_a_restart() {
     drop(engine);
     let engine = world.open();
     assert_eq!(engine.scrub_progress(), progress);
-    // The next round finds what has rotted since, though it was read before.
+    // The next round finds new corruption in a block that passed before.
     flip(&*world.vfs, &engine.blocks()[1].path, 50, 1);
     assert_eq!(engine.scrub_step(u64::MAX).unwrap().damaged, 1);
     assert_eq!(engine.damage().len(), 1);
@@ -363,7 +363,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
         assert_eq!(errors(&engine, &whole), 0, "{crash}");
         let found = read_all(&engine);
         let damages = engine.damage();
-        // Damage may be forgotten once mending was asked for, not earlier.
+        // The damage entry may disappear only after `mended` was called.
         assert!(damages.len() == 1 || (damages.is_empty() && crash.after > brought), "{crash}");
         assert!(crash.after < mended || damages.is_empty(), "mended is durable\n{crash}");
         for (labels, plain) in &salvaged {

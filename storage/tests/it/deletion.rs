@@ -1,4 +1,4 @@
-//! Deletion: what there was is gone for every question, what comes later stays, whatever happens meanwhile.
+//! Tests that deleted samples disappear from all queries and later samples are kept, despite restarts and crashes.
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
@@ -34,7 +34,7 @@ fn delete(engine: &Engine, deletion: Arc<Deletion>) {
     engine.delete(deletion.number, &[deletion]).unwrap();
 }
 
-/// Every question about labels.
+/// Returns the results of the series, label values and label names queries.
 fn names(engine: &Engine, range: TimeRange) -> (Vec<Labels>, Vec<String>, Vec<String>) {
     let query = LabelQuery { selectors: vec![], range, limit: None, shards: None };
     let series = engine.series(&query).unwrap().items;
@@ -90,7 +90,7 @@ fn rows_that_were_let_in_before_a_deletion_are_refused_after_it() {
     let batch = Arc::new(Rows::default().floats(&*engine, &labels("m", 1), &[(5, 1.0)]).0);
     assert!(matches!(engine.append_replicated(&batch, None, 2), Err(Error::Busy { .. })));
     assert!(engine.append_replicated(&batch, None, 3).is_ok());
-    // The same deletion once more takes nothing.
+    // Repeating the same deletion has no effect.
     delete(&engine, deletion(3, "1", TimeRange::ALL));
     drop(engine);
     let engine = world.open();
@@ -112,12 +112,12 @@ fn blocks_with_something_deleted_are_not_given_to_other_nodes() {
         before.iter().all(|block| !SealedBlocks::read(&*engine, shard, block.id, 0, &mut [0; 8]).unwrap())
     );
     engine.compact(&mut || true).unwrap();
-    // One was written anew, and of the other it is known that there is nothing to do.
+    // One block was rewritten. The other had no matching series and is offered again unchanged.
     assert_eq!(all(&engine).iter().filter(|block| before.contains(block)).count(), before.len() - 1);
     assert_eq!(all(&engine).len(), before.len());
 }
 
-/// Power fails at any point of a deletion, of writing blocks anew and of the removal of the old ones.
+/// Simulates a power failure at every point of a deletion, the block rewrite, and the removal of the old blocks.
 #[test]
 fn a_crash_leaves_a_deletion_whole_or_to_be_made_again() {
     let vfs = CrashVfs::new();
@@ -143,7 +143,7 @@ fn a_crash_leaves_a_deletion_whole_or_to_be_made_again() {
         let is_done = crash.after >= begun;
         done += u32::from(is_done);
         let before = floats(&engine, &labels("m", 1));
-        // As the node does before it takes anything.
+        // A node reapplies known deletions before it accepts writes.
         delete(&engine, one());
         let after = floats(&engine, &labels("m", 1));
         if is_done {
@@ -160,7 +160,7 @@ fn a_crash_leaves_a_deletion_whole_or_to_be_made_again() {
 #[derive(Clone, Debug)]
 enum Deed {
     Write(u32, i64, f64),
-    /// Of the series `i` to `i + 1`, in so many half windows from one on.
+    /// Deletes series `i` and `i + 1`. The other fields are the start and length of the range, in half windows.
     Delete(u32, i64, i64),
     FlushAll,
     Compact,
@@ -252,7 +252,7 @@ proptest! {
         let (series, values, _) = names(&engine, TimeRange::ALL);
         prop_assert_eq!(series, there.iter().map(|i| labels("m", *i)).collect::<Vec<_>>());
         prop_assert_eq!(values, there.iter().map(u32::to_string).collect::<Vec<_>>());
-        // One that never had any of it.
+        // Compare with an engine that never had the deleted samples.
         let fresh = self::world(Arc::new(CrashVfs::new()));
         let fresh = fresh.open();
         truth.iter().for_each(|((series, t), v)| write(&fresh, &labels("m", *series), &[(*t, *v)]));

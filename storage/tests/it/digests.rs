@@ -1,4 +1,4 @@
-//! Digests say what reads see: the same for equal content, whatever way it came and lies; another one for any other.
+//! Tests that digests depend only on the samples: equal for equal data however it arrived or is stored, else different.
 
 use crate::world::*;
 use disk::{CrashVfs, OpenMode, Vfs};
@@ -13,7 +13,7 @@ use storage::Engine;
 const SERIES: u32 = 5;
 const WINDOWS: i64 = 6;
 
-/// One sample as it may arrive.
+/// One input sample.
 #[derive(Clone, Debug)]
 struct Row {
     series: u32,
@@ -29,14 +29,14 @@ fn row() -> impl Strategy<Value = Row> {
         6 => float.prop_map(Value::Float),
         1 => (0u64..3).prop_map(|count| Value::Histogram(Arc::new(histogram(count)))),
     ];
-    // Few timestamps, so that rows meet.
+    // Use few timestamps, so that rows collide.
     let t = (0..WINDOWS, prop_oneof![1 => Just(0i64), 1 => Just(WINDOW - 1), 4 => 0..12i64]);
     let t = t.prop_map(|(window, within)| window * WINDOW + within);
     (0..SERIES, t, prop_oneof![2 => Just(0i64), 1 => -2..3i64], value)
         .prop_map(|(series, t, start, value)| Row { series, t, start, value })
 }
 
-/// What happens to an engine between two rows.
+/// An operation on the engine between two rows.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Nothing,
@@ -44,9 +44,9 @@ enum Event {
     Maintain,
     FlushAll,
     Restart,
-    /// Everything is merged that can be.
+    /// Flushes and runs all possible merges.
     Compact,
-    /// Asks for every window, so that it is remembered.
+    /// Requests the digest of every window, which fills the cache.
     Ask,
 }
 
@@ -58,7 +58,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Rows in some order, each with what happens before it and whether another node has sent it.
+/// A sequence of rows, each with the event that precedes it and whether it is a replicated append.
 type Story = Vec<(Row, Event, bool)>;
 
 fn story(rows: Vec<Row>) -> impl Strategy<Value = Story> {
@@ -107,7 +107,7 @@ fn shards() -> impl Iterator<Item = Shard> {
     (0..4).map(Shard)
 }
 
-/// By shard and window; each shard's whole time last.
+/// Returns the digests of each shard: one per window, then one for all time.
 fn digests(engine: &Engine) -> Vec<Digest> {
     let ranges = || windows().chain([TimeRange::ALL]);
     shards().flat_map(|shard| ranges().map(move |range| engine.digest(shard, range).unwrap())).collect()
@@ -136,7 +136,7 @@ fn tell(story: &Story) -> (World, Arc<Engine>) {
             }
             Event::Compact => {
                 engine.flush_all().unwrap();
-                // When the first weeks are over.
+                // Advance the clock past the end of the longest compaction cell.
                 world.set_now(600 * WINDOW);
                 engine.compact(&mut || true).unwrap();
             }
@@ -147,7 +147,7 @@ fn tell(story: &Story) -> (World, Arc<Engine>) {
     (world, engine)
 }
 
-/// What must come out, by nothing but the conflict rule: the greatest value, then the latest start timestamp.
+/// Returns the expected data under the conflict rule: the greatest value wins, then the latest start timestamp.
 fn settled(rows: &[Row]) -> BTreeMap<(u32, i64), (Value, i64)> {
     let mut settled: BTreeMap<(u32, i64), (Value, i64)> = BTreeMap::new();
     for row in rows {
@@ -183,7 +183,7 @@ fn expected(engine: &Engine, rows: &[Row]) -> Vec<Digest> {
         .collect()
 }
 
-/// Sums of the digests by series, in the order of [`digests`].
+/// Returns the sums of the per-series digests, in the same order as [`digests`].
 fn sums(engine: &Engine) -> Vec<Digest> {
     let mut sums = Vec::new();
     for shard in shards() {
@@ -209,7 +209,7 @@ proptest! {
         prop_assert_eq!(&digests(&a), &wanted);
         prop_assert_eq!(&digests(&b), &wanted);
         prop_assert_eq!(&sums(&a), &wanted);
-        // Once more, out of memory; from blocks; and after a restart.
+        // Check again from the cache, from blocks, and after a restart.
         prop_assert_eq!(&digests(&a), &wanted);
         a.flush_all().unwrap();
         prop_assert_eq!(&digests(&a), &wanted);
@@ -243,7 +243,7 @@ proptest! {
     }
 }
 
-/// An engine with samples in every shard and window, each window in one block a shard.
+/// Returns an engine with one block for every shard and window.
 fn sealed() -> (CrashVfs, World, Arc<Engine>) {
     let vfs = CrashVfs::new();
     let world = World::on(Arc::new(vfs.clone()));
@@ -265,7 +265,7 @@ fn windows_that_are_sealed_in_one_block_each_cost_no_look_at_samples() {
     let wanted = digests(&engine);
     assert!(wanted.iter().all(|digest| *digest != Digest::default()));
     drop(engine);
-    // The first page of every block: values. Reading one fails.
+    // Corrupt the first page of every block, which holds values, so that any read of samples fails.
     for shard in 0..4 {
         let dir = world.options.dir.join(format!("blocks/default/{shard}"));
         for entry in vfs.list(&dir).unwrap() {
@@ -276,9 +276,9 @@ fn windows_that_are_sealed_in_one_block_each_cost_no_look_at_samples() {
     let engine = world.open();
     assert_eq!(digests(&engine), wanted);
     assert!(engine.series_digests(Shard(0), TimeRange::ALL).is_err(), "the damage is no damage");
-    // Half a window is not what a block has a digest of.
+    // Blocks store no digest for half a window, so this reads samples.
     assert!(engine.digest(Shard(0), TimeRange::new(0, WINDOW / 2)).is_err());
-    // A late row in one window: that one must be read, the others not.
+    // After a late row, only its window needs a scan.
     let late = (0..40).find(|i| engine.key().id(series(*i).as_bytes()).shard(4) == Shard(0)).unwrap();
     write(&engine, &series(late), &[(2 * WINDOW + 8, 1.0)]);
     for (number, window) in windows().enumerate() {
@@ -289,7 +289,7 @@ fn windows_that_are_sealed_in_one_block_each_cost_no_look_at_samples() {
 #[test]
 fn a_window_is_hashed_once_and_again_after_something_arrived_in_it() {
     let (_vfs, world, engine) = sealed();
-    // Not a block's whole time, so it must be computed.
+    // Blocks store no digest for half a window, so it must be computed.
     let half = TimeRange::new(0, WINDOW / 2);
     let before = engine.digest(Shard(1), half).unwrap();
     let mine = (0..40).find(|i| engine.key().id(series(*i).as_bytes()).shard(4) == Shard(1)).unwrap();
@@ -358,28 +358,28 @@ fn only_the_shards_that_are_asked_for_answer() {
 }
 
 const MINUTE: i64 = 60_000;
-/// A window of ten minutes.
+/// Block window length: ten minutes.
 const LONG: i64 = 10 * MINUTE;
 
-/// What happens to an engine whose rows spread over an hour and a half.
+/// An operation on an engine whose rows span about an hour and a half.
 #[derive(Clone, Debug)]
 enum Deed {
-    /// The next scrape of every series, so many seconds later.
+    /// Scrapes every series after this many seconds.
     Scrape(i64),
-    /// A row that is late, so many seconds before the newest.
+    /// Appends an out-of-order row, this many seconds before the newest.
     Late(u32, i64, f64),
-    /// A row of one of the last scrapes once more.
+    /// Repeats the timestamp of a recent scrape.
     Again(u32, usize, f64),
-    /// A row with a start timestamp.
+    /// Appends a row with a start timestamp.
     Started(u32, i64),
-    /// A row far ahead of the clock, from another node.
+    /// Appends a replicated row that is far ahead of the clock.
     Ahead(u32, i64),
     Maintain,
     FlushAll,
     Restart,
-    /// Everything is merged that can be.
+    /// Flushes and runs all possible merges.
     Compact,
-    /// Asks for a window, so that it is remembered.
+    /// Requests the digest of a window, which caches it.
     Ask(i64),
 }
 
@@ -398,7 +398,7 @@ fn deed() -> impl Strategy<Value = Deed> {
     ]
 }
 
-/// What the engine says that it knows must be what a scan gives.
+/// Checks that every digest reported without a scan equals the result of a scan.
 fn check_known(engine: &Engine, ranges: &[TimeRange]) -> Result<(), TestCaseError> {
     for shard in shards() {
         let scan = |range: TimeRange| -> Digest {
@@ -494,7 +494,7 @@ fn rows_that_come_in_order_are_known_whole_also_out_of_blocks_and_after_a_restar
         (0..40).for_each(|i| write(&engine, &series(i), &[(now + 3, f64::from(i))]));
         engine.maintain().unwrap();
     }
-    // The last hour, and all of time; neither begins or ends with a minute.
+    // None of these ranges starts or ends on a minute boundary.
     for range in [TimeRange::new(2_000, 3_600_001), TimeRange::new(600_007, 3_500_003), TimeRange::ALL] {
         for restarted in [false, true] {
             if restarted {

@@ -1,4 +1,4 @@
-//! Exemplars: what stays of them over restarts, deletions and the retention.
+//! Tests of exemplars across restarts, deletions and retention.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -12,7 +12,7 @@ fn exemplar(series: u32, timestamp: i64) -> Exemplar {
     Exemplar { series: labels("m", series), timestamp, value: 0.5, labels: own }
 }
 
-/// Their times, by series.
+/// Returns the timestamps of the stored exemplars, ordered by series.
 fn kept(engine: &Engine) -> Vec<i64> {
     let selectors = [vec![Matcher::equal("__name__", "m")]];
     let found = engine.exemplars(&selectors, TimeRange::ALL).unwrap();

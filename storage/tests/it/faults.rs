@@ -1,4 +1,4 @@
-//! Disks that are full, that fail, and that give back other bytes than were written.
+//! Tests with disks that are full, return errors, or return corrupt data.
 
 use crate::world::*;
 use disk::fault::{Fault, Operation, Rule};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use storage::Engine;
 
-/// A world over a faulty disk in memory.
+/// Returns a world on an in-memory disk with fault injection.
 fn faulty() -> (World, FaultVfs<CrashVfs>) {
     let vfs = FaultVfs::<CrashVfs>::dropping(CrashVfs::new(), disk::crash::Dropped::Evicted);
     let mut world = World::on(Arc::new(vfs.clone()));
@@ -17,7 +17,7 @@ fn faulty() -> (World, FaultVfs<CrashVfs>) {
     (world, vfs)
 }
 
-/// Appends one sample to each of three series and commits; tells whether that was acknowledged.
+/// Appends one sample to each of three series and commits. Returns `Ok` if the write was acknowledged.
 fn try_write(engine: &Engine, t: i64) -> Result<(), Error> {
     let batch = (0..3).fold(Rows::default(), |b, i| {
         b.floats(engine, &labels("m", i), &[(t, (t * 10 + i64::from(i)) as f64)])
@@ -30,7 +30,7 @@ fn try_write(engine: &Engine, t: i64) -> Result<(), Error> {
     }
 }
 
-/// Panics unless everything acknowledged is there, with its value.
+/// Asserts that all acknowledged samples are present and that all values are correct.
 fn check(engine: &Engine, acknowledged: &[i64], what: &str) {
     let found: BTreeMap<_, _> = read_all(engine);
     for i in 0..3u32 {
@@ -63,14 +63,14 @@ fn a_log_that_ran_into_a_full_disk_goes_on_when_there_is_room() {
     vfs.clear();
     engine.maintain().unwrap();
     assert_eq!(engine.stats().read_only, None);
-    // The row whose fate was unknown, sent again: it is acknowledged now, so it has to survive.
+    // Retry the failed write. It is acknowledged now, so it must survive the restart.
     try_write(&engine, 2).unwrap();
     try_write(&engine, 3).unwrap();
     drop(engine);
     check(&world.open(), &[1, 2, 3], "after a restart");
 }
 
-/// Repair takes a commit for proof that all rows which digests count are on the disk.
+/// Repair treats a successful commit as proof that all rows included in digests are durable.
 #[test]
 fn a_replica_commits_only_if_its_rows_survive_a_crash() {
     let operations = [Operation::Create, Operation::Write, Operation::Sync, Operation::SyncFolder];
@@ -82,7 +82,7 @@ fn a_replica_commits_only_if_its_rows_survive_a_crash() {
             vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/wal/"));
             try_write(&engine, 2).unwrap_err();
             vfs.clear();
-            // Maintenance replaces the log and flushes the heads. One step of that fails.
+            // Maintenance reopens the WAL and flushes the heads. Make one step of that fail.
             vfs.add(Rule::new(operation, fault).nth(nth));
             let _ = engine.maintain();
             let (is_committed, counted) = (model::Replica::commit(&*engine).is_ok(), read_all(&engine));
@@ -102,7 +102,7 @@ fn a_log_that_found_no_file_to_open_goes_on_when_there_are_some_again() {
     for operation in [Operation::Create, Operation::Open, Operation::SyncFolder] {
         vfs.add(Rule::new(operation, Fault::Emfile));
     }
-    // It begins a new segment.
+    // The flush fails when it creates a new segment.
     engine.flush_all().unwrap_err();
     try_write(&engine, 2).unwrap_err();
     assert_eq!(engine.failed(), None, "only a restart would help");
@@ -127,7 +127,7 @@ fn the_commit_loop_outlives_a_full_disk_and_ends_with_the_engine() {
     acknowledged(1).unwrap();
     vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/wal/"));
     acknowledged(2).unwrap_err();
-    // The writer hears of it a moment before the committing thread has told the engine.
+    // The writer sees the error shortly before the commit thread makes the engine read-only.
     while engine.stats().read_only.is_none() {
         std::thread::yield_now();
     }
@@ -138,7 +138,7 @@ fn the_commit_loop_outlives_a_full_disk_and_ends_with_the_engine() {
     thread.join().unwrap().unwrap();
 }
 
-/// Waits for a future on this thread.
+/// Blocks the current thread on a future.
 fn wait<T>(mut future: std::pin::Pin<Box<dyn Future<Output = T> + Send>>) -> T {
     struct Unpark(std::thread::Thread);
     impl std::task::Wake for Unpark {
@@ -187,7 +187,8 @@ fn too_little_room_stops_writes_until_there_is_room() {
     assert_eq!(floats(&engine, &labels("m", 0)), [(1, 10.0)]);
 }
 
-/// Writes, flushes and restarts while one operation fails; whatever was acknowledged must be there afterwards.
+/// Writes, flushes and restarts while one operation fails, and checks that no acknowledged sample is lost. Returns
+/// whether the fault was triggered.
 fn survive(operation: Operation, fault: Fault, nth: u64) -> bool {
     let (mut world, vfs) = faulty();
     world.options.wal.segment_bytes = 2 << 10;
@@ -201,7 +202,7 @@ fn survive(operation: Operation, fault: Fault, nth: u64) -> bool {
         if step % 13 == 0 {
             engine = None;
         }
-        // A restart may fail while the disk does; the next one must not.
+        // The injected fault may hit a restart, but the retry must succeed.
         if engine.is_none() {
             engine = Some(
                 world.try_open().or_else(|_| world.try_open()).unwrap_or_else(|e| panic!("{what}: {e}")),
@@ -256,7 +257,7 @@ fn a_damaged_middle_of_the_log_is_reported_and_the_rest_is_kept() {
     std::fs::write(&first, bytes).unwrap();
     let engine = world.open();
     assert_eq!(engine.stats().suspect.len(), 1, "{:?}", engine.stats().suspect);
-    // The time of the lost samples is unknown, so every answer warns of them.
+    // The time range of the lost samples is unknown, so every query gets a warning.
     let warned = warnings(&engine, model::TimeRange::new(7, 7));
     assert!(warned.len() == 1 && warned[0].contains("log segment"), "{warned:?}");
     let left = floats(&engine, &labels("m", 0));
@@ -269,7 +270,7 @@ fn a_damaged_middle_of_the_log_is_reported_and_the_rest_is_kept() {
 fn samples_of_a_series_whose_definition_was_damaged_are_counted_and_never_given_to_another() {
     let mut world = World::real();
     world.options.shards = 1;
-    // The second series is number 0 of the first generation, the first series number 0 of the next.
+    // "second" is number 0 in the first generation, and "first" is number 0 in the next.
     write(&world.open(), &labels("second", 0), &[(1, -1.0)]);
     let engine = world.open();
     write(&engine, &labels("first", 0), &[(1, 1.0)]);
@@ -281,7 +282,7 @@ fn samples_of_a_series_whose_definition_was_damaged_are_counted_and_never_given_
     let wal = world.options.dir.join("wal");
     let first = std::fs::read_dir(wal).unwrap().map(|e| e.unwrap().path()).min().unwrap();
     let mut bytes = std::fs::read(&first).unwrap();
-    // The record that defines the first series.
+    // Corrupt the record that defines "first".
     let at = bytes.windows(5).position(|w| w == b"first").unwrap();
     bytes[at] ^= 1;
     std::fs::write(&first, bytes).unwrap();
@@ -332,7 +333,7 @@ fn an_answer_warns_of_a_block_that_does_not_open_where_their_times_overlap() {
 #[test]
 fn a_damaged_block_gives_an_error_and_never_other_samples() {
     let all: Vec<(i64, f64)> = (1..500).map(|t| (t, (t * t % 917) as f64)).collect();
-    // Of many reads, one bit is wrong.
+    // Flip a bit in some of the block reads.
     let mut refused = 0;
     for seed in 0..60 {
         let mut world = World::real();
@@ -356,12 +357,12 @@ fn a_damaged_block_gives_an_error_and_never_other_samples() {
         match read {
             Err(Error::Corrupt { .. }) => refused += 1,
             Err(e) => panic!("another error: {e}"),
-            // A block that does not even open is missing, and that is reported.
+            // A block that cannot be opened is left out and reported as damage.
             Ok((0, _)) => {
                 assert_eq!(engine.stats().suspect.len(), 1);
                 refused += 1;
             }
-            // The bit was in a part that this read does not need.
+            // No flipped bit affected this read.
             Ok((_, samples)) => {
                 let found: Vec<_> = samples.timestamps.into_iter().zip(samples.values).collect();
                 assert_eq!(found, all, "seed {seed}");

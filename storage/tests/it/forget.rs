@@ -1,4 +1,4 @@
-//! Shards that are given up: out of sight at once, off the disk later, and whatever comes after that stays.
+//! Tests of forgetting a shard: its data is hidden immediately and deleted later, and later writes are kept.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -16,7 +16,7 @@ fn world(vfs: CrashVfs) -> World {
     world
 }
 
-/// Rows in blocks, and rows in the log.
+/// Writes some rows to blocks and some only to the WAL.
 fn populate(engine: &Engine) {
     (0..32).for_each(|i| write(engine, &labels("m", i), &[(100, f64::from(i)), (200, f64::from(i))]));
     engine.flush_all().unwrap();
@@ -52,7 +52,7 @@ fn a_forgotten_shard_is_out_of_sight_at_once_and_its_files_go_with_the_next_main
     engine.maintain().unwrap();
     assert_eq!((files(&world, Shard(1)), files(&world, Shard(0))), (0, 1));
     assert_eq!(engine.forget(Shard(1)).unwrap(), Forgotten::default());
-    // The log brings rows back, and they are forgotten again.
+    // WAL replay brings rows back, so the shard must be forgotten again.
     drop(engine);
     let engine = world.open();
     assert_ne!(digests(&engine)[1], after[1]);
@@ -78,7 +78,7 @@ fn what_comes_after_it_stays_in_memory_in_blocks_and_over_restarts() {
     engine.maintain().unwrap();
     assert_eq!(digests(&engine), expected);
     drop(engine);
-    // All of the log that had the others is gone.
+    // The WAL segments with the forgotten rows were deleted, so a restart does not bring them back.
     assert_eq!(digests(&world.open()), expected);
 }
 
@@ -91,7 +91,7 @@ fn a_block_that_comes_back_before_its_file_is_removed_stays() {
     let shard = Shard(2);
     let blocks = engine.list(shard).unwrap();
     let before = digests(&engine);
-    // As another node would give it.
+    // Read the body and tail of each block, as a peer would send them.
     let files: Vec<(Vec<u8>, Vec<u8>)> = blocks
         .iter()
         .map(|block| {

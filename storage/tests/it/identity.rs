@@ -1,4 +1,4 @@
-//! Which data directories are served, and which are refused.
+//! Tests of which data directories are accepted or refused, based on their identity.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -55,7 +55,7 @@ fn data_without_identity_or_with_a_damaged_one_is_refused() {
     assert!(refusal(&world).contains("damaged"));
     std::fs::remove_file(file(&world, "identity")).unwrap();
     assert!(refusal(&world).contains("no identity"));
-    // With the file back, all is well.
+    // Restoring the file makes the directory usable again.
     std::fs::write(file(&world, "identity"), text).unwrap();
     assert_eq!(floats(&world.open(), &labels("a", 1)), [(1, 1.0)]);
 }

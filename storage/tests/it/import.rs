@@ -1,4 +1,4 @@
-//! Blocks as files, from one engine to another: what comes in is whole or not there, whatever happens on the way.
+//! Tests of copying block files between engines. An imported block is either complete or invisible.
 
 use crate::world::*;
 use disk::crash::Exploration;
@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use storage::Engine;
 
-/// Long, so that a block has several pages.
+/// Block window length, long enough for blocks of several pages.
 const LONG: i64 = 1 << 20;
 
 fn memory(vfs: impl Vfs) -> World {
@@ -23,13 +23,13 @@ fn memory(vfs: impl Vfs) -> World {
     world
 }
 
-/// Values that do not compress.
+/// Returns incompressible values.
 fn noise(series: u32, n: i64) -> f64 {
     let mixed = (n as u64 ^ u64::from(series) << 40).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     f64::from_bits((mixed ^ mixed >> 31).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 2)
 }
 
-/// An engine with two blocks in some shards, of several pages each.
+/// Returns an engine with two blocks in each nonempty shard and `rows` samples per series and block.
 fn source(rows: i64) -> (World, Arc<Engine>) {
     let world = memory(CrashVfs::new());
     let engine = world.open();
@@ -47,7 +47,7 @@ fn peer_on(vfs: impl Vfs, of: &Engine) -> World {
     world
 }
 
-/// The shard with the most to copy, and its blocks.
+/// Returns the shard with the most block bytes, and its blocks.
 fn blocks(engine: &Engine) -> (Shard, Vec<SealedBlock>) {
     let all = (0..4).map(Shard).map(|shard| (shard, engine.list(shard).unwrap()));
     all.max_by_key(|(_, blocks)| blocks.iter().map(|block| block.bytes).sum::<u64>()).unwrap()
@@ -63,7 +63,7 @@ fn tail(from: &Engine, shard: Shard, block: &SealedBlock) -> Vec<u8> {
     read(from, shard, block.id, block.tail_at()..block.bytes)
 }
 
-/// Copies what is missing of a block.
+/// Imports the missing pages of a block and returns the number of bytes copied.
 fn copy(from: &Engine, to: &Engine, shard: Shard, block: &SealedBlock) -> Result<u64, Error> {
     let Import::Missing(missing) = to.begin_import(shard, block, &tail(from, shard, block), 0)? else {
         return Ok(0);
@@ -112,7 +112,7 @@ fn a_copied_block_is_the_same_block_and_is_copied_once() {
     assert_eq!(read_all(&from), read_all(&to));
 }
 
-/// Everything that is known without a look, against a look.
+/// Checks all stored and cached digests against a scan.
 fn check_digests(engine: &Engine, shard: Shard) {
     for (piece, digest) in engine.summary(shard, TimeRange::ALL) {
         assert_eq!(digest, scanned(engine, shard, piece), "{piece:?}");
@@ -135,12 +135,12 @@ fn what_is_remembered_of_digests_forgets_what_an_import_changes() {
     let (shard, blocks) = blocks(&from);
     let own =
         (0..16).map(|i| labels("m", i)).find(|l| from.key().id(l.as_bytes()).shard(4) == shard).unwrap();
-    // With a clock behind the blocks, too.
+    // Also test with a clock that is behind the blocks' timestamps.
     for now in [3 * LONG, 1_000] {
         let to_world = peer_on(CrashVfs::new(), &from);
         let to = to_world.open();
         to_world.set_now(now);
-        // Rows that are in the blocks too, and others.
+        // Write one timestamp that the blocks also have, and one that they do not.
         write(&to, &own, &[(0, 1.0), (500, 2.0)]);
         check_digests(&to, shard);
         for block in &blocks {
@@ -149,14 +149,14 @@ fn what_is_remembered_of_digests_forgets_what_an_import_changes() {
         }
         for late in (LONG / 2..3 * LONG).step_by(LONG as usize / 8) {
             to_world.set_now(now.max(late));
-            // On the straight path of the series, and maybe in a block.
+            // These rows are in order for the head series, but may duplicate rows in a block.
             write(&to, &own, &[(late / (LONG / 200) * (LONG / 200), -1.0), (late + 1, 1.0)]);
             check_digests(&to, shard);
         }
     }
 }
 
-/// Imports that are not finished.
+/// Returns the number of unfinished import files.
 fn parts(vfs: &CrashVfs, shard: Shard) -> usize {
     let entries = vfs.list(format!("/data/blocks/default/{}", shard.0).as_ref()).unwrap();
     entries.iter().filter(|entry| !entry.name.ends_with(".block")).count()
@@ -188,7 +188,7 @@ fn an_import_goes_on_after_a_restart_and_reads_again_what_is_there() {
     };
     assert_eq!(missing, [BLOCK_PAGE..2 * BLOCK_PAGE, 3 * BLOCK_PAGE..block.tail_at()]);
     assert_eq!(copy(&from, &to, shard, block).unwrap(), block.tail_at() - 2 * BLOCK_PAGE);
-    // One that is given up leaves nothing.
+    // Abandoning an import deletes its file.
     let other = &blocks[1];
     let again = read(&from, shard, other.id, other.tail_at()..other.bytes);
     to.begin_import(shard, other, &again, 0).unwrap();
@@ -204,7 +204,7 @@ fn an_import_goes_on_after_a_restart_and_reads_again_what_is_there() {
     assert!(to.import(shard, other.id, 0, &[0; 8]).is_err());
 }
 
-/// Made once: properties look at it many times.
+/// Returns a source engine that is built once and shared by all property test cases.
 fn shared() -> &'static (World, Arc<Engine>) {
     static SOURCE: OnceLock<(World, Arc<Engine>)> = OnceLock::new();
     SOURCE.get_or_init(|| source(6_000))
@@ -236,7 +236,7 @@ proptest! {
             prop_assert!(to.finish_import(shard, block.id).is_err());
         }
         prop_assert!(to.list(shard).unwrap().is_empty() && read_all(&to).is_empty());
-        // The right bytes are taken all the same.
+        // A later import of the correct bytes still succeeds.
         copy(from, &to, shard, block).unwrap();
         prop_assert_eq!(to.list(shard).unwrap(), [*block]);
     }
@@ -267,7 +267,7 @@ fn a_block_of_another_shard_or_another_cluster_is_refused() {
     let other = Shard(shard.0 ^ 1);
     assert!(is_corrupt(to.begin_import(other, &blocks[0], &tail(from, shard, &blocks[0]), 0)));
     assert!(to.begin_import(Shard(4), &blocks[0], &[], 0).is_err());
-    // Under another key the series belong to other shards: what passes all checksums is refused by its content.
+    // With another key the series hash to other shards, so the block is rejected despite valid checksums.
     let mut stranger = memory(CrashVfs::new());
     stranger.options.random = Arc::new(|| 99);
     let to = stranger.open();
@@ -300,7 +300,7 @@ fn blocks_that_rot_or_go_are_not_given_away() {
     assert!(is_corrupt(SealedBlocks::read(&*engine, shard, rotten.id, 0, whole)));
     assert_eq!(engine.list(shard).unwrap(), [*old]);
     assert!(Replica::damage(&*engine).iter().any(|damage| damage.shard == shard));
-    // Retention removes the other one while it is read.
+    // Retention deletes the intact block while it is being copied.
     assert!(SealedBlocks::read(&*engine, shard, old.id, 0, &mut page).unwrap());
     world.set_now(4 * LONG + 1);
     assert_eq!(engine.list(shard).unwrap(), [*old], "copies get it as long as it is there");
@@ -350,7 +350,7 @@ fn no_crash_makes_half_a_block_visible_and_every_copy_can_go_on() {
     for (number, block) in blocks.iter().enumerate() {
         copy(&from, &to, shard, block).unwrap();
         promised.push((vfs.operations(), block.id));
-        // Some rows of its own between them.
+        // Interleave local writes with the imports.
         write(&to, &labels("own", number as u32), &[(1, 1.0)]);
     }
     to.flush_all().unwrap();

@@ -1,4 +1,4 @@
-//! Selecting series by matchers, and the lists of names and values.
+//! Tests of series selection and of label name and value queries.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -65,7 +65,7 @@ fn matchers_mean_the_same_on_head_and_blocks() {
     check(&engine, &all);
     engine.flush_all().unwrap();
     check(&engine, &all);
-    // Half here, half there.
+    // Put half of the series in the head as well.
     for labels in all.iter().step_by(2) {
         write(&engine, labels, &[(500, 1.0)]);
     }
@@ -154,15 +154,15 @@ fn names_values_and_series_are_sorted_and_cut_at_the_limit() {
     }
 }
 
-/// What may happen to an engine between two questions.
+/// An operation in the property test.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A series and a time, which may be late.
+    /// Writes to a series, this many milliseconds before the current time.
     Write(u32, i64),
     Flush,
-    /// Time goes on before the engine looks after itself.
+    /// Advances the clock and runs maintenance.
     Maintain(i64),
-    /// Another retention, in windows.
+    /// Sets the retention, in windows.
     Keep(Option<i64>),
     Forget(u16),
     Restart,
@@ -171,7 +171,7 @@ enum Step {
 
 #[derive(Clone, Debug)]
 struct Question {
-    /// Of the last sample that there may be, back to the first that is asked about, and on for so long.
+    /// Start of the range in milliseconds before the current time, and its length. `None` means all time.
     range: Option<(i64, i64)>,
     selectors: usize,
     limit: Option<usize>,
@@ -196,7 +196,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Series that differ in the names that they have, too.
+/// Returns series that differ in their label names as well as their values.
 fn various(i: u32) -> Labels {
     let (name, host) = (format!("m{}", i % 2), format!("h{}", i % 5));
     let odd = format!("odd{}", i % 3);
@@ -218,13 +218,13 @@ fn selectors(number: usize) -> Vec<Vec<Matcher>> {
         .clone()
 }
 
-/// Everything that can be looked up, in the order: names, values of three labels, series.
+/// Returns the label names, the values of three labels, and the series.
 fn look_up(engine: &Engine, query: &LabelQuery) -> (Vec<Limited<String>>, Limited<Labels>) {
     let values = ["host", "i", "odd2"].map(|name| engine.label_values(name, query).unwrap());
     ([vec![engine.label_names(query).unwrap()], values.into()].concat(), engine.series(query).unwrap())
 }
 
-/// Tells two engines the same story: one that remembers, in memory of this size, and one that has no memory for it.
+/// Runs `steps` on an engine with a cache of `cache_bytes` and on one without a cache, and compares their results.
 fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
     let worlds = [cache_bytes, 0].map(|cache_bytes| {
         let mut world = World::on(Arc::new(CrashVfs::new()));
@@ -234,7 +234,7 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
     });
     let mut engines = [worlds[0].open(), worlds[1].open()];
     let (mut now, mut retention) = (6 * WINDOW, None);
-    // What was written and cannot have been removed, and whatever was written.
+    // `kept` has the rows that must still exist, and `ever` has all rows ever written.
     let mut kept: Vec<(u32, i64)> = Vec::new();
     let mut ever: Vec<(u32, i64)> = Vec::new();
     for step in steps {
@@ -297,7 +297,7 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
                 if limit.is_some() {
                     continue;
                 }
-                // The plain truth: series with a sample in the range are found, and none that has all its samples on one side.
+                // A series with a sample in the range must be found. One that is entirely before or after it must not.
                 let visible = engines[0].visible(range);
                 let fits = |i: u32| {
                     let labels = various(i);
@@ -329,7 +329,7 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
                 }
             }
         }
-        // What is past the retention may be removed from now on.
+        // Expired rows may have been deleted by this step.
         if let (Some(windows), Step::Maintain(_) | Step::Flush | Step::Restart) = (retention, step) {
             kept.retain(|&(_, t)| t >= now - windows * WINDOW);
         }

@@ -1,4 +1,4 @@
-//! The engine from outside: through its seams, over real and simulated disks.
+//! Integration tests of the engine through its public API, on real and simulated disks.
 
 mod append;
 mod blocks;

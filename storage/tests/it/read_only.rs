@@ -1,4 +1,4 @@
-//! Looking into a directory at rest.
+//! Tests of opening a data directory read-only.
 
 use crate::world::*;
 use disk::{OpenMode, RealVfs, Vfs};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::Engine;
 
-/// Every file and folder with its content.
+/// Returns every file and directory under `dir`, with its contents.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in RealVfs.list(dir).unwrap() {
@@ -27,7 +27,7 @@ fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 fn inspect(world: &World) -> storage::Result<Arc<Engine>> {
     let clock = Arc::new(|| model::Timestamp(5 * WINDOW));
-    // The number of shards is the directory's, whatever the options say.
+    // The shard count in the options must be ignored in favor of the directory's.
     let options = storage::Options { shards: 64, ..world.options.clone() };
     Engine::open_read_only(world.vfs.clone(), options, clock, &|_| ())
 }
@@ -47,14 +47,14 @@ fn looking_shows_what_a_restart_would_and_changes_nothing() {
     }
     let before = read_all(&engine);
     drop(engine);
-    // What crashes leave: a torn tail, half a block.
+    // Simulate crash leftovers: a torn WAL tail and a partial block.
     let wal = world.options.dir.join("wal");
     let last = world.vfs.list(&wal).unwrap().pop().unwrap();
     let file = world.vfs.open(&wal.join(&last.name), OpenMode::Write).unwrap();
     let mut bytes = vec![0; last.len as usize];
     file.read_exact_at(&mut bytes, 0).unwrap();
     let used = bytes.iter().rposition(|&b| b != 0).unwrap() as u64 + 1;
-    // Not right behind it: the last record may end in zeros.
+    // Leave a gap, because the last record may end in zeros.
     file.write_all_at(b"RRRRRRRRRRRRRR torn", used + 64).unwrap();
     let block = world.options.dir.join("blocks/default/0/x.block.tmp");
     world.vfs.create_dir_all(block.parent().unwrap()).unwrap();
@@ -62,7 +62,7 @@ fn looking_shows_what_a_restart_would_and_changes_nothing() {
 
     let disk = content(&world.options.dir);
     let one = inspect(&world).unwrap();
-    // Several at a time.
+    // Several read-only engines can be open at once.
     let other = inspect(&world).unwrap();
     for engine in [&one, &other] {
         assert_eq!(read_all(engine), before);
@@ -71,7 +71,7 @@ fn looking_shows_what_a_restart_would_and_changes_nothing() {
         let batch = Rows::default().floats(&**engine, &labels("new", 0), &[(4200, 1.0)]).0;
         assert!(matches!(engine.append(&Arc::new(batch), None), Err(Error::ReadOnly { .. })));
         assert!(engine.flush_all().is_err());
-        // Whatever it answers.
+        // The result does not matter, as long as no file changes.
         let _ = engine.maintain();
         engine.commit().unwrap();
         engine.close().unwrap();

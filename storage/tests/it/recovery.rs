@@ -1,4 +1,4 @@
-//! What a restart brings back.
+//! Tests of WAL commits and of recovery after a restart.
 
 use crate::world::*;
 use model::{Metadata, MetricType, Source};
@@ -13,7 +13,7 @@ fn an_engine_that_was_not_closed_comes_back_with_all_kinds_of_samples() {
     for i in 0..100 {
         write(&engine, &a, &[(i * 15, i as f64)]);
     }
-    // Late, twice, and a stale marker.
+    // An out-of-order sample with two values, and a stale marker.
     write(&engine, &a, &[(7, 0.5), (7, 0.25), (1600, model::value::stale())]);
     Rows::default()
         .with_starts(&*engine, &b, &[(10, 5, 1.0), (20, 0, 2.0)])
@@ -37,7 +37,7 @@ fn an_engine_that_was_not_closed_comes_back_with_all_kinds_of_samples() {
     assert_eq!(read_all(&engine), before);
     assert_eq!(engine.metadata(Some("a")).unwrap(), [family]);
     assert_eq!(engine.stats().suspect, [""; 0]);
-    // Again, now with records of two generations, and in an orderly way.
+    // Restart again, this time with records of two generations and a clean shutdown.
     write(&engine, &a, &[(5000, 1.0)]);
     let before = read_all(&engine);
     engine.close().unwrap();
@@ -52,7 +52,7 @@ fn nothing_may_be_acknowledged_before_it_is_committed() {
     let a = labels("a", 1);
     let mut first = Rows::default().floats(&*engine, &a, &[(1, 1.0)]).append(&engine);
     assert!(is_durable(&mut first).is_pending());
-    // The same row again is nothing new, and yet not durable before the first is.
+    // A duplicate row must not be acknowledged before the original is durable.
     let mut again = Rows::default().floats(&*engine, &a, &[(1, 1.0)]).append(&engine);
     assert!(is_durable(&mut again).is_pending());
     engine.commit().unwrap();
@@ -75,7 +75,7 @@ fn with_an_interval_writes_are_done_at_once_and_durable_soon() {
         assert!(began.elapsed().as_secs() < 30, "nobody commits");
         std::thread::yield_now();
     }
-    // What comes right before the end is kept too.
+    // A write just before shutdown is also kept.
     Rows::default().floats(&*engine, &a, &[(2, 2.0)]).append(&engine);
     engine.close().unwrap();
     thread.join().unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! What one node's engine is to the others: rows that were let in elsewhere, exports, repair.
+//! Tests of the engine as a replica: replicated appends, exports and repair.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -46,7 +46,7 @@ fn rows_that_this_nodes_clock_calls_too_old_are_kept_since_they_are_acknowledged
     assert_eq!(floats(&engine, &labels("m", 0)), [(95 * WINDOW, 2.0)]);
     engine.flush_all().unwrap();
     drop(engine);
-    // The clock is set right.
+    // After the clock is corrected, the old rows are visible.
     world.set_now(5);
     let engine = world.open();
     assert_eq!(floats(&engine, &labels("m", 0)), [(5, 1.0), (95 * WINDOW, 2.0)]);
@@ -78,7 +78,7 @@ fn labels_that_do_not_hash_to_their_id_make_no_series() {
     let appended = replicate(&engine, batch);
     assert_eq!(appended.rejected.len(), 1);
     assert_eq!((appended.rejected[0].reason, appended.rejected[0].rows), (RejectReason::IdCollision, 1));
-    // Nor do bytes that have the id and are no label set.
+    // Bytes that hash to the id but are not a valid label set are rejected too.
     let mut batch = Batch { bytes: b"\xffnot labels".to_vec(), ..Rows::default().0 };
     batch.series.push(model::BatchSeries {
         id: engine.key().id(&batch.bytes),
@@ -108,12 +108,12 @@ fn labels_of_a_series_are_known_while_it_is_in_memory() {
     assert_eq!(bytes.len(), 1 + labels("m", 3).as_bytes().len());
 }
 
-/// Every series of a shard.
+/// Returns the ids of a shard's series with samples in `range`.
 fn ids(engine: &Engine, shard: Shard, range: TimeRange) -> Vec<SeriesId> {
     engine.series_digests(shard, range).unwrap().into_iter().map(|series| series.0).collect()
 }
 
-/// Brings everything of `from` in `range` to `to`, in parts of about `bytes_max`. Returns how many parts that were.
+/// Copies all samples in `range` from `from` to `to`, in batches of about `bytes_max`. Returns the number of batches.
 fn repair(from: &Engine, to: &Engine, range: TimeRange, bytes_max: usize) -> usize {
     let mut parts = 0;
     for shard in (0..4).map(Shard) {
@@ -161,7 +161,7 @@ fn content(engine: &Engine) {
     Engine::commit(engine).unwrap();
 }
 
-/// An engine of the same cluster as `of`, without data.
+/// Returns an empty engine in the same cluster as `of`.
 fn empty_peer(of: &Engine) -> (World, Arc<Engine>) {
     let mut world = memory();
     world.options.identity = Some(storage::Identity { node: 77, disk: 78, ..of.identity() });
@@ -177,7 +177,7 @@ fn an_export_brings_everything_to_an_empty_peer_in_parts_of_any_size() {
     for (flushed, bytes_max, at_least) in [(false, 1, 30), (true, 4000, 8), (true, usize::MAX, 4)] {
         if flushed {
             engine.flush_all().unwrap();
-            // Some of it in two places.
+            // Put one series in both the head and a block.
             write(&engine, &labels("m", 0), &[(37, 100.0), (99_000, 1.0)]);
         }
         let (_world, peer) = empty_peer(&engine);
@@ -247,7 +247,7 @@ fn a_repair_of_old_windows_makes_few_blocks_and_takes_bounded_memory() {
     drop(peer);
     peer_world.options.head_bytes_max = 4 << 20;
     let peer = peer_world.open();
-    // The peer has every other row, in blocks, and goes on with new ones.
+    // The peer has every second row in blocks, and keeps receiving new rows during the repair.
     for i in 0..SERIES {
         let rows: Vec<_> = (0..OLD * EACH)
             .filter(|n| n % 2 == 0)
@@ -274,7 +274,7 @@ fn a_repair_of_old_windows_makes_few_blocks_and_takes_bounded_memory() {
         }
     }
     assert!(after.floats >= 100_000, "{} rows arrived", after.floats);
-    // One block a window and shard, and one more for what was new.
+    // Expect one block per window and shard, plus a few for the new rows.
     let made = after.blocks - before.blocks;
     assert!(made <= 4 * (OLD as u64 + 2), "{made} blocks");
     assert!(most < 8 << 20, "{most} bytes of memory");

@@ -1,4 +1,4 @@
-//! What leaves: idle series from memory, segments from the log, blocks after their time.
+//! Tests of reclaiming space: idle series in memory, old WAL segments, and expired blocks.
 
 use crate::world::*;
 use model::clock::{Clock, Standing};
@@ -23,7 +23,7 @@ fn windows_become_blocks_as_time_goes_on_and_the_log_stays_short() {
         assert_eq!(floats(&engine, &labels("m", 0)), expected);
     }
     let stats = engine.stats();
-    // One block a window, and nothing twice.
+    // There is one block per window, and no sample is stored twice.
     assert_eq!((stats.blocks, stats.flushes), (9, 9));
     assert_eq!(stats.block_samples + stats.head_samples, 199);
     assert!(segments <= 3, "{segments} segments at the same time");
@@ -73,7 +73,7 @@ fn series_that_fell_silent_leave_memory_and_come_back_when_they_speak() {
     }
     let stats = engine.stats();
     assert_eq!((stats.series, stats.series_dropped), (1, 50));
-    // Still there to be read, and unknown to a sender that writes without labels.
+    // Dropped series are still readable, but an append with unchecked labels reports them as unknown.
     assert_eq!(read_all(&engine).len(), 51);
     let again = Rows::default().floats(&*engine, &labels("short", 7), &[(2950, 1.0)]);
     assert_eq!(again.unchecked().append(&engine).unknown, [0]);
@@ -174,13 +174,13 @@ fn the_log_is_bounded_also_when_data_of_one_window_comes_without_end() {
     world.options.wal_bytes_max = 256 << 10;
     world.set_now(1 << 30);
     let engine = world.open();
-    // What the directory's log holds, as a restart would read it.
+    // Size of the WAL on disk, which a restart would have to replay.
     let log_bytes = || -> u64 {
         world.vfs.list(&world.options.dir.join("wal")).unwrap().iter().map(|entry| entry.len).sum()
     };
     let (mut most, mut rows) = (0, 0);
     for round in 0..60i64 {
-        // Backfill: behind what was written before, so that time never moves on.
+        // Backfill ever older samples, so that no window boundary triggers a flush.
         let chunk: Vec<(i64, f64)> = (0..1000).map(|i| ((100 - round) * 1000 + i, i as f64)).collect();
         write(&engine, &labels("m", 0), &chunk);
         rows += chunk.len();
@@ -206,7 +206,7 @@ fn another_retention_and_durability_are_in_force_at_once() {
     assert_eq!(floats(&engine, &labels("m", 0)), [(10 * WINDOW, 2.0)]);
     let old = Rows::default().floats(&*engine, &labels("m", 0), &[(WINDOW, 1.0)]).append(&engine);
     assert_eq!(old.rejected.len(), 1);
-    // No thread commits here: a write is done at once, or never.
+    // No commit thread runs here, so a write is acknowledged either immediately or never.
     let new = Rows::default().floats(&*engine, &labels("m", 0), &[(10 * WINDOW - 1, 3.0)]).append(&engine);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let mut poll = |mut durable: model::Durable| durable.as_mut().poll(&mut context).is_ready();
@@ -221,7 +221,7 @@ const DAY: i64 = 24 * HOUR;
 const YEAR: i64 = 365 * DAY;
 const NOW: i64 = 1_800_000_000_000;
 
-/// A world of hours and days, as the server sets it up.
+/// Returns a world with production-scale settings: 2-hour windows and a one-day grace period.
 fn days(retention_ms: Option<i64>) -> World {
     let mut world = World::on(Arc::new(disk::CrashVfs::new()));
     world.options.retention_ms = retention_ms;
@@ -232,7 +232,7 @@ fn days(retention_ms: Option<i64>) -> World {
     world
 }
 
-/// One sample an hour, the newest an hour ago, in blocks.
+/// Writes and flushes `count` hourly samples, the newest one hour old.
 fn hourly(engine: &Engine, count: i64) -> Vec<(i64, f64)> {
     let rows: Vec<_> = (0..count).map(|i| (NOW - (count - i) * HOUR, i as f64)).collect();
     write(engine, &labels("m", 0), &rows);
@@ -240,7 +240,7 @@ fn hourly(engine: &Engine, count: i64) -> Vec<(i64, f64)> {
     rows
 }
 
-/// Lets the node run, with a look every so often.
+/// Advances the clock by `for_ms`, running maintenance every `step_ms`.
 fn run(world: &World, engine: &Engine, for_ms: i64, step_ms: i64) {
     for _ in 0..for_ms / step_ms {
         world.now.fetch_add(step_ms, Relaxed);
@@ -301,7 +301,7 @@ fn a_node_that_is_restarted_every_few_hours_frees_its_space_in_the_end() {
     for _ in 0..24 {
         let engine = world.open();
         run(&world, &engine, 3 * HOUR, HOUR / 6);
-        // As if it was killed.
+        // Drop without closing, as if the process was killed.
         drop(engine);
         world.now.fetch_add(12 * HOUR, Relaxed);
     }
@@ -320,13 +320,13 @@ fn a_purge_does_not_wait() {
     assert!(purged.bytes > 0);
     assert_eq!(engine.shortened(), None);
     engine.keep(None, storage::Durability::Fsync);
-    // A block goes when all of it is past the retention.
+    // A block is deleted only when all of its samples are expired.
     let left = floats(&engine, &labels("m", 0));
     assert!((48..=56).contains(&left.len()) && left[left.len() - 48..] == rows[52..], "{left:?}");
     assert!(floats(&engine, &labels("late", 0)).is_empty());
 }
 
-/// As [`World::open`], with a clock that may be doubted.
+/// Like [`World::open`], but with a clock that can be doubted.
 fn doubting(world: &World) -> (Arc<Engine>, Clock) {
     let (now, ran) = (world.now.clone(), Arc::new(AtomicU64::new(0)));
     let wall = Arc::new(move || Timestamp(now.load(Relaxed)));
@@ -358,7 +358,7 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
             assert_eq!(engine.purge().unwrap(), storage::Amount::default());
             engine.close().unwrap();
             drop(engine);
-            // What it wrote down must not speak against the right time.
+            // The wrong time must not have been saved, or the correct time would now be doubted.
             world.set_now(NOW + HOUR);
             let (engine, clock) = doubting(&world);
             assert_eq!(clock.standing(), Standing::Unconfirmed);
@@ -376,7 +376,7 @@ fn the_oldest_blocks_go_when_all_take_more_than_they_may() {
     engine.keep_bytes(Some(all));
     engine.maintain().unwrap();
     engine.compact(&mut || true).unwrap();
-    // A block goes as a whole, so none has a large part of the data.
+    // Blocks are deleted whole, so compaction must not put a large share of the data into one.
     assert!((8..100).contains(&engine.stats().blocks), "{} blocks", engine.stats().blocks);
     let all = engine.stats().block_bytes;
     assert_eq!(floats(&engine, &labels("m", 0)), rows);
@@ -385,7 +385,7 @@ fn the_oldest_blocks_go_when_all_take_more_than_they_may() {
     let left = floats(&engine, &labels("m", 0));
     assert!(engine.stats().block_bytes <= all / 2);
     assert!(!left.is_empty() && left == rows[rows.len() - left.len()..], "{} samples", left.len());
-    // What is gone may be written again, and is again the first to go.
+    // Samples in the deleted time range can be written again.
     write(&engine, &labels("m", 0), &rows[..5]);
     assert_eq!(floats(&engine, &labels("m", 0)).len(), left.len() + 5);
 }

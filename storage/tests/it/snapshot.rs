@@ -1,4 +1,4 @@
-//! Snapshots: what there was at one moment, whatever happens to the original.
+//! Tests that a snapshot preserves its point in time, independent of later changes to the original.
 
 use crate::world::*;
 use disk::CrashVfs;
@@ -7,7 +7,7 @@ use model::{Metadata, Sink, Source};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The world in which a snapshot of another one is opened.
+/// Returns a world whose data directory is the snapshot `dir`.
 fn restored(vfs: &CrashVfs, dir: &str) -> World {
     let mut world = World::on(Arc::new(vfs.clone()));
     world.options.dir = dir.into();
@@ -35,7 +35,7 @@ fn a_snapshot_keeps_what_there_was_and_can_be_opened() {
     let again = engine.snapshot(Path::new("/snapshot"), true).unwrap_err().to_string();
     assert!(again.contains("new or empty"), "{again}");
 
-    // The original goes on, and forgets.
+    // The original receives another write, and then all of its data expires.
     write(&engine, &labels("m", 3), &[(2 * WINDOW + 1, 4.0)]);
     world.set_now(100 * WINDOW);
     engine.maintain().unwrap();

@@ -1,4 +1,4 @@
-//! A small world to put an engine into: a disk, a clock, and short ways to write and read.
+//! Test fixture for the engine: a disk, a clock, and helpers for writing and reading.
 
 use disk::Vfs;
 use disk::log;
@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use storage::block::{Files, Meta, Reader};
 use storage::{Engine, Options};
 
-/// Everything an engine needs, and what survives it.
+/// The disk, options and clock of an engine, which persist across its restarts.
 pub struct World {
     pub vfs: Arc<dyn Vfs>,
     pub options: Options,
@@ -22,11 +22,11 @@ pub struct World {
     _dir: Option<tempfile::TempDir>,
 }
 
-/// Windows are 1,000 ms in these tests.
+/// Block window length in milliseconds.
 pub const WINDOW: i64 = 1000;
 
 pub fn options(dir: impl Into<PathBuf>) -> Options {
-    // Not random, but never the same twice.
+    // Deterministic, but never repeats.
     let drawn = AtomicU64::new(0);
     let random = move || {
         u128::from(drawn.fetch_add(1, Relaxed) + 1).wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645)
@@ -37,21 +37,21 @@ pub fn options(dir: impl Into<PathBuf>) -> Options {
     options.future_max_ms = 100 * WINDOW;
     options.disk_reserve_bytes = 0;
     options.retention_grace_ms = 0;
-    // What a test does to a file is seen at once.
+    // Disable the cache, so that changes to files are seen immediately.
     options.block_cache_bytes = 0;
     options.wal = log::Options { segment_bytes: 64 << 10, preallocate: false, ..log::Options::default() };
     options
 }
 
 impl World {
-    /// On a real disk.
+    /// Creates a world in a temporary directory on the real disk.
     pub fn real() -> World {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path().join("data"));
         World { vfs: Arc::new(disk::RealVfs), options, now: Arc::new(AtomicI64::new(1)), _dir: Some(dir) }
     }
 
-    /// On a disk of one's own.
+    /// Creates a world on the given file system.
     pub fn on(vfs: Arc<dyn Vfs>) -> World {
         World { vfs, options: options("/data"), now: Arc::new(AtomicI64::new(1)), _dir: None }
     }
@@ -66,7 +66,7 @@ impl World {
         Engine::open(self.vfs.clone(), self.options.clone(), clock, &|_| ())
     }
 
-    /// A block by itself.
+    /// Opens a block independently of the engine.
     pub fn block(&self, meta: &Meta) -> Reader {
         Reader::open(&Files::new(self.vfs.clone(), 0), &meta.path).unwrap()
     }
@@ -76,12 +76,12 @@ impl World {
     }
 }
 
-/// `name{i="i"}`.
+/// Returns the labels `<name>{i="<i>", job="test"}`.
 pub fn labels(name: &str, i: u32) -> Labels {
     Labels::from_pairs([("__name__", name), ("i", &i.to_string()), ("job", "test")]).unwrap()
 }
 
-/// Puts together a batch.
+/// A builder for batches.
 #[derive(Default)]
 pub struct Rows(pub Batch);
 
@@ -139,7 +139,7 @@ impl Rows {
     }
 }
 
-/// Whether what was appended may be acknowledged now.
+/// Polls whether the append can be acknowledged.
 pub fn is_durable(appended: &mut Appended) -> Poll<Result<(), model::Error>> {
     appended.durable.as_mut().poll(&mut Context::from_waker(Waker::noop()))
 }
@@ -153,7 +153,7 @@ pub fn write(engine: &Engine, labels: &Labels, rows: &[(i64, f64)]) {
     assert!(matches!(is_durable(&mut appended), Poll::Ready(Ok(()))));
 }
 
-/// A histogram that differs by its count.
+/// Returns a histogram with the given count.
 pub fn histogram(count: u64) -> Histogram {
     Histogram {
         reset_hint: Default::default(),
@@ -172,10 +172,10 @@ pub fn histogram(count: u64) -> Histogram {
     }
 }
 
-/// A series' samples in a form that can be compared and printed: raw bits, so that NaNs are told apart.
+/// A series' samples in a comparable form. Floats are raw bits, so that NaNs can be distinguished.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plain {
-    /// Timestamp, start timestamp, bits.
+    /// Timestamp, start timestamp and value bits.
     pub floats: Vec<(i64, i64, u64)>,
     pub histograms: Vec<(i64, i64, Histogram)>,
 }
@@ -189,7 +189,7 @@ pub fn plain(samples: &Samples) -> Plain {
     }
 }
 
-/// All that matches, by labels.
+/// Returns the samples in `range` of all matching series, by labels.
 pub fn read(engine: &Engine, matchers: &[Matcher], range: TimeRange) -> BTreeMap<Labels, Plain> {
     let selection = Selection { matchers: matchers.to_vec(), range, series_max: usize::MAX, shards: None };
     let set = engine.select(&selection).unwrap();
@@ -209,7 +209,7 @@ pub fn read_all(engine: &Engine) -> BTreeMap<Labels, Plain> {
     read(engine, &[], TimeRange::ALL)
 }
 
-/// The floats of one series, as numbers.
+/// Returns the timestamps and float values of one series.
 pub fn floats(engine: &Engine, labels: &Labels) -> Vec<(i64, f64)> {
     let all = read_all(engine);
     let plain = all.get(labels).cloned().unwrap_or_default();
