@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
-use ureq::Agent;
 use ureq::http::Response as HttpResponse;
 use ureq::http::header::{AUTHORIZATION, HeaderValue};
 use ureq::middleware::MiddlewareNext;
 use ureq::tls::{ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
+use ureq::{Agent, ResponseExt};
 
-/// Talks to one server on loopback.
+/// A client of one server. Status 500 reports a bug, so it fails the test even where the caller would retry.
 #[derive(Clone)]
 pub struct Client {
     agent: Agent,
@@ -261,11 +261,11 @@ fn answer(result: Result<HttpResponse<ureq::Body>, ureq::Error>) -> Result<Respo
         .collect();
     let body =
         response.body_mut().with_config().limit(1 << 30).read_to_vec().map_err(|error| error.to_string())?;
-    Ok(Response {
-        status: response.status().as_u16(),
-        headers,
-        body: String::from_utf8_lossy(&body).into_owned(),
-    })
+    let (status, body) = (response.status().as_u16(), String::from_utf8_lossy(&body).into_owned());
+    // As in Prometheus, a reload answers 500 to an invalid configuration.
+    let uri = response.get_uri();
+    assert!(status != 500 || uri.path() == "/-/reload", "{uri} answered 500: {body}");
+    Ok(Response { status, headers, body })
 }
 
 fn matrix(data: &Value) -> Result<Matrix, String> {

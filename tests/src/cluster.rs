@@ -312,18 +312,11 @@ impl Cluster {
         self.nodes.iter().map(|node| node.client.clone()).collect()
     }
 
-    /// Waits until every node says that every shard has its copies, and that there are as many nodes as here.
+    /// Waits until every node reports SAFE, and asserts that it lists all nodes.
     pub fn await_safe(&self) {
         for node in &self.nodes {
-            until(&format!("{} to be safe with {} nodes", node.address, self.nodes.len()), BOUND, || {
-                let status = node.status()?;
-                let seen = status["nodes"].as_array().map_or(0, Vec::len);
-                if status["safety"] == "safe" && seen == self.nodes.len() {
-                    Ok(())
-                } else {
-                    Err(status.to_string())
-                }
-            });
+            let status = node.await_safety("safe");
+            assert_eq!(status["nodes"].as_array().map(Vec::len), Some(self.nodes.len()), "{status}");
         }
     }
 

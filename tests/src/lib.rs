@@ -1,6 +1,6 @@
-//! Whole-system tests and what they are made of: real processes, a client, a wire encoder of its own.
+//! Support for tests with real processes: nodes, peers, an HTTP client and a wire encoder.
 //!
-//! The encoder and the client share no code with the database. A mistake would otherwise be made twice and cancel out.
+//! The encoder and the client share no code with the database, so a bug cannot cancel itself out.
 
 pub mod certificates;
 pub mod client;
@@ -8,17 +8,17 @@ pub mod clock;
 pub mod cluster;
 pub mod expressions;
 pub mod files;
-pub mod kubernetes;
 pub mod load;
+pub mod log;
+pub mod manual;
 pub mod namespaces;
 pub mod peer;
 pub mod peers;
 pub mod process;
 pub mod promql;
-pub mod promqltest;
 pub mod proxy;
-pub mod tsbench;
+// Shared as a file, because depending on the simulator would pull in the engine and the cluster.
+#[path = "../sim/src/random.rs"]
+pub mod random;
 pub mod until;
 pub mod wire;
-
-pub use sim::random;

@@ -11,6 +11,35 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// Timeout for a client's retries. It is longer than the detection of a dead node.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Writes and reads all loads through `clients` while `disturb` runs, and panics if a request fails.
+pub fn under_load(loads: &[Load], clients: &[Client], seed: u64, disturb: impl FnOnce()) {
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let mut workers = Vec::new();
+        for (number, load) in loads.iter().enumerate() {
+            let (stop, seed) = (&stop, seed ^ (number as u64) << 32);
+            workers.push(scope.spawn(move || load.write(clients, PATIENCE, stop, seed)));
+            workers.push(scope.spawn(move || load.read(clients, PATIENCE, stop, seed ^ 1)));
+        }
+        // Stops the workers even if `disturb` panics.
+        struct Stop<'a>(&'a AtomicBool);
+        impl Drop for Stop<'_> {
+            fn drop(&mut self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+        let ending = Stop(&stop);
+        disturb();
+        drop(ending);
+        for worker in workers {
+            worker.join().expect("no worker panics").unwrap_or_else(|failure| panic!("{failure}"));
+        }
+    });
+}
+
 /// One writer's samples. Request number k carries those at `start + k * step`.
 pub struct Load {
     /// Distinguishes it from others.
@@ -105,7 +134,7 @@ impl Load {
                         self.took.lock().expect("nobody panicked with it").push(began.elapsed());
                         break;
                     }
-                    Ok(answer) if answer.status < 500 => {
+                    Ok(answer) if answer.status != 503 => {
                         return Err(format!(
                             "a good request was answered {}: {}",
                             answer.status, answer.body

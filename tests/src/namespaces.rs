@@ -1,43 +1,42 @@
-//! Network and mount namespaces of a test's own.
+//! Runs a test in its own network and mount namespaces.
 //!
-//! A test that needs them runs itself once more inside of new ones. Everything that it makes in there goes when that process ends.
+//! The test starts itself again inside new namespaces. Everything that it creates there ends with that process.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-/// Set in the process that runs inside.
+/// Environment variable that is set in the inner process.
 const INSIDE: &str = "SARSEN_TEST_NETWORK";
 
-/// Whether this process is inside. Otherwise the test `name` is run there, and has passed when this returns.
-pub fn inside(name: &str) -> bool {
+/// Returns `true` inside the namespaces. Outside, runs the current test inside, and returns `false` once it has passed.
+///
+/// # Panics
+/// If the inner test fails or does not run, as without root. Mark the test `#[ignore = "needs root"]`.
+pub fn inside() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    let uid = Command::new("id").arg("-u").output().map(|output| output.stdout).unwrap_or_default();
-    if uid.trim_ascii() != b"0" {
-        println!("SKIPPED {name}: needs root, to make network namespaces");
-        return false;
-    }
-    let test = std::env::current_exe().expect("this program has a path");
+    // The test harness names each test's thread after the test.
+    let thread = std::thread::current();
+    let name = thread.name().expect("`inside` is called on the test's own thread");
     let mut child = Command::new("unshare")
         .args(["--mount", "--net"])
-        .arg(test)
-        .args([name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
+        .arg(std::env::current_exe().expect("this program has a path"))
+        .args([name, "--exact", "--include-ignored", "--nocapture"])
         .env(INSIDE, "yes")
         .stdout(Stdio::piped())
         .spawn()
-        .expect("unshare(1) is there");
-    let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    let harness = format!("test {name} ... ");
-    for line in lines.map_while(Result::ok) {
-        // What the inner harness says would be counted twice. The rest is seen while the test runs, and also if it passes.
-        let line = line.strip_prefix(&harness).unwrap_or(&line);
-        if !["", "ok", "FAILED", "running 1 test"].contains(&line) && !line.starts_with("test result: ") {
-            writeln!(std::io::stdout(), "{line}").expect("there is a standard output");
-        }
+        .expect("unshare(1) is installed");
+    let mut has_passed = false;
+    for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n').map_while(Result::ok) {
+        has_passed |= line.starts_with(b"test result: ok. 1 passed;");
+        println!("| {}", String::from_utf8_lossy(&line));
     }
     let status = child.wait().expect("a child can be waited for");
-    assert!(status.success(), "inside of its namespaces the test failed; see above");
+    assert!(
+        status.success() && has_passed,
+        "{name} failed or did not run in its namespaces, which need root ({status})"
+    );
     false
 }
 

@@ -1,14 +1,16 @@
 //! Real processes on loopback.
 
 use crate::client::Client;
+use crate::log::Log;
 use crate::random::{Random, now};
 use crate::until::until;
-use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
+use std::io;
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// The unit in which the kernel tells processor time: `CLK_TCK`, which is 100 on every machine that Linux still runs on.
@@ -17,29 +19,31 @@ const CPU_TICK: Duration = Duration::from_millis(10);
 /// How long a process may take to become ready or to end. Generous: the machine may be busy with other tests.
 pub const BOUND: Duration = Duration::from_secs(120);
 
-/// A port that nothing listens on.
+/// Returns a port that nothing listens on, and that no other running test has been given.
 ///
 /// It lies below the range that the kernel gives to outgoing connections, so that no client takes it before the
 /// server that it is meant for has bound it, nor between a server's end and its restart.
 pub fn free_port() -> u16 {
-    // A port stays taken after its server has ended, since the server may be started again.
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().expect("no test has failed to find a port");
     let mut random = Random::new(now().as_nanos() as u64 ^ u64::from(std::process::id()) << 32);
     until("a free port", BOUND, || {
         let port = 12_000 + random.below(20_000) as u16;
-        if !given.insert(port) {
-            return Err(format!("{port} was given out before"));
-        }
-        TcpListener::bind(("127.0.0.1", port)).map(|_| port).map_err(|error| error.to_string())
+        reserve(port).map(|()| port).map_err(|error| format!("{port}: {error}"))
     })
 }
 
-/// A child process. It is killed, by its id, when this is dropped.
+/// Reserves a port until this process ends. The lock is an abstract socket, whose names are per network namespace, as ports are.
+fn reserve(port: u16) -> io::Result<()> {
+    let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("sarsen-test-port-{port}"))?)?;
+    TcpListener::bind(("127.0.0.1", port))?;
+    std::mem::forget(lock);
+    Ok(())
+}
+
+/// A child process. Dropping it kills the process, and fails the test if its log has a panic.
 pub struct Process {
     name: String,
     child: Child,
-    log: PathBuf,
+    log: Log,
 }
 
 impl Process {
@@ -58,7 +62,7 @@ impl Process {
             .stderr(errors)
             .spawn()
             .unwrap_or_else(|error| panic!("starting {name} ({command:?}): {error}"));
-        Process { name: name.into(), child, log: log.into() }
+        Process { name: name.into(), child, log: Log::open(log).expect("the log can be read") }
     }
 
     /// The process id.
@@ -68,7 +72,7 @@ impl Process {
 
     /// What it has printed.
     pub fn output(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        self.log.text()
     }
 
     /// Waits until `ready` says so. Panics with the process's output when it ends before, or takes too long.
@@ -149,6 +153,7 @@ impl Drop for Process {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
+        self.log.assert_no_panic();
     }
 }
 
@@ -244,4 +249,14 @@ impl Sarsen {
 pub fn node<'a>(command: &'a mut Command, dir: &Path, port: u16) -> &'a mut Command {
     command.arg("server").arg("--data-dir").arg(dir.join("data"));
     command.args(["--http-listen", &format!("127.0.0.1:{port}"), "--cluster-listen", "127.0.0.1:0"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_given_out_once() {
+        assert_eq!(reserve(free_port()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 }

@@ -10,7 +10,6 @@ mod peers;
 mod process;
 mod promqltest;
 mod sim;
-mod tally;
 mod test;
 mod tidy;
 mod ui;
@@ -29,7 +28,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs every test, fetching what they need; the last line is `N passed, N failed`
+    /// Runs the tests, fetching what they need; the last line is `N passed, N failed`
     Test(test::Options),
     /// Runs PromQL test scripts against the engine and prints, per file, passed of total
     Promqltest(promqltest::Options),

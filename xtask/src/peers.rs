@@ -7,7 +7,7 @@
 use crate::process::{must, output, which};
 use crate::workspace;
 use anyhow::{Context, Result, bail};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -27,8 +27,8 @@ const PEERS: [Peer; 4] = [
     Peer { packages: "faketime libfaketime", program: "faketime" },
 ];
 
-/// Makes sure that all peers can be started, and returns the `PATH` on which they are found.
-pub fn ensure() -> Result<OsString> {
+/// Makes sure that all peers can be started, and returns `path` with their directory added.
+pub fn ensure(path: &OsStr) -> Result<OsString> {
     let home = workspace::target_dir()?.join("peers");
     let bin = home.join("root/usr/bin");
     let missing: Vec<&Peer> = PEERS
@@ -37,18 +37,9 @@ pub fn ensure() -> Result<OsString> {
         .collect();
     if !missing.is_empty() {
         let packages: Vec<&str> = missing.iter().flat_map(|peer| peer.packages.split(' ')).collect();
-        fetch(&["download"], &packages, &home).with_context(|| {
-            format!(
-                "the tests need {names}, and fetching the packages failed; `apt-get install {names}` as root, \
-                 or run `cargo xtask test --without-peers` to skip the tests that need them",
-                names = packages.join(" ")
-            )
-        })?;
+        fetch(&["download"], &packages, &home).with_context(|| format!("install {}", packages.join(", ")))?;
     }
-    let mut dirs: Vec<PathBuf> = vec![];
-    dirs.extend(std::env::var_os("PATH").iter().flat_map(std::env::split_paths));
-    dirs.push(bin);
-    let path = std::env::join_paths(dirs).context("joining the PATH")?;
+    let path = std::env::join_paths(std::env::split_paths(path).chain([bin])).context("joining the PATH")?;
     for peer in &PEERS {
         works(peer.program, &path)?;
     }
@@ -133,20 +124,20 @@ const KUBERNETES: [&str; 5] =
 /// The packages of conda-forge that have these.
 const KUBERNETES_PACKAGES: [&str; 3] = ["etcd", "kubernetes-server", "kubernetes-client"];
 
-/// Adds Kubernetes' programs to a `PATH`. Where they are not and cannot be fetched, the answer is a sentence that says what to install.
-pub fn kubernetes(path: &OsString) -> Result<Result<OsString, String>> {
+/// Returns `path` with the programs of Kubernetes added.
+pub fn kubernetes(path: &OsStr) -> Result<OsString> {
     if KUBERNETES.iter().all(|program| which(program).is_some()) && has_kubectl() {
-        return Ok(Ok(path.clone()));
+        return Ok(path.into());
     }
     let dir = workspace::target_dir()?.join("peers/kubernetes");
     let is_there = || KUBERNETES.iter().all(|program| dir.join("bin").join(program).is_file());
     if !is_there() {
         let names = KUBERNETES_PACKAGES.join(" ");
         if which("micromamba").is_none() {
-            return Ok(Err(format!(
+            bail!(
                 "install {} 1.25 or newer on the PATH, or micromamba, which fetches conda-forge's {names}",
                 KUBERNETES.join(", ")
-            )));
+            );
         }
         fetch_from_conda(&KUBERNETES_PACKAGES, &dir)
             .with_context(|| format!("the operator's tests need {names}, and fetching them failed"))?;
@@ -154,7 +145,26 @@ pub fn kubernetes(path: &OsString) -> Result<Result<OsString, String>> {
     }
     // First, for what is on the PATH may be too old.
     let dirs = [dir.join("bin")].into_iter().chain(std::env::split_paths(path));
-    Ok(Ok(std::env::join_paths(dirs).context("joining the PATH")?))
+    std::env::join_paths(dirs).context("joining the PATH")
+}
+
+/// Returns the path of `cargo-nextest`: the installed one, conda-forge's, or one built from crates.io.
+pub fn nextest() -> Result<PathBuf> {
+    const NAME: &str = "cargo-nextest";
+    if let Some(installed) = which(NAME) {
+        return Ok(installed);
+    }
+    let dir = workspace::target_dir()?.join("peers/nextest");
+    let program = dir.join("bin").join(NAME);
+    if !program.is_file() && which("micromamba").is_some() {
+        fetch_from_conda(&[NAME], &dir)?;
+    } else if !program.is_file() {
+        println!("building {NAME} below {} (a few minutes, once)", dir.display());
+        must(
+            workspace::cargo().args(["install", "--quiet", "--debug", "--locked", NAME, "--root"]).arg(&dir),
+        )?;
+    }
+    Ok(program)
 }
 
 /// `llvm-profdata` in the version of the compiler's LLVM: rustup's if it is installed, or conda-forge's.

@@ -17,7 +17,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = workspace::cargo();
-    command.args(["run", "--quiet", "--package", "tests", "--example", "promqltest", "--"]);
+    command.args(["run", "--quiet", "--package", "promql", "--example", "promqltest", "--"]);
     if options.verbose {
         command.arg("--verbose");
     }

@@ -4,14 +4,15 @@ use crate::process::{forward, must};
 use crate::{peers, workspace};
 use anyhow::{Context, Result};
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Seeds whose profile guides the compiler.
 const TRAINING_SEEDS: &str = "100";
-/// Seeds that `cargo xtask test` runs in the optimised build.
-const TEST_SEEDS: &str = "2000";
+/// Number of random seeds that `cargo xtask test --full` runs.
+const FRESH_SEEDS: &str = "2000";
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -55,15 +56,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     forward(&mut command)
 }
 
-/// Builds the optimised simulator at the lowest priority, so that it takes only the time that running tests leave.
-pub fn build_in_idle_time() -> Result<()> {
-    must(workspace::idle_cargo().args(["build", "--quiet", "--profile", "sim"]).args(SIMULATOR))
-}
-
-/// Runs the seeds that every change must pass.
-pub fn test() -> Result<()> {
-    let run = must(simulator("sim").args(["--seeds", TEST_SEEDS]));
-    run.with_context(|| format!("`cargo xtask sim --seeds {TEST_SEEDS}` runs them again"))
+/// Runs a random range of seeds in the optimised build.
+pub fn run_fresh_seeds() -> Result<()> {
+    let first = (RandomState::new().hash_one(0) >> 32).to_string();
+    let range = ["--first", &first, "--seeds", FRESH_SEEDS];
+    println!("cargo xtask sim {}", range.join(" "));
+    must(simulator("sim").args(range))
 }
 
 /// `cargo run` of the simulator, ready for its arguments.

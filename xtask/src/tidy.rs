@@ -37,6 +37,7 @@ fn problems() -> Result<Vec<String>> {
     let metadata = workspace::metadata()?;
     let mut problems = layers::directions(&metadata);
     problems.extend(layers::purity()?);
+    problems.extend(layers::test_features()?);
     problems.extend(text::check(&files, &layers::members(&metadata)));
     problems.sort();
     Ok(problems)

@@ -2,11 +2,12 @@
 
 use crate::process::{forward, must, which};
 use crate::{peers, test, workspace};
-use anyhow::Result;
+use anyhow::{Context, Result};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-/// The start of the names of the page's tests.
-pub const PREFIX: &str = "ui::";
+/// The name under which the page's tests are listed.
+pub const PACKAGE: &str = "ui";
 /// The oldest Node.js that the page's tools run on.
 const NODE_MAJOR_MIN: u32 = 20;
 
@@ -26,27 +27,25 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if !options.screenshots {
         return Ok(ExitCode::SUCCESS);
     }
-    must(workspace::cargo().args(["build", "--bin", "sarsen"]).args(test::EVERYTHING))?;
-    forward(tests(None, false)?.map_err(anyhow::Error::msg)?.env("SCREENSHOTS", "1"))
+    test::build_programs()?;
+    forward(tests([""].into_iter())?.env("CHROMIUM", prepare_tests()?).env("SCREENSHOTS", "1"))
 }
 
-/// The command that runs the page's tests and reports as `cargo test` does; or a sentence that says what to install.
-pub fn tests(filter: Option<&str>, release: bool) -> Result<Result<Command, String>> {
-    if !has_node() {
-        return Ok(Err(format!("install Node.js {NODE_MAJOR_MIN} or newer, with npm")));
-    }
-    let Some(chromium) = peers::chromium()? else {
-        return Ok(Err("install chromium on the PATH, or name it in CHROMIUM".to_owned()));
-    };
+/// Installs the tools of the page's tests, and returns the path of Chromium.
+pub fn prepare_tests() -> Result<PathBuf> {
+    anyhow::ensure!(has_node(), "install Node.js {NODE_MAJOR_MIN} or newer, with npm");
+    let chromium = peers::chromium()?.context("install chromium on the PATH, or name it in CHROMIUM")?;
     install()?;
-    let sarsen = if release { workspace::sarsen()? } else { workspace::target_dir()?.join("debug/sarsen") };
-    let mut command = npm(&["test", "--"]);
-    if let Some(name) = filter.and_then(|filter| filter.strip_prefix(PREFIX)).filter(|name| !name.is_empty())
-    {
-        command.args(["--grep", name]);
-    }
-    command.env("CHROMIUM", chromium).env("SARSEN_BIN", sarsen);
-    Ok(Ok(command))
+    Ok(chromium)
+}
+
+/// Returns the command that runs the tests with these titles, and reports as `cargo test` does.
+pub fn tests<'a>(titles: impl Iterator<Item = &'a str>) -> Result<Command> {
+    let escape = |c: char| if c.is_ascii_punctuation() { format!("\\{c}") } else { c.into() };
+    let patterns: Vec<String> = titles.map(|title| title.chars().map(escape).collect()).collect();
+    let mut command = npm(&["test", "--silent", "--", "--grep", &patterns.join("|")]);
+    command.env("SARSEN_BIN", workspace::target_dir()?.join("debug/sarsen"));
+    Ok(command)
 }
 
 fn has_node() -> bool {

@@ -3,7 +3,6 @@
 use crate::process::output;
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,23 +11,13 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the repository").to_owned()
 }
 
-/// `cargo`, started at the root; the one that runs us if it says so.
+/// Returns `cargo`, to be started at the root.
 pub fn cargo() -> Command {
-    at_root(Command::new(cargo_program()))
+    at_root(Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())))
 }
 
-/// The same at the lowest priority.
-pub fn idle_cargo() -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]).arg(cargo_program());
-    at_root(nice)
-}
-
-fn cargo_program() -> OsString {
-    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
-}
-
-fn at_root(mut command: Command) -> Command {
+/// Sets a command to start at the root.
+pub fn at_root(mut command: Command) -> Command {
     command.current_dir(root());
     // What `cargo run` has told this program about itself. Build scripts look at it, so that much would be built anew.
     let own = std::env::vars_os().map(|(name, _)| name);
@@ -46,6 +35,13 @@ fn is_of_package(variable: &str) -> bool {
 pub fn metadata() -> Result<Value> {
     let json = output(cargo().args(["metadata", "--no-deps", "--format-version", "1"]))?;
     serde_json::from_str(&json).context("reading the answer of cargo metadata")
+}
+
+/// Returns the names of the workspace's packages.
+pub fn packages() -> Result<Vec<String>> {
+    let metadata = metadata()?;
+    let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
+    Ok(packages.iter().filter_map(|package| package["name"].as_str().map(str::to_owned)).collect())
 }
 
 /// A line of `rustc -vV`, such as `host`.

@@ -10,8 +10,8 @@ use std::path::Path;
 const OTHERS: [(&str, &[&str]); 11] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr"]),
-    ("cargo", &["release", "bin", "example", "features", "locked", "path"]),
-    ("cargo xtask", &["without-peers", "seconds", "list", "tsbench", "screenshots", "tuned"]),
+    ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
+    ("cargo xtask", &["full", "without-peers", "seconds", "list", "tsbench", "screenshots", "tuned"]),
     ("curl", &["data-binary"]),
     (
         "kubectl",

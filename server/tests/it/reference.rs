@@ -43,3 +43,16 @@ fn every_metric_is_on_its_page_with_its_help() {
     let missing: String = rows.into_iter().filter(|row| !page.contains(row)).collect();
     assert!(missing.is_empty(), "docs/reference/metrics.md lacks:\n{missing}");
 }
+
+#[test]
+fn the_table_of_roles_lists_every_route() {
+    let page = page("../security.md");
+    let (_, table) = page.split_once("| GET | other methods |").unwrap();
+    let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
+    let mut listed: Vec<&str> =
+        rows.flat_map(|row| row.split('|').nth(3).unwrap().split('`').skip(1).step_by(2)).collect();
+    let mut routes: Vec<&str> = server::http::routes().iter().map(|route| route.0).collect();
+    listed.sort_unstable();
+    routes.sort_unstable();
+    assert_eq!(listed, routes);
+}

@@ -240,6 +240,14 @@ fn leftovers(vfs: &CrashVfs) -> Vec<String> {
     all
 }
 
+/// Returns `K` and `N` of `CRASH_SHARE=K/N`, which selects every Nth state from the Kth on. The default is all states.
+fn share() -> (usize, usize) {
+    let text = std::env::var("CRASH_SHARE").unwrap_or("0/1".into());
+    println!("CRASH_SHARE={text}");
+    let (share, shares) = text.split_once('/').expect("CRASH_SHARE is K/N");
+    (share.parse().unwrap(), shares.parse().unwrap())
+}
+
 #[test]
 fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
     let history = workload(Acknowledge::AfterCommit);
@@ -254,8 +262,9 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
         return;
     }
     let exploration = Exploration { subsets_max: 64, samples: 48, seed };
-    // What happens after the crash is tried on every sixteenth state, and on the first of every crash point.
-    let states = std::sync::Mutex::new(journal.states(&exploration).enumerate());
+    let (share, shares) = share();
+    // Writing after the recovery is tried on every sixteenth state.
+    let states = std::sync::Mutex::new(journal.states(&exploration).skip(share).step_by(shares).enumerate());
     let (mut total, mut deep_total) = (0u64, 0u64);
     let workers = std::thread::available_parallelism().map_or(1, |n| n.get().min(8));
     std::thread::scope(|scope| {
@@ -289,7 +298,7 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
         "{total} states after {} operations explored, {deep_total} of them written to and flushed afterwards; seed {seed}",
         journal.len()
     );
-    assert!(total >= 20_000, "only {total} states");
+    assert!(total >= 20_000 / shares as u64, "only {total} states");
 }
 
 #[test]

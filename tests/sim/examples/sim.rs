@@ -53,7 +53,7 @@ fn main() -> Result<ExitCode> {
     Ok(if tally.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Every mistake, and how many seeds it takes until it is caught.
+/// Prints the first seed and check that catch each planted bug.
 #[cfg(feature = "planted-bugs")]
 fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
@@ -62,10 +62,8 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
         if only.is_some_and(|only| only != name) {
             continue;
         }
-        match sim::suite::first_catch(mistake, 0..seeds_max) {
-            Some(report) => {
-                println!("{name}: {} seeds: {}", report.seed + 1, report.violation.unwrap_or_default())
-            }
+        match sim::suite::first_catch(mistake, 0..seeds_max, |_| true) {
+            Some(report) => println!("{name}: {}", describe(&report)),
             None => {
                 println!("{name}: NOT CAUGHT in {seeds_max} seeds");
                 code = ExitCode::FAILURE;

@@ -40,6 +40,12 @@ pub mod trace;
 pub mod values;
 pub mod world;
 
+#[cfg(all(test, feature = "planted-bugs"))]
+mod planted;
+#[cfg(test)]
+mod tests;
+
+use checks::{Check, Violation};
 use swarm::Swarm;
 use world::World;
 
@@ -56,7 +62,7 @@ pub struct Report {
     /// Its seed.
     pub seed: u64,
     /// What happened that must not, or did not happen in time.
-    pub violation: Option<String>,
+    pub violation: Option<Violation>,
     /// Events.
     pub events: u64,
     /// Rows that were acknowledged.
@@ -116,23 +122,27 @@ fn act(world: &mut World) {
         world.run_until_it(faults_ms + AFTERMATH_MS + ANSWERS_MS, |world| world.waiting().is_empty());
     if !answered {
         let waiting = world.waiting();
-        world
-            .env()
-            .violated(format!("liveness: everything is well, and clients wait for answers: {waiting:?}"));
+        world.env().violated(
+            Check::Liveness,
+            format!("all faults have ended, and clients wait for answers: {waiting:?}"),
+        );
         return;
     }
     let now = world.env().schedule.now_ms();
     world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
     if let Some(what) = checks::unequal(world) {
-        world.env().violated(format!("convergence: {what}"));
+        world.env().violated(Check::Convergence, what);
         return;
     }
     if let Err(what) = checks::content(world) {
-        world.env().violated(what);
+        world.env().violated(Check::Content, what);
         return;
     }
     let audit = world.audit();
     if !world.run_until_it(audit.deadline_ms, |world| world.audited() == audit.questions) {
-        world.env().violated("liveness: everything is well, and a read of everything is not answered".into());
+        world.env().violated(
+            Check::Liveness,
+            "all faults have ended, and a read of everything is not answered".into(),
+        );
     }
 }

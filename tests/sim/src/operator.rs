@@ -10,6 +10,7 @@ use super::faults::Action;
 use super::network::Machine;
 use super::swarm::How;
 use super::world::{Env, Event, Role, World};
+use crate::checks::Check;
 use crate::random::{Random, mix};
 use cluster::jobs::{Job, Kind, Stage};
 use cluster::placement::{NodeId, NodeState, Replica, ReplicaState};
@@ -385,7 +386,7 @@ pub fn follows(env: &mut Env, before: &View, view: &View) {
     let wrong =
         emptied_twice(view).or_else(|| stale(env, before, view)).or_else(|| begun_twice(env, before, view));
     match wrong {
-        Some(what) => env.violated(what),
+        Some(what) => env.violated(Check::Operations, what),
         None => count(env, before, view),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::operator::Operated;
 use super::{Report, run};
+use crate::checks::{Check, Violation};
 use crate::random::now;
 use std::fmt;
 use std::ops::Range;
@@ -158,11 +159,15 @@ impl Mistake {
     }
 }
 
-/// Runs seeds with a mistake, and gives the first run that notices it.
+/// Runs seeds with a planted bug, and returns the first report whose violation satisfies `counts`.
 #[cfg(feature = "planted-bugs")]
-pub fn first_catch(mistake: Mistake, seeds: impl Iterator<Item = u64>) -> Option<Report> {
+pub fn first_catch(
+    mistake: Mistake,
+    seeds: impl Iterator<Item = u64>,
+    mut counts: impl FnMut(&Violation) -> bool,
+) -> Option<Report> {
     Mistake::plant(Some(mistake));
-    let caught = seeds.map(guarded).find(|report| report.violation.is_some());
+    let caught = seeds.map(guarded).find(|report| report.violation.as_ref().is_some_and(&mut counts));
     Mistake::plant(None);
     caught
 }
@@ -172,13 +177,14 @@ pub fn guarded(seed: u64) -> Report {
     let panicked = |panic: Box<dyn std::any::Any + Send>| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
-        Report { seed, violation: Some(format!("panic: {}", text.unwrap_or_default())), ..Report::default() }
+        let violation = Violation { check: Check::Panic, message: text.unwrap_or_default() };
+        Report { seed, violation: Some(violation), ..Report::default() }
     };
     std::panic::catch_unwind(|| run(seed, false)).unwrap_or_else(panicked)
 }
 
 /// What a failure looks like to people.
 pub fn describe(report: &Report) -> String {
-    let what = report.violation.as_deref().unwrap_or("no violation");
+    let what = report.violation.as_ref().map_or("no violation".into(), Violation::to_string);
     format!("seed {}: {what}\n    replay: cargo xtask sim --seed {} --trace", report.seed, report.seed)
 }

@@ -13,6 +13,7 @@ use super::schedule::Schedule;
 use super::swarm::{Streams, Swarm};
 use super::trace::Trace;
 use super::values::Values;
+use crate::checks::{Check, Violation};
 use crate::random::{Random, mix};
 use cluster::placement::{NodeId, Placement};
 use cluster::view::View;
@@ -112,7 +113,7 @@ pub struct Env {
     /// What the run is.
     pub swarm: Swarm,
     /// The first thing that must not be.
-    pub violation: Option<String>,
+    pub violation: Option<Violation>,
 }
 
 impl Env {
@@ -121,10 +122,11 @@ impl Env {
         self.trace.add(self.schedule.now_ms(), what);
     }
 
-    /// Something happened that must not. The first one ends the run.
-    pub fn violated(&mut self, what: String) {
-        self.note(format_args!("VIOLATION {what}"));
-        self.violation.get_or_insert(what);
+    /// Records a failed check. The first violation ends the run.
+    pub fn violated(&mut self, check: Check, message: String) {
+        let violation = Violation { check, message };
+        self.note(format_args!("VIOLATION {violation}"));
+        self.violation.get_or_insert(violation);
     }
 
     /// The machine with the disk of a node; `None` if that is gone.
@@ -141,7 +143,7 @@ impl Env {
     pub fn leads(&mut self, term: u64, node: NodeId) {
         let known = *self.leaders.entry(term).or_insert(node);
         if known != node {
-            self.violated(format!("term {term} has two leaders, {known} and {node}"));
+            self.violated(Check::ControlPlane, format!("term {term} has two leaders, {known} and {node}"));
         }
     }
 }
@@ -181,8 +183,8 @@ impl Out<'_> {
     }
 
     /// This process did something that it must not.
-    pub fn violated(&mut self, what: Arguments<'_>) {
-        self.env.violated(format!("{} {what}", self.me));
+    pub fn violated(&mut self, check: Check, what: Arguments<'_>) {
+        self.env.violated(check, format!("{} {what}", self.me));
     }
 
     /// To be told after a while.

@@ -1,4 +1,4 @@
-//! Tests of the whole system: the release binary as a process, and the programs that it works with.
+//! Tests of the whole system: the database as a process, and the programs that it works with.
 //!
 //! `cargo xtask test` builds the binary and fetches the programs.
 
@@ -11,14 +11,11 @@ mod deletion;
 mod engines;
 mod exchange;
 mod expressions;
-mod kubernetes;
 mod manual;
 mod prometheus;
-mod promqltest;
 mod released;
 mod remote_write;
 mod repair;
 mod security;
-mod sim;
 mod start;
 mod surroundings;

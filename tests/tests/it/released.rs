@@ -20,6 +20,8 @@ const TOKEN: &str = "released";
 struct Released {
     cluster: Cluster,
     t0_ms: i64,
+    /// Time that the recorded answers cover.
+    hours: f64,
     answers: Map<String, Value>,
 }
 
@@ -43,6 +45,7 @@ fn start(dir: &Path, name: &str) -> Released {
     Released {
         cluster: Cluster { nodes, token: TOKEN.into() },
         t0_ms: told["t0"].as_i64().expect("a release has its time"),
+        hours: if name.starts_with("425a677") { 6.0 } else { 7.0 },
         answers: told["answers"].as_object().expect("a release has answers").clone(),
     }
 }
@@ -85,6 +88,23 @@ impl Released {
         client.data("/api/v1/query", &fields).expect("a query is answered")["result"].clone()
     }
 
+    /// Returns the answer to a question that is known by its name.
+    fn look_up(&self, client: &Client, question: &str) -> Value {
+        let hours = self.hours;
+        let all = |query: &str| self.ask(client, query, hours * 60.0);
+        let data = |path: &str, fields: &[(&str, &str)]| client.data(path, fields).expect("an answer");
+        match question {
+            "raw floats" => all(&format!("temperature{{room=\"r3\"}}[{hours}h]")),
+            "raw histograms" => all(&format!("latency[{hours}h]")),
+            "deleted" => all(&format!("count_over_time(temperature{{room=\"r5\"}}[{hours}h])")),
+            "quantile" => self.ask(client, "histogram_quantile(0.9, rate(latency[30m]))", 300.0),
+            "series" => data("/api/v1/series", &[("match[]", "requests_total")]),
+            "exemplars" => data("/api/v1/query_exemplars", &[("query", "traced_total")]),
+            "values" => client.get("/api/v1/label/path/values").expect("an answer").json()["data"].take(),
+            _ => panic!("unknown question {question:?}"),
+        }
+    }
+
     /// Every answer is the one that the release gave, at every node.
     fn check(&self) {
         for node in &self.cluster.nodes {
@@ -93,17 +113,7 @@ impl Released {
             for (question, wanted) in &self.answers {
                 let found = match question.rsplit_once(" @") {
                     Some((query, minutes)) => self.ask(client, query, minutes.parse().expect("minutes")),
-                    None if question == "raw floats" => {
-                        self.ask(client, "temperature{room=\"r3\"}[6h]", 360.0)
-                    }
-                    None if question == "raw histograms" => self.ask(client, "latency[6h]", 360.0),
-                    None if question == "values" => {
-                        client.get("/api/v1/label/path/values").expect("values are listed").json()["data"]
-                            .clone()
-                    }
-                    None => client
-                        .data("/api/v1/series", &[("match[]", "requests_total")])
-                        .expect("series are listed"),
+                    None => self.look_up(client, question),
                 };
                 assert_eq!(sorted(&found), sorted(wanted), "{question} at {}", node.address);
                 asked += 1;
@@ -135,9 +145,8 @@ impl Released {
     }
 }
 
-/// Runs `test`, which is about this release, in a network of its own.
-fn is_gone_on_with(test: &str, release: &str) {
-    if !inside(test) {
+fn is_gone_on_with(release: &str) {
+    if !inside() {
         return;
     }
     run("ip link set lo up");
@@ -151,11 +160,23 @@ fn is_gone_on_with(test: &str, release: &str) {
 #[test]
 #[ignore = "needs root"]
 fn the_directory_of_a_released_node_is_gone_on_with() {
-    is_gone_on_with("released::the_directory_of_a_released_node_is_gone_on_with", "425a677-single");
+    is_gone_on_with("425a677-single");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn the_directories_of_a_released_cluster_are_gone_on_with() {
-    is_gone_on_with("released::the_directories_of_a_released_cluster_are_gone_on_with", "425a677-cluster");
+    is_gone_on_with("425a677-cluster");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_5c43fb3_keeps_its_deletion_and_exemplar() {
+    is_gone_on_with("5c43fb3-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_5c43fb3_keeps_its_deletion_and_exemplar() {
+    is_gone_on_with("5c43fb3-cluster");
 }

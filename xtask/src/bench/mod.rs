@@ -91,7 +91,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         "there is no tsbench at {}; build it there first",
         options.tsbench.display()
     );
-    let path = peers::ensure()?;
+    let path = peers::ensure(&std::env::var_os("PATH").unwrap_or_default())?;
     must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
     let bench =
         Bench { options, tsbench: Tsbench(options), home: workspace::target_dir()?.join("bench"), path };

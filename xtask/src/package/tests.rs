@@ -8,19 +8,27 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Stdio};
-use std::sync::LazyLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
-static TOOLS: LazyLock<peers::Unpacked> = LazyLock::new(|| peers::packaging().unwrap());
+/// The packages under test. Each test builds its own, since tests run in separate processes.
+struct Packages {
+    dir: PathBuf,
+    _temporary: TempDir,
+}
 
-static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
-    finished().unwrap_or_else(|| {
-        let programs = workspace::target_dir().unwrap().join("debug");
-        package(&programs, &TOOLS, &programs.join("package")).unwrap();
-        programs.join("package")
-    })
-});
+impl Packages {
+    fn new() -> Packages {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = finished().unwrap_or_else(|| {
+            let (programs, out) =
+                (workspace::target_dir().unwrap().join("debug"), temporary.path().join("out"));
+            package(&programs, &peers::packaging().unwrap(), &out).unwrap();
+            out
+        });
+        Packages { dir, _temporary: temporary }
+    }
+}
 
 fn finished() -> Option<PathBuf> {
     std::env::var_os("PACKAGES").map(|folder| workspace::root().join(folder))
@@ -102,10 +110,10 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     // The machine's own release has the libraries that the debug programs need.
     let release =
         output(Command::new("sh").args(["-c", ". /etc/os-release; printf %s $VERSION_CODENAME"])).unwrap();
-    let mut debootstrap = TOOLS.command("usr/sbin/debootstrap");
+    let mut debootstrap = peers::packaging().unwrap().command("usr/sbin/debootstrap");
     debootstrap.args(["--variant=minbase", "--include=systemd,curl,libnss-myhostname", &release]);
     output(debootstrap.arg(debian.root.path())).unwrap();
-    must(Command::new("cp").arg("-rT").args([&PACKAGES, debian.root.path()])).unwrap();
+    must(Command::new("cp").arg("-rT").args([&Packages::new().dir, debian.root.path()])).unwrap();
 
     // In a chroot systemctl enables a unit and does not start it.
     debian.shell(&commands(page, "## Debian"));
@@ -141,13 +149,13 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
 }
 
 /// Unpacks an image as an engine would, and gives its configuration.
-fn unpack(image: &str) -> (Machine, Value) {
+fn unpack(packages: &Packages, image: &str) -> (Machine, Value) {
     let (container, archive) = (Machine::new(), tempfile::tempdir().unwrap());
     let untar =
         |file: PathBuf, to: &Path| must(Command::new("tar").arg("-xf").arg(file).arg("-C").arg(to)).unwrap();
     let json =
         |name: &str| serde_json::from_slice::<Value>(&fs::read(archive.path().join(name)).unwrap()).unwrap();
-    untar(PACKAGES.join(format!("{image}-{VERSION}-image.tar")), archive.path());
+    untar(packages.dir.join(format!("{image}-{VERSION}-image.tar")), archive.path());
     let manifest = &json("manifest.json")[0];
     assert_eq!(manifest["RepoTags"][0], format!("docker.io/library/{image}:{VERSION}"));
     for layer in manifest["Layers"].as_array().unwrap() {
@@ -177,14 +185,15 @@ fn entrypoint(container: &Machine, config: &Value, arguments: &str) -> Command {
 #[test]
 #[ignore = "needs root on Debian"]
 fn the_images_run_without_rights_and_resolve_names() {
-    let (container, config) = unpack("sarsen");
+    let packages = Packages::new();
+    let (container, config) = unpack(&packages, "sarsen");
     assert_eq!(config["User"], "65532:65532");
     for server in ["server", "server --data-dir /var/lib/sarsen --http-listen database:7420"] {
         let _server = container.serve(&mut entrypoint(&container, &config, server));
         let mut query = entrypoint(&container, &config, "query instant 1200+34.5 --url http://database:7420");
         assert!(output(&mut query).unwrap().contains("234.5"));
     }
-    let (container, config) = unpack("sarsen-operator");
+    let (container, config) = unpack(&packages, "sarsen-operator");
     assert!(output(&mut entrypoint(&container, &config, "manifests")).unwrap().contains("kind: Deployment"));
 }
 

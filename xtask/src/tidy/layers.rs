@@ -1,16 +1,20 @@
 //! Which crate may import which, and which ones stay pure.
 
+use crate::process::output;
+use crate::test::FEATURES_PACKAGE;
 use crate::workspace;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may import what is in a lower layer; nothing beside it and nothing above.
-const LAYERS: [&[&str]; 5] = [
+const LAYERS: [&[&str]; 6] = [
     &["model", "api"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
-    &["sarsen", "operator", "sim", "xtask"],
-    &["tests"],
+    &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
+    &["kubernetes"],
+    &[FEATURES_PACKAGE],
 ];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
@@ -74,6 +78,18 @@ pub fn purity() -> Result<Vec<String>> {
         problems.extend(impure(name, &String::from_utf8_lossy(&output.stdout)));
     }
     Ok(problems)
+}
+
+/// Returns the dependencies whose features differ between a test of one package and a test of the workspace.
+pub fn test_features() -> Result<Vec<String>> {
+    let tree = |selection: &[&str]| {
+        let mut cargo = workspace::cargo();
+        output(cargo.args(["tree", "--prefix=none", "--no-dedupe", "--format={p} {f}"]).args(selection))
+    };
+    let (whole, one) = (tree(&["--workspace"])?, tree(&["-p", FEATURES_PACKAGE])?);
+    let [whole, one] = [&whole, &one].map(|tree| tree.lines().collect::<BTreeSet<_>>());
+    let missing = whole.difference(&one).filter(|line| !line.is_empty() && !line.starts_with("xtask "));
+    Ok(missing.map(|line| format!("tests/features/Cargo.toml does not enable {line}")).collect())
 }
 
 /// What a list of packages, one a line with its version, has that a pure crate must not have.

@@ -1,5 +1,6 @@
 //! What must be so at every step of a control plane.
 
+use crate::checks::Check;
 use crate::node::{Host, Process};
 use crate::program::DATA;
 use crate::safe::Claim;
@@ -60,7 +61,10 @@ impl Observed {
         (self.view, self.applied) = (Some(view.clone()), applied);
         host.later(move |_, out| {
             if applied < before {
-                out.violated(format_args!("has a view that goes back from change {before} to {applied}"));
+                out.violated(
+                    Check::ControlPlane,
+                    format_args!("has a view that goes back from change {before} to {applied}"),
+                );
             }
             let now_ms = out.now_ms();
             out.env.ledger.note_deletions(&view, now_ms);
@@ -72,16 +76,18 @@ impl Observed {
 fn check_accepted(process: &mut Process, out: &mut Out<'_>, view: Arc<View>) {
     out.note(format_args!("sees epoch {}, leader {:?}", view.epoch(), view.leader));
     if process.node().is_some() && process.replica().is_some_and(|engine| engine.deleted() < view.deleted) {
-        out.violated(format_args!(
-            "works under epoch {} and has not made deletion {}",
-            view.epoch(),
-            view.deleted
-        ));
+        out.violated(
+            Check::ControlPlane,
+            format_args!("works under epoch {} and has not made deletion {}", view.epoch(), view.deleted),
+        );
     }
     if process.node().is_some() && process.view().is_some_and(|before| before.epoch() < view.epoch()) {
         let file = NodeFile::read(&*out.disk.vfs(), Path::new(DATA));
         if !matches!(file, Ok(Some(file)) if file.epoch >= view.epoch()) {
-            out.violated(format_args!("works under epoch {}, and its node file is {file:?}", view.epoch()));
+            out.violated(
+                Check::ControlPlane,
+                format_args!("works under epoch {}, and its node file is {file:?}", view.epoch()),
+            );
         }
     }
     let before = process.program.view.replace(view.clone());

@@ -3,7 +3,10 @@
 pub mod control;
 pub mod reads;
 pub mod served;
+mod violation;
 pub mod writes;
+
+pub use violation::{Check, Violation};
 
 use super::operator;
 use super::values::rows;
@@ -163,13 +166,16 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
     let known = std::mem::replace(&mut out.env.epochs[me], epoch);
     // A node that has never served has done nothing under any epoch.
     if epoch < known && out.env.served.contains(&view.me) {
-        out.env.violated(format!("the epoch of {me} goes back from {known} to {epoch}"));
+        out.env.violated(Check::ControlPlane, format!("the epoch of {me} goes back from {known} to {epoch}"));
     }
     if *out.env.placements.entry(epoch).or_insert_with(|| view.placement.clone()) != view.placement {
-        out.env.violated(format!("{me} sees another placement of epoch {epoch} than others"));
+        out.env.violated(
+            Check::ControlPlane,
+            format!("{me} sees another placement of epoch {epoch} than others"),
+        );
     }
     if !view.nodes.contains_key(&view.me) {
-        out.env.violated(format!("{me} knows that it was removed, and goes on"));
+        out.env.violated(Check::ControlPlane, format!("{me} knows that it was removed, and goes on"));
     }
     out.env.ghosts[me].holds(view.held_by(view.me));
     let now_ms = out.now_ms();
@@ -196,9 +202,10 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         let wanted = view.replication_factor.min(before.replication_factor);
         // A node that has skipped epochs may have missed a lower factor, or a move to a node that went since. The other nodes check those steps.
         if have < had.min(usize::from(wanted)) && epoch <= before.epoch() + 1 {
-            out.env.violated(format!(
-                "{me} sees {have} whole copies of shard {number} in epoch {epoch}, and {had} before"
-            ));
+            out.env.violated(
+                Check::Moves,
+                format!("{me} sees {have} whole copies of shard {number} in epoch {epoch}, and {had} before"),
+            );
         }
     }
 }
@@ -230,9 +237,12 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
         let left = holding.iter().filter(|node| view.nodes.contains_key(node)).count();
         if left < blocking(holding.len()) {
             let epoch = view.epoch();
-            return env.violated(format!(
-                "epoch {epoch}: of those who hold shard {number}, {holding:?}, too many were removed"
-            ));
+            return env.violated(
+                Check::Moves,
+                format!(
+                    "epoch {epoch}: of those who hold shard {number}, {holding:?}, too many were removed"
+                ),
+            );
         }
     }
     for number in 0..env.values.len() {
@@ -244,7 +254,7 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
         let mut rows = env.ledger.acknowledged_of(&env.values, number);
         if let Some(why) = rows.find_map(|(t, value)| unreadable(env, shard, (id, t), &value)) {
             drop(rows);
-            return env.violated(format!("epoch {}: series {number}, {why}", view.epoch()));
+            return env.violated(Check::Readable, format!("epoch {}: series {number}, {why}", view.epoch()));
         }
     }
 }
@@ -281,7 +291,7 @@ fn ends(out: &mut Out<'_>, before: &View, shard: Shard) {
     let behind = old.iter().filter(may).count();
     if behind > old.len() / 2 {
         let (me, all) = (out.me, old.len());
-        out.env.violated(format!(
+        out.env.violated(Check::Moves, format!(
             "{me} sees the end of the move of {shard:?}, and {behind} of {all} old replicas have not accepted its cut-over of epoch {since}"
         ));
     }

@@ -1,5 +1,6 @@
 //! What must be so of every answer to a reader.
 
+use crate::checks::Check;
 use crate::clients::Answer;
 use crate::values::rows;
 use crate::world::Out;
@@ -56,7 +57,7 @@ pub fn answer(
         Ok(rows) => Answer::Read { rows },
         Err(Wrong::Unreadable(why)) => Answer::Failed(why),
         Err(Wrong::Violation(what)) => {
-            out.env.violated(format!("read at {}: {what}", out.me));
+            out.env.violated(Check::Reads, format!("read at {}: {what}", out.me));
             Answer::Failed(what)
         }
     }
@@ -67,7 +68,8 @@ fn named(out: &mut Out<'_>, view: &View, error: &Error) {
     if let Error::Unavailable { shards, have, need, .. } = error {
         let there = shards.iter().all(|shard| u32::from(*shard) < view.shards());
         if shards.is_empty() || !there || have >= need {
-            out.env.violated(format!("an error that names no shard or makes no sense: {error:?}"));
+            out.env
+                .violated(Check::Reads, format!("an error that names no shard or makes no sense: {error:?}"));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What must be so of a replica's answers to its peers.
 
+use crate::checks::Check;
 use crate::node::Process;
 use crate::world::Out;
 use bytes::Bytes;
@@ -31,7 +32,7 @@ impl Served {
         if self.kind == Kind::Read
             && let Some(what) = answers_damaged(view, &**engine, &self.body)
         {
-            out.violated(format_args!("{what}"));
+            out.violated(Check::Replicas, format_args!("{what}"));
         }
         // Rows count under the placement of the moment in which they enter the engine.
         if self.kind == Kind::Write && process.view().is_some_and(|now| now.epoch() != view.epoch()) {
@@ -44,15 +45,24 @@ impl Served {
     pub fn check(&self, out: &mut Out<'_>, answer: &Result<Vec<Bytes>, Declined>) {
         let kind = self.kind;
         if let Err(Declined::Malformed(why)) = answer {
-            out.violated(format_args!("gets a question of kind {kind:?} that makes no sense: {why}"));
+            out.violated(
+                Check::Replicas,
+                format_args!("gets a question of kind {kind:?} that makes no sense: {why}"),
+            );
         }
         let (Some(view), Ok(chunks)) = (&self.view, answer) else { return };
         let Some(asked) = self.epoch_if_served(chunks) else { return };
         if asked != view.epoch() {
-            out.violated(format_args!("knows epoch {} and serves {kind:?} under {asked}", view.epoch()));
+            out.violated(
+                Check::Replicas,
+                format_args!("knows epoch {} and serves {kind:?} under {asked}", view.epoch()),
+            );
         }
         if let Some(from) = self.from.filter(|from| kind == Kind::Write && view.gone.contains_key(from)) {
-            out.violated(format_args!("knows that {from} was removed, and takes rows from it"));
+            out.violated(
+                Check::Replicas,
+                format_args!("knows that {from} was removed, and takes rows from it"),
+            );
         }
     }
 

@@ -1,5 +1,6 @@
 //! What must be so when a write is acknowledged.
 
+use crate::checks::Check;
 use crate::clients::Answer;
 use crate::program::FUTURE_MS;
 use crate::values::Row;
@@ -35,10 +36,10 @@ pub fn acknowledge(
     for Accepted { series, epoch, views, .. } in appends {
         let mut views = series.iter().filter_map(|index| views[*index as usize].as_ref());
         if let Some(older) = views.find(|view| view.epoch() < *epoch) {
-            out.violated(format_args!(
-                "appends under epoch {epoch} and acknowledges under {}",
-                older.epoch()
-            ));
+            out.violated(
+                Check::Acknowledgements,
+                format_args!("appends under epoch {epoch} and acknowledges under {}", older.epoch()),
+            );
         }
     }
     let (now, values) = (out.now_ms(), &out.env.values);
@@ -99,11 +100,14 @@ pub fn acknowledge(
         };
         if consistency != Consistency::One && !(could(&before) && could(&after)) {
             let me = out.me;
-            out.env.violated(format!("{me} was removed, and acknowledges {row:?}, whose replicas know that"));
+            out.env.violated(
+                Check::Acknowledgements,
+                format!("{me} was removed, and acknowledges {row:?}, whose replicas know that"),
+            );
         }
         if !is_enough(consistency) {
             let shard = id.shard(view.shards());
-            out.env.violated(format!(
+            out.env.violated(Check::Acknowledgements, format!(
                 "acknowledged at {}: {row:?} of {shard:?} is durable on so many of the old and of the new replicas: {sets:?} ({consistency})",
                 out.me
             ));
@@ -116,9 +120,10 @@ pub fn acknowledge(
             None => out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now),
             // It was promised one copy. Other writes gave it a majority of an outdated placement.
             Some(_) if consistency == Consistency::One => {}
-            Some(why) => out
-                .env
-                .violated(format!("acknowledged at {} by no majority that counts: {row:?}, {why}", out.me)),
+            Some(why) => out.env.violated(
+                Check::Readable,
+                format!("acknowledged at {} by no majority that counts: {row:?}, {why}", out.me),
+            ),
         }
     }
     // By the true time clients send nothing too old and nothing of the future.
@@ -129,7 +134,8 @@ pub fn acknowledge(
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)
     };
     if let Some((row, shown)) = rejected.iter().find(|(row, shown)| !is_misled(row, *shown)) {
-        out.env.violated(format!("{me}, whose clock showed {shown}, refuses {row:?} for good"));
+        out.env
+            .violated(Check::Clocks, format!("{me}, whose clock showed {shown}, refuses {row:?} for good"));
     }
     Answer::Written { rows: kept.len() }
 }

@@ -1,6 +1,7 @@
 //! The engine and its threads: syncs that take time, and maintenance.
 
 use super::{DATA, Program};
+use crate::checks::Check;
 use crate::ghost::Ghosted;
 use crate::node::Process;
 use crate::random::mix;
@@ -44,7 +45,10 @@ impl Engine {
         let check = || self.ghosted.check(&out.env.values, &owed(out, self.replica.key()));
         let there = out.clock.by_true_time(out.now_ms(), check);
         if let Err(what) = there {
-            out.env.violated(format!("{} says that it has no other damage and {what}", out.me));
+            out.env.violated(
+                Check::Durability,
+                format!("{} says that it has no other damage and {what}", out.me),
+            );
         }
     }
 }
@@ -104,14 +108,17 @@ impl Process {
         let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()));
         let there = out.clock.by_true_time(out.now_ms(), check);
         if let Err(what) = there {
-            out.env.violated(format!("{} has started again and {what}", out.me));
+            out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
         }
         // Nothing but rot damages what is written as it must be.
         let rots = out.env.rots == Some(out.me);
         let lost = model::Replica::damage(&*replica);
         if let Some(block) = lost.iter().find(|damage| !rots && damage.what.contains(".block")) {
             let (me, what) = (out.me, &block.what);
-            out.env.violated(format!("a block of {me} is damaged, whose disk does not rot: {what}"));
+            out.env.violated(
+                Check::Durability,
+                format!("a block of {me} is damaged, whose disk does not rot: {what}"),
+            );
         }
         let stats = replica.stats();
         out.note(format_args!(
@@ -189,7 +196,10 @@ impl Process {
                 Ok(rows) => engine.ghosted.came(rows),
                 Err(e) => {
                     let me = out.me;
-                    out.env.violated(format!("{me} shows a block of another node that is not whole: {e}"));
+                    out.env.violated(
+                        Check::CopiedBlocks,
+                        format!("{me} shows a block of another node that is not whole: {e}"),
+                    );
                 }
             }
         }

@@ -8,6 +8,7 @@ use super::clients::PATIENCE_MS;
 use super::node::{Host, Process, address};
 use super::safe::Claim;
 use super::world::Out;
+use crate::checks::Check;
 use crate::random::mix;
 use cluster::node::performer::Performer;
 use cluster::node::{self, Directory, Node, Options};
@@ -146,7 +147,7 @@ impl Process {
 
     fn check_claim(&mut self, out: &mut Out<'_>) {
         if let Some(why) = self.view().and_then(|view| self.program.claim.is_wrong(out, view)) {
-            out.violated(format_args!("{why}"));
+            out.violated(Check::Safe, format_args!("{why}"));
         }
         self.after(out, CLAIM_MS, Process::check_claim);
     }
@@ -157,15 +158,18 @@ impl Process {
             return;
         };
         if hints.counts.bytes > 2 * HINT_BYTES_MAX {
-            out.violated(format_args!(
-                "has {} bytes of hints, and {HINT_BYTES_MAX} are allowed",
-                hints.counts.bytes
-            ));
+            out.violated(
+                Check::Hints,
+                format_args!("has {} bytes of hints, and {HINT_BYTES_MAX} are allowed", hints.counts.bytes),
+            );
         }
         if let Some((_, own)) =
             health.iter().find(|(node, seen)| *node == view.me && seen.beat.epoch > view.epoch())
         {
-            out.violated(format_args!("works under epoch {} and claims {}", view.epoch(), own.beat.epoch));
+            out.violated(
+                Check::ControlPlane,
+                format_args!("works under epoch {} and claims {}", view.epoch(), own.beat.epoch),
+            );
         }
     }
 

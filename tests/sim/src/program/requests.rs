@@ -2,6 +2,7 @@
 
 use super::READ_TIMEOUT;
 use super::operations::{answer, operate};
+use crate::checks::Check;
 use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
 use crate::clients::{Answer, Operation, Request};
@@ -138,7 +139,7 @@ impl Api {
         node.before_read(READ_TIMEOUT).await?;
         if has_data && !node.view().has_data {
             host.later(|_, out| {
-                out.violated(format_args!("reads without knowing that its cluster has data"))
+                out.violated(Check::Reads, format_args!("reads without knowing that its cluster has data"))
             });
         }
         let source = node.cluster_source(ReadOptions {

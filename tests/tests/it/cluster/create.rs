@@ -5,7 +5,6 @@ use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use tests::client::Response;
-use tests::cluster::{Cluster, Member};
 use tests::namespaces::{inside, run};
 use tests::process::BOUND;
 use tests::until::until;
@@ -79,9 +78,7 @@ fn resolve(hosts: &Path, names: &[(&str, u8)]) {
 #[test]
 #[ignore = "needs root"]
 fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind_its_name() {
-    if !inside(
-        "cluster::create::one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind_its_name",
-    ) {
+    if !inside() {
         return;
     }
     run("ip link set lo up");

@@ -4,7 +4,6 @@ use super::*;
 use disk::{RealVfs, Vfs};
 use std::fs;
 use std::path::Path;
-use tests::cluster::{Cluster, Member};
 use tests::files::copy;
 use tests::namespaces::{inside, run};
 use tests::until::until;
@@ -31,7 +30,7 @@ fn a_wiped_directory_at_a_known_address_is_refused() {
 #[test]
 #[ignore = "needs root"]
 fn a_volume_that_cannot_be_written_is_a_failed_disk() {
-    if !inside("cluster::directories::a_volume_that_cannot_be_written_is_a_failed_disk") {
+    if !inside() {
         return;
     }
     run("ip link set lo up");
@@ -233,8 +232,7 @@ fn the_first_node_founds_no_other_cluster_when_its_volume_is_not_mounted() {
 #[test]
 #[ignore = "needs root"]
 fn reads_go_on_and_a_node_starts_when_other_programs_have_filled_the_disk() {
-    if !inside("cluster::directories::reads_go_on_and_a_node_starts_when_other_programs_have_filled_the_disk")
-    {
+    if !inside() {
         return;
     }
     run("ip link set lo up");

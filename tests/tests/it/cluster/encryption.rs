@@ -1,11 +1,10 @@
-//! TLS between nodes: what is on the wire, which nodes are refused, and changes of certificates, tokens and releases under load.
+//! TLS between nodes: what is on the wire, which nodes are refused, and changes of certificates and tokens under load.
 
 use super::*;
 use std::net::UdpSocket;
 use std::os::fd::FromRawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tests::certificates::{Authority, save};
-use tests::cluster::{Cluster, Member};
 use tests::namespaces::inside;
 use tests::process::BOUND;
 use tests::random::Random;
@@ -40,7 +39,7 @@ fn capture(work: impl FnOnce() + Send) -> Vec<u8> {
 #[test]
 #[ignore = "needs root"]
 fn no_name_is_on_the_wire_unless_encryption_is_turned_off() {
-    if !inside("cluster::encryption::no_name_is_on_the_wire_unless_encryption_is_turned_off") {
+    if !inside() {
         return;
     }
     partition::network(3);
@@ -137,25 +136,6 @@ fn a_wrong_token_and_an_expired_or_foreign_certificate_are_refused_by_name() {
     expired.await_ready();
 }
 
-/// Restarts one node after the other with a change.
-fn roll(cluster: &mut Cluster, loads: &[Load], change: impl Fn(&mut Member) -> &mut Member) {
-    for number in 0..cluster.nodes.len() {
-        restart(cluster, number, loads, &change);
-    }
-}
-
-fn restart(
-    cluster: &mut Cluster,
-    number: usize,
-    loads: &[Load],
-    change: impl Fn(&mut Member) -> &mut Member,
-) {
-    cluster.nodes[number].terminate();
-    progress(loads, 3);
-    change(&mut cluster.nodes[number]).start();
-    cluster.await_safe();
-}
-
 fn loads() -> [Load; 1] {
     [Load::new("a", 50, yesterday(), 1_000).every(Duration::from_millis(30))]
 }
@@ -181,18 +161,17 @@ fn provided_certificates_are_renewed_without_a_failed_write() {
     check_all(&loads, &clients);
 }
 
-/// `SARSEN_OLD_BIN` names the program of a release without TLS. Without it, this build plays one with `cluster_tls: off`.
 #[test]
 fn a_cluster_without_tls_is_encrypted_and_gets_a_new_token_under_load() {
-    let (dir, old) = (folder(), std::env::var_os("SARSEN_OLD_BIN").map(PathBuf::from));
+    let dir = folder();
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
     for number in 0..3 {
         let join: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
         let mut node =
             Member::new(&dir.path().join(format!("node{number}")), &Settings::default(), &join, Some(TOKEN));
-        // The last one is new, and joins old ones.
+        // The last node would use TLS, and joins nodes that do not.
         if number < 2 {
-            node.run(old.clone()).set("SARSEN_CLUSTER_TLS", "off");
+            node.set("SARSEN_CLUSTER_TLS", "off");
         }
         node.start();
         cluster.nodes.push(node);
@@ -200,11 +179,10 @@ fn a_cluster_without_tls_is_encrypted_and_gets_a_new_token_under_load() {
     cluster.await_safe();
     let (loads, clients) = (loads(), cluster.clients());
     assert!(clients[2].await_condition("unencrypted", true).contains("upgrade them"));
-    // It goes back, so that all data is written by a cluster of the old release.
-    restart(&mut cluster, 2, &[], |node| node.run(old.clone()).set("SARSEN_CLUSTER_TLS", "off"));
+    restart(&mut cluster, 2, &[], |node| node.set("SARSEN_CLUSTER_TLS", "off"));
     under_load(&loads, &clients, Random::announced("upgrade").number(), || {
         progress(&loads, 20);
-        roll(&mut cluster, &loads, |node| node.run(None).set("SARSEN_CLUSTER_TLS", "auto"));
+        roll(&mut cluster, &loads, |node| node.set("SARSEN_CLUSTER_TLS", "auto"));
         for client in &clients {
             client.await_condition("unencrypted", false);
         }

@@ -3,7 +3,6 @@
 use super::*;
 use crate::prometheus::{QUERIES, differences};
 use tests::client::Matrix;
-use tests::cluster::Cluster;
 use tests::peers;
 use tests::process::free_port;
 use tests::random::now;

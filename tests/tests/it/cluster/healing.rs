@@ -2,7 +2,6 @@
 
 use super::*;
 use std::time::Instant;
-use tests::cluster::Cluster;
 use tests::random::Random;
 
 /// As long as a rebuild of little data may take on a busy machine.

@@ -3,7 +3,6 @@
 use super::*;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use tests::cluster::{Cluster, Member};
 use tests::peer::Hello;
 use tests::random::Random;
 use tests::until::until;

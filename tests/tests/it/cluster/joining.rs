@@ -2,7 +2,6 @@
 
 use super::*;
 use serde_json::Value;
-use tests::cluster::{Cluster, Member};
 use tests::process::BOUND;
 use tests::until::until;
 

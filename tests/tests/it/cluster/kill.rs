@@ -2,7 +2,6 @@
 
 use super::*;
 use std::time::Instant;
-use tests::cluster::Cluster;
 use tests::random::Random;
 
 /// How long the rounds of kills go on, in seconds, unless `SARSEN_TEST_SECONDS` says otherwise.

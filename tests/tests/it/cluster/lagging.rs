@@ -1,7 +1,6 @@
 //! Requests behind a load balancer reach one node after another, and a node may not have heard of the last change yet.
 
 use super::*;
-use tests::cluster::{Cluster, Member};
 use tests::until::until;
 
 /// A method, a path below `/api/v1/admin`, and a body.

@@ -1,7 +1,6 @@
 //! Two of three are away.
 
 use super::*;
-use tests::cluster::Cluster;
 use tests::until::until;
 use tests::wire::v1;
 

@@ -15,18 +15,16 @@ mod operations;
 mod partition;
 mod restart;
 mod truth;
+mod upgrade;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 use tempfile::TempDir;
 use tests::client::Client;
-use tests::cluster::Settings;
-use tests::load::Load;
+use tests::cluster::{Cluster, Member, Settings};
+use tests::load::{Load, PATIENCE, under_load};
 use tests::random::now_ms;
-
-/// How long a client tries again. Longer than it takes to notice that a node is gone.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 fn folder() -> TempDir {
     tempfile::tempdir().expect("a temporary folder can be made")
@@ -40,32 +38,6 @@ fn yesterday() -> i64 {
 /// Settings under which copies are compared often.
 fn repaired_every(interval: &str) -> Settings {
     Settings { environment: vec![("SARSEN_REPAIR_INTERVAL", interval.into())] }
-}
-
-/// Writes and reads all loads through `clients` while `disturb` runs, and panics with what went wrong.
-pub fn under_load(loads: &[Load], clients: &[Client], seed: u64, disturb: impl FnOnce()) {
-    let stop = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let mut workers = Vec::new();
-        for (number, load) in loads.iter().enumerate() {
-            let (stop, seed) = (&stop, seed ^ (number as u64) << 32);
-            workers.push(scope.spawn(move || load.write(clients, PATIENCE, stop, seed)));
-            workers.push(scope.spawn(move || load.read(clients, PATIENCE, stop, seed ^ 1)));
-        }
-        // Whatever happens in it, the workers end.
-        struct Stop<'a>(&'a AtomicBool);
-        impl Drop for Stop<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
-        let ending = Stop(&stop);
-        disturb();
-        drop(ending);
-        for worker in workers {
-            worker.join().expect("no worker panics").unwrap_or_else(|failure| panic!("{failure}"));
-        }
-    });
 }
 
 /// Waits until each load has been acknowledged `more` times from now.
@@ -85,4 +57,23 @@ fn check_all(loads: &[Load], clients: &[Client]) {
             load.check(client).unwrap_or_else(|failure| panic!("{}: {failure}", client.base()));
         }
     }
+}
+
+/// Restarts one node after the other with a change.
+fn roll(cluster: &mut Cluster, loads: &[Load], change: impl Fn(&mut Member) -> &mut Member) {
+    for number in 0..cluster.nodes.len() {
+        restart(cluster, number, loads, &change);
+    }
+}
+
+fn restart(
+    cluster: &mut Cluster,
+    number: usize,
+    loads: &[Load],
+    change: impl Fn(&mut Member) -> &mut Member,
+) {
+    cluster.nodes[number].terminate();
+    progress(loads, 3);
+    change(&mut cluster.nodes[number]).start();
+    cluster.await_safe();
 }

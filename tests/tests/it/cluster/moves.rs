@@ -2,7 +2,6 @@
 
 use super::*;
 use std::sync::atomic::AtomicU64;
-use tests::cluster::{Cluster, Member};
 
 /// A sample of each of so many series in one request.
 const SERIES: usize = 200;

@@ -3,19 +3,14 @@
 use super::*;
 use serde_json::Value;
 use std::process::{Command, Output};
-use tests::cluster::{Cluster, Member};
 use tests::process::binary;
 use tests::until::until;
 
-/// `sarsen …` against a node. It is repeated while the node answers 503, as during an election.
+/// Runs `sarsen` against a node.
 fn sarsen(node: &Member, arguments: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(arguments).env("SARSEN_URL", node.client.base()).env("USER", "ada");
-    until(&format!("an answer to {arguments:?}"), PATIENCE, || {
-        let output = command.output().expect("the binary runs");
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        if errors.contains("HTTP 503") { Err(errors) } else { Ok(output) }
-    })
+    command.output().expect("the binary runs")
 }
 
 fn says(node: &Member, arguments: &[&str]) -> String {
@@ -37,12 +32,10 @@ fn refused(node: &Member, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A command that takes a running node for lost is refused. The reason differs while a busy node is suspect.
+/// Asserts that a command which declares a running node lost is refused.
 fn is_not_lost(at: &Member, arguments: &[&str]) {
-    until("the node to answer", PATIENCE, || {
-        let why = refused(at, arguments);
-        if why.contains("answers, and only one that does not is lost") { Ok(()) } else { Err(why) }
-    });
+    let why = refused(at, arguments);
+    assert!(why.contains("answers, and only one that does not is lost"), "{why}");
 }
 
 /// The node of the status with an address.
@@ -53,10 +46,7 @@ fn listed(at: &Member, address: &str) -> Result<Value, String> {
 }
 
 fn id(at: &Member, address: &str) -> String {
-    until(&format!("{address} to be a member"), PATIENCE, || listed(at, address))["id"]
-        .as_str()
-        .expect("an id")
-        .to_owned()
+    listed(at, address).expect("a member")["id"].as_str().expect("an id").to_owned()
 }
 
 /// Waits until a node holds so many shards and none moves.
@@ -121,12 +111,8 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     says(first, &["jobs", "resume", "1"]);
     watch(&cluster.nodes[2], "1");
     settles(first, &address, 0);
-    let status = until("three copies and the job's end", PATIENCE, || {
-        let output = sarsen(first, &["status", "-o", "json"]);
-        let status: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let is_over = status["shards"]["min_copies"] == 3 && status["jobs"][0]["state"] == "done";
-        if is_over && output.status.success() { Ok(status) } else { Err(status.to_string()) }
-    });
+    let status = json(first, &["status"]);
+    assert_eq!(status["shards"]["min_copies"], 3, "{status}");
     let job = &status["jobs"][0];
     assert_eq!(
         (&job["id"], &job["kind"], &job["phase"], &job["percent"]),
@@ -156,7 +142,6 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     cluster.nodes.push(joined(dir.path(), &cluster, 4));
     let mut lost = cluster.nodes.remove(1);
     let (old, new) = (id(&cluster.nodes[0], &lost.address), id(&cluster.nodes[0], &cluster.nodes[2].address));
-    cluster.await_voters(3);
     lost.kill();
     until("the loss to be noticed", PATIENCE, || {
         match listed(&cluster.nodes[0], &lost.address)?["state"].as_str() {
@@ -171,11 +156,9 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     assert!(!gone.contains(&lost.address), "{gone}");
 
     check_all(&loads, &cluster.clients());
-    until("the metrics to show the end", PATIENCE, || {
-        let metrics = cluster.nodes[0].client.get("/metrics")?.body;
-        let lines = ["sarsen_jobs{kind=\"replace\",state=\"done\"} 1", "sarsen_moves_copies_remaining 0"];
-        if lines.iter().all(|line| metrics.contains(line)) { Ok(()) } else { Err(metrics) }
-    });
+    let metrics = cluster.nodes[0].client.get("/metrics").expect("metrics").body;
+    assert!(metrics.contains("sarsen_jobs{kind=\"replace\",state=\"done\"} 1"), "{metrics}");
+    assert!(metrics.contains("sarsen_moves_copies_remaining 0"), "{metrics}");
 }
 
 /// Asks for an operation and gives status and body.

@@ -7,7 +7,6 @@
 
 use super::*;
 use std::path::Path;
-use tests::cluster::{Cluster, Member};
 use tests::namespaces::{inside, prepare, run};
 use tests::random::Random;
 use tests::until::until;
@@ -52,7 +51,7 @@ pub fn member(dir: &Path, number: usize, token: &str) -> Member {
 #[test]
 #[ignore = "needs root"]
 fn the_majority_goes_on_the_minority_refuses_and_all_heals_by_itself() {
-    if !inside("cluster::partition::the_majority_goes_on_the_minority_refuses_and_all_heals_by_itself") {
+    if !inside() {
         return;
     }
     let mut random = Random::announced("partition");

@@ -1,7 +1,6 @@
 //! Nodes that are restarted one after the other, as for an upgrade.
 
 use super::*;
-use tests::cluster::Cluster;
 use tests::random::Random;
 
 #[test]

@@ -1,7 +1,6 @@
 //! The reference of the HTTP API.
 
 use super::cluster::{await_voters, waiting_node};
-use super::terminal::HTTP;
 use super::*;
 use tests::cluster::{Cluster, Member, Settings};
 

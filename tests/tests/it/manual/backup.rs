@@ -1,6 +1,5 @@
 //! The page on backups.
 
-use super::terminal::HTTP;
 use super::*;
 use tests::cluster::Cluster;
 

@@ -1,6 +1,5 @@
 //! The pages that need several nodes.
 
-use super::terminal::HTTP;
 use super::*;
 use std::time::{Duration, Instant};
 use tests::cluster::{Cluster, Member, Settings};

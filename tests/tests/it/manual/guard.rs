@@ -1,30 +1,11 @@
-//! Every command in a code block is run by a test, or is listed here with the reason.
+//! Every command in a code block is run by a test, or is listed in `EXEMPT` with the reason.
 
 use super::Terminal;
-use super::page::{examples, read, root};
-
-/// Commands that the suite cannot run, by how they begin.
-const EXEMPT: &[(&str, &str)] = &[
-    ("cargo install ", "a release build takes many minutes"),
-    ("cargo xtask test", "it is this suite"),
-    ("cargo xtask sim", "it builds with other features; the tests in `sim` run the simulator"),
-    ("cargo run -p sim ", "the same"),
-    ("cargo xtask bench ", "a long benchmark"),
-    ("cargo bench ", "a long benchmark"),
-    ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),
-    ("tsbench ", "a long benchmark, by a program from outside the repository"),
-    ("docker ", "it needs a container engine"),
-    ("kind ", "it needs a container engine"),
-    ("helm ", "the suite does not fetch Helm; the operator's tests check the chart"),
-    ("kubectl -n sarsen port-forward ", "the simulated kubelets forward no ports"),
-];
+use tests::manual::page::{examples, read, root};
+use tests::manual::{EXEMPT, is_exempt};
 
 /// The tests of `xtask` run this page, because it needs the packages.
 const INSTALL_PAGE: &str = "docs/start/install.md";
-
-pub fn is_exempt(command: &str) -> bool {
-    EXEMPT.iter().any(|(start, _)| command.starts_with(start))
-}
 
 /// The files at or below `path` whose names end in `suffix`.
 fn files(path: &str, suffix: &str) -> Vec<String> {
@@ -49,7 +30,7 @@ fn commands() -> Vec<(String, String)> {
 
 #[test]
 fn every_command_is_run_by_a_test() {
-    let tests: String = files("tests/tests/it", ".rs").iter().map(|path| read(path)).collect();
+    let tests: String = files("tests", ".rs").iter().map(|path| read(path)).collect();
     let (exempt, mut others): (Vec<_>, Vec<_>) =
         commands().into_iter().partition(|(_, command)| is_exempt(command));
     println!("{} commands are run, and {} are exempt", others.len(), exempt.len());

@@ -1,20 +1,15 @@
-//! Runs the commands of the README and the manual.
+//! Runs the commands of the README and the manual. `guard` fails if no test opens a page.
 //!
-//! A test opens a [`Page`] and runs its commands in a [`Terminal`]. It fails if it leaves one out, and `guard` fails
-//! if no test opens a page. The pages on Kubernetes run in `kubernetes::operator`.
+//! The pages on Kubernetes run in `kubernetes::operator`.
 
 mod api;
 mod backup;
 mod cluster;
 mod guard;
 mod node;
-mod page;
-mod terminal;
-
-pub use page::Page;
-pub use terminal::Terminal;
 
 use tests::client::Client;
+use tests::manual::{HTTP, Page, Terminal, page};
 use tests::process::BOUND;
 use tests::until::until;
 

@@ -1,6 +1,5 @@
 //! The pages that need one node.
 
-use super::terminal::HTTP;
 use super::*;
 use tests::peers::{prometheus_with, scrape_config};
 use tests::process::free_port;

@@ -1,0 +1,37 @@
+//! A cluster of Kubernetes to try things by hand: the real control plane, machines that are played, and real databases in their pods.
+//!
+//! ```console
+//! $ unshare --net --mount target/debug/examples/kubernetes bash
+//! ```
+//!
+//! starts it in namespaces of its own, and then the program that is named, with `KUBECONFIG` set. It ends with that.
+
+use anyhow::{Context, Result};
+use kubernetes::nodes::{Kubernetes, Parameters};
+use std::process::{Command, ExitCode};
+use tests::process::{binary, operator_binary};
+
+fn main() -> Result<ExitCode> {
+    let mut arguments = std::env::args_os().skip(1);
+    let program = arguments.next().context(
+        "name a program to start in the cluster: `unshare --net --mount target/debug/examples/kubernetes bash`",
+    )?;
+    let dir = tempfile::tempdir().context("making a temporary folder")?;
+    tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
+    let programs = [
+        ("sarsen:0.1.0", binary()),
+        ("sarsen:1", binary()),
+        ("sarsen:2", binary()),
+        ("sarsen-operator:0.1.0", operator_binary()),
+        ("sarsen-operator:2", operator_binary()),
+    ];
+    let images = programs.map(|(image, program)| (image.to_owned(), program)).into();
+    let zones = ["a", "b", "c"].map(|zone| (zone.to_owned(), 3)).to_vec();
+    let kubernetes = Kubernetes::start(dir.path(), Parameters { images, zones, ..Parameters::default() });
+    let kubeconfig = dir.path().join("kubeconfig");
+    kubernetes.control.kubeconfig(&kubeconfig);
+    let mut command = Command::new(&program);
+    let status = command.args(arguments).env("KUBECONFIG", kubeconfig).status();
+    let status = status.with_context(|| format!("starting {}", program.display()))?;
+    Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

@@ -1,0 +1,293 @@
+//! The real control plane: etcd, kube-apiserver, kube-controller-manager and kube-scheduler, as processes of a test.
+//!
+//! The controller manager does without the controllers that [`nodes`](super::nodes) plays: those that attach and grow volumes, which vendors bring,
+//! and the one that collects pods, whose clocks cannot be set.
+
+use anyhow::{Context, Result};
+use base64::Engine;
+use hyper::header::USER_AGENT;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Api, Client, Config};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
+use serde_json::{Value, json};
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tests::process::{Process, free_port};
+
+/// The administrator's token, which allows everything.
+const TOKEN: &str = "of-the-administrator";
+/// Controllers that others play.
+const LEFT_OUT: &str = "--controllers=*,-pod-garbage-collector-controller,-persistentvolume-attach-detach-controller,\
+                        -persistentvolume-expander-controller";
+/// What is written down: what was asked by those that run in the cluster, so not by the test or by what plays the machines.
+const AUDITED: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
+    "rules": [{"level": "Metadata", "userGroups": ["system:serviceaccounts"]}]}"#;
+
+/// How long the control plane waits before it acts.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// Without a sign of life for so long, a node's state is unknown.
+    pub node: Duration,
+    /// How long pods that do not say otherwise stay on a node that is not ready.
+    pub toleration: Duration,
+    /// How long the scheduler waits for a volume on the node that it chose.
+    pub volume: Duration,
+}
+
+/// A control plane of its own. It ends when this is dropped.
+pub struct ControlPlane {
+    // Clients go before the servers that they use.
+    _processes: [Process; 4],
+    dir: PathBuf,
+    url: String,
+    port: u16,
+    config: Config,
+    /// Where in the audit log the interest begins.
+    heard: AtomicU64,
+}
+
+/// A request of something that runs in the cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Request {
+    /// As in roles: get, list, watch, create, update, patch, delete, deletecollection.
+    pub verb: String,
+    /// Such as `pods` or `sarsenclusters.sarsen.dev`.
+    pub resource: String,
+    /// Empty for all, and for what lies in none.
+    pub namespace: String,
+    /// Empty for the collection.
+    pub name: String,
+    /// Such as `status`.
+    pub subresource: String,
+    /// What the client calls itself.
+    pub user_agent: String,
+    /// The status of HTTP.
+    pub status: u64,
+    /// Whether it was to change nothing.
+    pub dry_run: bool,
+}
+
+impl Request {
+    /// Whether it was to change something.
+    pub fn is_write(&self) -> bool {
+        !matches!(self.verb.as_str(), "get" | "list" | "watch") && !self.dry_run
+    }
+
+    /// From a line of the audit log. A watch is told when it begins, everything else when it has ended.
+    fn parse(line: &str) -> Option<Request> {
+        let event: Value = serde_json::from_str(line).ok()?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let (verb, about) = (text(&event["verb"]), &event["objectRef"]);
+        let stage = if verb == "watch" { "ResponseStarted" } else { "ResponseComplete" };
+        let resource = match text(&about["apiGroup"]) {
+            group if group.is_empty() => text(&about["resource"]),
+            group => format!("{}.{group}", text(&about["resource"])),
+        };
+        (event["stage"] == stage).then(|| Request {
+            verb,
+            resource,
+            namespace: text(&about["namespace"]),
+            name: text(&about["name"]),
+            subresource: text(&about["subresource"]),
+            user_agent: text(&event["userAgent"]),
+            status: event["responseStatus"]["code"].as_u64().unwrap_or_default(),
+            dry_run: text(&event["requestURI"]).contains("dryRun=All"),
+        })
+    }
+}
+
+impl ControlPlane {
+    /// Starts everything, with its files below `dir` and the API server at this address of the machine, and returns when pods can be made.
+    pub fn start(dir: &Path, address: Ipv4Addr, patience: Patience) -> ControlPlane {
+        let [store_port, peer_port, port, manager_port, scheduler_port] = [(); 5].map(|()| free_port());
+        let file = |name: &str| dir.join(name);
+        fs::create_dir_all(dir).expect("a folder can be made");
+        let [private, public] = keys();
+        write(&file("sa.key"), &private);
+        write(&file("sa.pub"), &public);
+        write(&file("tokens.csv"), &format!("{TOKEN},admin,admin,system:masters\n"));
+        write(&file("audit.yaml"), AUDITED);
+
+        let (store, peer) =
+            (format!("http://127.0.0.1:{store_port}"), format!("http://127.0.0.1:{peer_port}"));
+        let mut command = program("etcd", dir);
+        command.args(["--data-dir", "etcd", "--unsafe-no-fsync"]);
+        command.args(["--listen-client-urls", &store, "--advertise-client-urls", &store]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.arg(format!("--initial-cluster=default={peer}"));
+        let store_process = Process::start("etcd", &mut command, &file("etcd.log"));
+
+        let mut command = program("kube-apiserver", dir);
+        command.args(["--etcd-servers", &store, "--secure-port", &port.to_string()]);
+        let address = address.to_string();
+        command.args(["--bind-address", &address, "--advertise-address", &address, "--cert-dir", "certs"]);
+        command.args([
+            "--service-account-key-file",
+            "sa.pub",
+            "--service-account-signing-key-file",
+            "sa.key",
+        ]);
+        command.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
+        command.args(["--token-auth-file", "tokens.csv", "--authorization-mode", "RBAC"]);
+        command.args(["--service-cluster-ip-range", "10.96.0.0/16", "--allow-privileged"]);
+        command.args(["--audit-policy-file", "audit.yaml", "--audit-log-path", "audit.log"]);
+        let seconds = patience.toleration.as_secs();
+        command.arg(format!("--default-not-ready-toleration-seconds={seconds}"));
+        command.arg(format!("--default-unreachable-toleration-seconds={seconds}"));
+        let mut server = Process::start("kube-apiserver", &mut command, &file("kube-apiserver.log"));
+
+        let (url, kubeconfig) = (format!("https://{address}:{port}"), file("kubeconfig"));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        write(&kubeconfig, &kubeconfig_of(&url, dir, TOKEN));
+        let mut found = None;
+        server.await_ready(|| {
+            found = runtime.block_on(answering(&kubeconfig)).ok();
+            found.is_some()
+        });
+        let (config, client) = found.expect("it is ready");
+
+        let mut command = program("kube-controller-manager", dir);
+        command.args(["--kubeconfig", "kubeconfig", "--leader-elect=false"]);
+        // By itself it asks 20 times a second.
+        command.args(["--kube-api-qps=1000", "--kube-api-burst=1000"]);
+        command.args([
+            "--service-account-private-key-file",
+            "sa.key",
+            "--root-ca-file",
+            "certs/apiserver.crt",
+        ]);
+        command.args(["--bind-address", "127.0.0.1", "--secure-port", &manager_port.to_string()]);
+        command.args(["--cert-dir", "certs"]);
+        command.args([LEFT_OUT, "--node-monitor-period=200ms", "--node-eviction-rate=1000"]);
+        command.arg(format!("--node-monitor-grace-period={}ms", patience.node.as_millis()));
+        let log = file("kube-controller-manager.log");
+        let mut manager = Process::start("kube-controller-manager", &mut command, &log);
+
+        write(&file("scheduler.yaml"), &scheduling(patience.volume));
+        let mut command = program("kube-scheduler", dir);
+        command.args(["--config", "scheduler.yaml", "--bind-address", "127.0.0.1", "--cert-dir", "certs"]);
+        command.args(["--secure-port", &scheduler_port.to_string()]);
+        let scheduler = Process::start("kube-scheduler", &mut command, &file("kube-scheduler.log"));
+
+        // No pod is taken in a namespace without it.
+        let accounts: Api<ServiceAccount> = Api::namespaced(client, "default");
+        manager.await_ready(|| runtime.block_on(accounts.get("default")).is_ok());
+        ControlPlane {
+            _processes: [scheduler, manager, server, store_process],
+            dir: dir.into(),
+            url,
+            port,
+            config,
+            heard: AtomicU64::new(0),
+        }
+    }
+
+    /// Where the API server listens.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Writes a file with which kubectl and other clients may do everything.
+    pub fn kubeconfig(&self, path: &Path) {
+        write(path, &kubeconfig_of(&self.url, &self.dir, TOKEN));
+    }
+
+    /// Writes a file with which a client authenticates by this token.
+    pub fn kubeconfig_of(&self, path: &Path, token: &str) {
+        write(path, &kubeconfig_of(&self.url, &self.dir, token));
+    }
+
+    /// A client that may do everything, and calls itself so. It is to be made within a runtime, whose it is then. It asks only once: kube's own would
+    /// ask for minutes again what is refused with 429, 503 or 504, evictions too.
+    pub fn client(&self, user_agent: &str) -> Client {
+        let mut config = self.config.clone();
+        let value = user_agent.parse().expect("a user agent has no control characters");
+        config.headers.push((USER_AGENT, value));
+        Client::try_from(config).expect("a client can be made")
+    }
+
+    /// What service accounts have asked for, in its order.
+    pub fn requests(&self) -> Vec<Request> {
+        let text = fs::read(self.audit_log()).expect("the API server writes an audit log");
+        let heard =
+            usize::try_from(self.heard.load(Ordering::Relaxed)).expect("a file that fits into memory");
+        String::from_utf8_lossy(&text[heard..]).lines().filter_map(Request::parse).collect()
+    }
+
+    /// Forgets what was asked for.
+    pub fn forget_requests(&self) {
+        let length = fs::metadata(self.audit_log()).map_or(0, |file| file.len());
+        self.heard.store(length, Ordering::Relaxed);
+    }
+
+    fn audit_log(&self) -> PathBuf {
+        self.dir.join("audit.log")
+    }
+}
+
+fn program(name: &str, dir: &Path) -> Command {
+    let mut command = Command::new(name);
+    // Memory is there, and collecting garbage is much of what they do.
+    command.current_dir(dir).env("GOGC", "400");
+    command
+}
+
+fn write(path: &Path, text: &str) {
+    fs::write(path, text).unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
+}
+
+/// The keys that service accounts' tokens are signed and checked with, as PEM.
+fn keys() -> [String; 2] {
+    /// What says of the 65 bytes after it that they are a public key on the curve P-256 (RFC 5480).
+    const PUBLIC: [u8; 26] = [
+        0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86,
+        0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
+    ];
+    let random = SystemRandom::new();
+    let private = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random);
+    let private = private.expect("there is randomness");
+    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, private.as_ref(), &random);
+    let public = [&PUBLIC, pair.expect("a key that was just made").public_key().as_ref()].concat();
+    [("PRIVATE", private.as_ref()), ("PUBLIC", &public)].map(|(kind, bytes)| {
+        let text = base64::engine::general_purpose::STANDARD.encode(bytes);
+        format!("-----BEGIN {kind} KEY-----\n{text}\n-----END {kind} KEY-----\n")
+    })
+}
+
+fn kubeconfig_of(url: &str, dir: &Path, token: &str) -> String {
+    let config = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "test",
+        "clusters": [{"name": "test", "cluster": {"server": url, "certificate-authority": dir.join("certs/apiserver.crt")}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": "default"}}],
+        "users": [{"name": "test", "user": {"token": token}}],
+    });
+    config.to_string()
+}
+
+/// What the scheduler goes by. It tries again soon: a test has no time.
+fn scheduling(bind_timeout: Duration) -> String {
+    let volumes = json!({"name": "VolumeBinding", "args": {"bindTimeoutSeconds": bind_timeout.as_secs()}});
+    let config = json!({
+        "apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration",
+        "clientConnection": {"kubeconfig": "kubeconfig", "qps": 1000, "burst": 1000}, "leaderElection": {"leaderElect": false},
+        "podInitialBackoffSeconds": 1, "podMaxBackoffSeconds": 1,
+        "profiles": [{"schedulerName": "default-scheduler", "pluginConfig": [volumes]}],
+    });
+    config.to_string()
+}
+
+/// A client of a server that is ready. The certificate that it trusts is one that the server makes by itself when it starts.
+async fn answering(kubeconfig: &Path) -> Result<(Config, Client)> {
+    let kubeconfig = Kubeconfig::read_from(kubeconfig).context("reading a kubeconfig")?;
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    config.default_retry = false;
+    let client = Client::try_from(config.clone())?;
+    client.request_text(hyper::Request::get("/readyz").body(vec![])?).await?;
+    Ok((config, client))
+}

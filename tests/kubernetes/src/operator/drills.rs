@@ -1,0 +1,111 @@
+//! Losses on purpose: the operator takes a node and a zone by itself, and says how the database took it.
+
+use super::losses::go_on;
+use super::*;
+use tests::manual::{Page, Terminal};
+use tests::namespaces::inside;
+
+/// Loads write from a day ago on.
+const DAY_MS: i64 = 86_400_000;
+
+impl Case {
+    fn drills(&self) -> Api<DynamicObject> {
+        let kind = ApiResource::from_gvk_with_plural(
+            &GroupVersionKind::gvk("sarsen.dev", "v1alpha1", "SarsenDrill"),
+            "sarsendrills",
+        );
+        Api::namespaced_with(self.kubernetes.client(), NAMESPACE, &kind)
+    }
+
+    fn create_drill(&self, name: &str, spec: Value) {
+        let object = json!({
+            "apiVersion": "sarsen.dev/v1alpha1", "kind": "SarsenDrill", "metadata": {"name": name}, "spec": spec,
+        });
+        let object: DynamicObject = serde_json::from_value(object).expect("an object");
+        let api = self.drills();
+        self.kubernetes.must(async move { api.create(&PostParams::default(), &object).await });
+    }
+
+    fn drill(&self, name: &str) -> DynamicObject {
+        let (api, name) = (self.drills(), name.to_owned());
+        self.kubernetes.must(async move { api.get(&name).await })
+    }
+
+    /// Waits until a drill has passed and holds nothing any more, and returns its run.
+    fn await_passed(&self, name: &str) -> Value {
+        until(&format!("drill {name} to pass"), HEALED, || {
+            let drill = self.drill(name);
+            let status = &drill.data["status"];
+            let result = status["runs"][0]["result"].as_str().unwrap_or("none");
+            assert!(["none", "Running", "Passed"].contains(&result), "{status:#}\n{}", self.story());
+            match condition(status, "Passed") == "True" && drill.finalizers().is_empty() {
+                true => Ok(status["runs"][0].clone()),
+                false => Err(format!("{status:#}\n{}", self.story())),
+            }
+        })
+    }
+}
+
+/// Waits until there are samples in the whole range that a drill compares, and nothing is written there any more.
+fn pass_the_range(loads: &[Load]) {
+    until("the range to be written", HEALED, || {
+        let written = |load: &Load| load.start + (load.acknowledged() - 1) * load.step;
+        match loads.iter().all(|load| written(load) > now_ms() - DAY_MS + 10_000) {
+            true => Ok(()),
+            false => Err("not yet".into()),
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went() {
+    if !inside() {
+        return;
+    }
+    let case = Case::start();
+    case.await_ready();
+    let check = json!({"age": "1d", "span": "1h"});
+    case.under_load(|loads| {
+        pass_the_range(loads);
+        // The manual's example, for this database and the range that has samples.
+        let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/drills.md"));
+        case.kubernetes.control.kubeconfig(&terminal.path("kubeconfig"));
+        terminal.fill("-n sarsen", format!("-n {NAMESPACE}"));
+        terminal.fill("metrics", NAME);
+        terminal.fill("lose: Node", format!("lose: Node, group: b, check: {check}"));
+        terminal.run(page.through("apply"));
+        let run = case.await_passed("first");
+        terminal.run(page.rest());
+        println!("REPORT drill of a node: {run:#}");
+        assert_eq!((&run["instances"], &run["hadMajority"]), (&json!(["db-b-1"]), &json!(true)));
+        assert!(run["secondsToSafety"].is_u64() && run["copiesMin"].as_u64() >= Some(2), "{run:#}");
+        // There were samples to compare.
+        assert_ne!(run["data"]["before"], "0".repeat(32));
+        assert!(case.pods().contains_key("db-b-3") && !case.pods().contains_key("db-b-1"));
+
+        case.await_ready();
+        let before: Vec<String> = case.claims().into_keys().collect();
+        case.create_drill(
+            "zone",
+            json!({"cluster": NAME, "lose": "Zone", "group": "c", "duration": "40s", "check": check}),
+        );
+        until("the zone to be away", HEALED, || {
+            match case.pods().keys().any(|name| name.starts_with("db-c-")) {
+                false => Ok(()),
+                true => Err(case.story()),
+            }
+        });
+        // An operator that is killed in the middle goes on from there, once its lease has run out.
+        case.restart_operator();
+        go_on(loads, 5);
+        let run = case.await_passed("zone");
+        println!("REPORT drill of a zone: {run:#}");
+        assert_eq!((&run["copiesMin"], &run["hadMajority"]), (&json!(2), &json!(true)));
+        assert!(run["secondsToSafety"].as_u64() >= Some(40), "{run:#}");
+        let after = case.claims();
+        assert!(after.keys().all(|name| before.contains(name)), "nothing was replaced: {:?}", after.keys());
+        assert!(after.values().all(|claim| !claim.annotations().contains_key("sarsen.dev/drill")));
+    });
+    case.await_ready();
+}

@@ -1,0 +1,103 @@
+//! What the API server refuses holds up only what depends on it, and is told with its reason.
+
+use super::*;
+use k8s_openapi::api::core::v1::ResourceQuota;
+use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
+use tests::namespaces::inside;
+
+impl Case {
+    /// A quota of the namespace, in place of the one that there may be.
+    fn quota(&self, hard: Value) {
+        let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}});
+        let api: Api<ResourceQuota> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
+        let params = PatchParams::apply("a person").force();
+        self.kubernetes.must(async move { api.patch("q", &params, &Patch::Apply(&quota)).await });
+    }
+
+    /// A pod is evicted and comes back, whatever else the operator waits with.
+    fn await_repair(&self, name: &str) {
+        let before = self.uids();
+        self.kubernetes.evict_for_memory(NAMESPACE, name);
+        until(&format!("{name} to be made anew"), HEALED, || {
+            let is_new = self.uids().get(name).is_some_and(|uid| *uid != before[name]);
+            if is_new { Ok(()) } else { Err(self.story()) }
+        });
+    }
+
+    fn await_refusal(&self, why: &str) {
+        self.await_status("the refusal to be told", |status| {
+            condition(status, "RequestRefused") == "True" && message(status, "RequestRefused").contains(why)
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn what_is_refused_holds_up_nothing_else() {
+    if !inside() {
+        return;
+    }
+    let case = Case::start();
+    case.await_ready();
+    case.under_load(|loads| {
+        losses::go_on(loads, 5);
+        let before = case.uids();
+
+        // A pod that would be refused is tried before the one goes that works.
+        case.change(json!({"podTemplate": {"priorityClassName": "urgent"}}));
+        case.await_refusal("no PriorityClass with name urgent was found");
+        assert_eq!(case.uids(), before, "no pod was taken down");
+        // Another cause has an Event with its own text.
+        case.change(json!({"podTemplate": {"priorityClassName": "vital"}}));
+        case.await_refusal("no PriorityClass with name vital was found");
+        for name in ["urgent", "vital"] {
+            until("an Event to say so", HEALED, || {
+                let notes = case.notes("Refused");
+                let is_told = notes.iter().any(|note| note.contains(&format!("with name {name} was found")));
+                if is_told { Ok(()) } else { Err(format!("{notes:?}")) }
+            });
+        }
+        case.change(json!({"podTemplate": {"priorityClassName": null}}));
+        case.await_ready();
+        assert_eq!(case.uids(), before);
+
+        // A quota that is full. The next name is kept for when it is not.
+        case.quota(json!({"persistentvolumeclaims": "6"}));
+        case.change(json!({"groups": [spec()["groups"][0], spec()["groups"][1], {"name": "c", "nodes": 3, "topology": {"values": ["c"]}}]}));
+        case.await_refusal(
+            "exceeded quota: q, requested: persistentvolumeclaims=1, used: persistentvolumeclaims=6",
+        );
+        case.await_repair("db-a-1");
+        let told = case.events().into_iter().filter(|reason| reason == "Refused").count();
+        assert_eq!(told, 3, "one Event for each refusal: {:?}", case.events());
+        case.quota(json!({"persistentvolumeclaims": "7"}));
+        case.await_ready();
+        losses::go_on(loads, 5);
+    });
+    assert!(case.pods().contains_key("db-c-3"), "{:?}", case.uids());
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn an_operator_that_loses_its_sight_works_on_and_says_so() {
+    if !inside() {
+        return;
+    }
+    let case = Case::start();
+    case.await_ready();
+    let bindings: Api<ClusterRoleBinding> = Api::all(case.kubernetes.client());
+    let binding = format!("sarsen-operator-{NAMESPACE}");
+    case.kubernetes.must(async move { bindings.delete(&binding, &DeleteParams::default()).await });
+    case.await_status("the blindness to be told", |status| condition(status, "MachinesVisible") == "False");
+    // Whether volumes can grow is not known any more: the API server says that they cannot.
+    case.change(json!({"storage": {"size": "2Gi"}}));
+    case.await_refusal("only dynamically provisioned pvc can be resized");
+    case.await_repair("db-b-1");
+    case.install();
+    case.await_status("the sight to come back", |status| condition(status, "MachinesVisible") == "True");
+    // It is seen that the class cannot expand, and there is another way.
+    case.await_status("a larger volume to take the place of one", |status| {
+        condition(status, "RequestRefused") == "False"
+            && status["replacements"][0]["reason"] == "StorageGrowth"
+    });
+}

@@ -1,0 +1,53 @@
+//! Failed checks.
+
+use std::fmt;
+
+/// A check of the simulator. `docs/design/simulation.md` describes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    /// Reads and lookups return every acknowledged row, and nothing that was not sent.
+    Reads,
+    /// Acknowledged rows are on enough disks, under the current placement.
+    Acknowledgements,
+    /// Every read majority of the newest placement has the acknowledged rows.
+    Readable,
+    /// Durable data survives restarts and bit rot, or is known to be damaged.
+    Durability,
+    /// No valid row is refused permanently.
+    Clocks,
+    /// A node that reports SAFE is right.
+    Safe,
+    /// Blocks copied from peers are intact.
+    CopiedBlocks,
+    /// A replica serves only under its own placement, and never from damaged data.
+    Replicas,
+    /// Moves and removals keep the copies that are needed.
+    Moves,
+    /// An operation starts once, under the epoch that its request names.
+    Operations,
+    /// Views, epochs and leaders are consistent.
+    ControlPlane,
+    /// Hints stay within their size limit.
+    Hints,
+    /// Clients get answers after the faults end.
+    Liveness,
+    /// Views, placement and digests converge after the faults end.
+    Convergence,
+    /// At the end, each replica has the right samples.
+    Content,
+    /// The run does not panic.
+    Panic,
+}
+
+/// The first failed check of a run.
+#[derive(Clone, Debug)]
+pub struct Violation {
+    pub check: Check,
+    pub message: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.check, self.message)
+    }
+}

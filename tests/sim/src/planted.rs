@@ -1,0 +1,124 @@
+//! Breaks each safety mechanism on purpose, and requires the check that the manual names to catch it.
+
+use crate::checks::Check;
+use crate::suite::Mistake::{self, Cluster, Storage};
+use crate::suite::{describe, first_catch};
+use cluster::faults::Mistake::*;
+use storage::faults::Mistake::*;
+
+const SEEDS_MAX: u64 = 200;
+
+/// Returns the name of the check and the seed that catch a bug, from the manual's table.
+fn documented(mistake: Mistake) -> (&'static str, u64) {
+    let page = include_str!("../../../docs/design/simulation.md");
+    let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
+    let row = row.expect("docs/design/simulation.md has a row for every planted bug");
+    let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+    (cells[3], cells[4].parse().expect("the last column is a seed"))
+}
+
+/// The search begins at the documented seed, which saves most of its time. Any change of timing may shift that seed.
+fn is_caught(mistake: Mistake) {
+    let (check, first) = documented(mistake);
+    let mut others = Vec::new();
+    let caught = first_catch(mistake, (first..SEEDS_MAX).chain(0..first), |violation| {
+        others.push(violation.check);
+        violation.check != Check::Panic && format!("{:?}", violation.check) == check
+    });
+    match caught {
+        Some(report) => println!("{mistake:?} is caught by {}", describe(&report)),
+        None => panic!("{check} does not catch {mistake:?} in {SEEDS_MAX} seeds; other failures: {others:?}"),
+    }
+}
+
+macro_rules! planted {
+    ($($name:ident: $mistake:expr;)*) => {
+        $(#[test]
+        fn $name() {
+            is_caught($mistake);
+        })*
+
+        #[test]
+        fn every_mistake_has_its_test() {
+            assert_eq!(vec![$($mistake),*], Mistake::all().collect::<Vec<_>>());
+        }
+    };
+}
+
+planted! {
+    one_word_is_not_a_majority: Cluster(AcknowledgeAtOne);
+    a_hint_is_no_copy: Cluster(CountHint);
+    nothing_is_acknowledged_before_its_sync: Cluster(AcknowledgeBeforeSync);
+    another_placement_is_refused: Cluster(SkipEpochCheck);
+    unknown_series_are_asked_for: Cluster(SkipLabelRequest);
+    numbers_end_with_their_session: Cluster(KeepOldNumbers);
+    the_greater_value_wins: Cluster(MergeByArrival);
+    a_majority_is_read: Cluster(ReadOne);
+    what_differs_is_fetched: Cluster(SkipFetch);
+    summaries_are_compared: Cluster(TrustSummaries);
+    damage_is_not_answered_from: Cluster(ReadDamaged);
+    digests_see_values: Cluster(CompareSeriesOnly);
+    recent_windows_are_repaired: Cluster(SkipRecentWindows);
+    damage_is_mended_when_everything_is_back: Cluster(MendAtOnce);
+    views_do_not_go_back: Cluster(ViewGoesBack);
+    a_placement_is_not_replaced_over_data: Cluster(AdoptOverData);
+    the_raft_log_is_synced: Cluster(SkipRaftSync);
+    histograms_travel: Cluster(DropHistograms);
+    a_lookup_is_of_a_majority: Cluster(LookUpOne);
+    gaps_are_named: Cluster(SilentGaps);
+    a_moving_shard_is_written_to_both_majorities: Cluster(OldMajorityOnly);
+    a_copy_is_complete_only_after_its_passes: Cluster(CutOverUnpassed);
+    files_prove_nothing: Cluster(TrustFiles);
+    only_who_has_accepted_a_move_is_copied_from: Cluster(PassBeforeAccepted);
+    a_move_ends_when_enough_have_accepted_its_cut_over: Cluster(FinishUnaccepted);
+    the_epoch_that_a_node_worked_under_is_remembered: Cluster(ForgetEpoch);
+    reads_under_another_placement_are_refused: Cluster(ReadAnyEpoch);
+    who_gave_a_shard_up_takes_no_rows_of_it: Cluster(AcceptAfterLeaving);
+    a_copy_is_read_from_only_after_its_cut_over: Cluster(ReadBeforeCutOver);
+    one_pass_is_not_enough: Cluster(PassOne);
+    a_copy_goes_only_when_the_others_have_everything: Cluster(DropUnpassed);
+    the_last_copy_is_not_removed: Cluster(RemoveAnyway);
+    who_was_removed_stops: Cluster(StayAfterRemoval);
+    copies_are_spread_over_failure_domains: Cluster(IgnoreDomains);
+    operations_are_bound_to_their_epoch: Cluster(SkipOperationEpoch);
+    what_is_asked_again_is_begun_once: Cluster(BeginTwice);
+    a_job_ends_when_another_takes_its_place: Cluster(KeepOutdone);
+    who_was_removed_gives_nobody_rows: Cluster(TakeFromRemoved);
+    a_silent_node_is_no_copy: Cluster(CountSuspect);
+    a_failed_sync_is_not_tried_again: Cluster(RetrySync);
+    names_are_synced_too: Cluster(SkipFolderSync);
+    a_missed_write_does_not_bring_back_what_was_deleted: Cluster(KeepHints);
+    the_first_write_is_noted_before_it_goes_out: Cluster(SkipNote);
+    a_write_goes_out_under_the_newest_placement: Cluster(KeepPlacement);
+    a_write_brings_labels_to_who_became_a_replica: Cluster(ForgetUnknown);
+    all_parts_of_a_write_are_waited_for: Cluster(FirstPartOnly);
+    the_epoch_is_checked_again_after_an_append: Cluster(SkipRecheck);
+    a_failed_sync_is_not_acknowledged: Cluster(AnswerFailedSync);
+    the_first_read_asks_whether_there_is_data: Cluster(ReadBeforeNote);
+    only_a_single_node_reads_alone: Cluster(ReadOwnCopy);
+    every_attempt_reads_a_majority: Cluster(RetryAtOne);
+    attempts_do_not_share_answers: Cluster(MixAttempts);
+    a_deletion_comes_before_its_view: Cluster(ViewBeforeDeletion);
+    a_failed_deletion_holds_back_its_view: Cluster(AcceptFailedDeletion);
+    a_start_makes_the_deletions_that_it_missed: Cluster(OpenWithoutDeletions);
+    a_member_has_its_identity_first: Cluster(MemberBeforeIdentity);
+    raft_waits_for_its_log: Cluster(PersistedEarly);
+    a_failed_raft_log_stops_the_node: Cluster(IgnoreLogFailure);
+    a_failed_node_file_stops_the_node: Cluster(IgnoreFileFailure);
+    hints_go_with_their_node: Cluster(KeepHintsOfRemoved);
+    a_node_without_a_view_reaches_its_peers: Cluster(PeersFromView);
+    a_node_reports_the_epoch_that_it_works_under: Cluster(ClaimAcceptance);
+    a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
+    a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
+    a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);
+    one_reading_of_a_clock_removes_nothing: Storage(RemoveAtOnce);
+    what_is_missing_is_damage: Storage(TakeMissingForEmpty);
+    bytes_are_checked_where_they_are_used: Storage(BelieveTheDisk);
+    merging_keeps_the_samples_of_all_blocks: Storage(MergeTheFirstOnly);
+    merging_keeps_histograms: Storage(MergeFloatsOnly);
+    merging_keeps_every_series: Storage(MergeKnownSeries);
+    a_block_is_durable_before_it_is_used: Storage(ShowUnwritten);
+    what_was_deleted_stays_so_after_a_restart: Storage(ForgetDeletions);
+    deleting_reaches_memory: Storage(DeleteBlocksOnly);
+    deleting_reaches_blocks: Storage(DeleteHeadOnly);
+}

@@ -1,0 +1,56 @@
+//! Runs seeds with debug assertions.
+
+use crate::operator::Operated;
+use crate::suite::{describe, guarded, run_all};
+use crate::{regressions, run};
+
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// A number from the environment, for longer runs by hand.
+fn setting(name: &str, default: u64) -> u64 {
+    match std::env::var(name) {
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is not a number")),
+        Err(_) => default,
+    }
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
+    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400));
+    println!("SIM_FIRST={first} SIM_SEEDS={seeds}");
+    let tally = run_all(first..first + seeds, 2, false, || ());
+    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
+    assert!(
+        failures.is_empty(),
+        "{} of {} seeds failed\n{}",
+        failures.len(),
+        tally.seeds,
+        failures.join("\n")
+    );
+    println!("{tally}");
+    // A run in which nothing happens proves nothing.
+    let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds;
+    let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
+    let copied = tally.imported.0 > seeds / 8;
+    let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
+    let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
+    let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
+    assert!(work && trouble && copied && operated, "the seeds do too little");
+}
+
+#[test]
+fn the_same_seed_is_the_same_run() {
+    for seed in 0..20 {
+        let (once, again) = (run(seed, true).trace, run(seed, true).trace);
+        assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
+    }
+}
+
+#[test]
+fn what_was_found_once_is_not_there_any_more() {
+    for (name, seed) in regressions::ALL {
+        let report = guarded(*seed);
+        assert!(report.violation.is_none(), "{name}: {}", describe(&report));
+    }
+}

@@ -1,0 +1,29 @@
+//! Runs the commands of the README and the manual.
+//!
+//! A test opens a [`Page`] and runs its commands in a [`Terminal`]. It fails if it leaves one out.
+
+pub mod page;
+mod terminal;
+
+pub use page::Page;
+pub use terminal::{HTTP, Terminal};
+
+/// Commands that the suite cannot run, by how they begin.
+pub const EXEMPT: &[(&str, &str)] = &[
+    ("cargo install ", "a release build takes many minutes"),
+    ("cargo xtask test", "it is this suite"),
+    ("cargo xtask sim", "it builds with other features; the tests in `sim` run the simulator"),
+    ("cargo run -p sim ", "the same"),
+    ("cargo xtask bench ", "a long benchmark"),
+    ("cargo bench ", "a long benchmark"),
+    ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),
+    ("tsbench ", "a long benchmark, by a program from outside the repository"),
+    ("docker ", "it needs a container engine"),
+    ("kind ", "it needs a container engine"),
+    ("helm ", "the suite does not fetch Helm; the operator's tests check the chart"),
+    ("kubectl -n sarsen port-forward ", "the simulated kubelets forward no ports"),
+];
+
+pub fn is_exempt(command: &str) -> bool {
+    EXEMPT.iter().any(|(start, _)| command.starts_with(start))
+}

@@ -1,0 +1,49 @@
+//! Nodes of the previous release and of this build in one cluster.
+
+use super::*;
+use std::fs;
+use std::path::PathBuf;
+use tests::process::binary;
+use tests::random::Random;
+
+const TOKEN: &str = "a-token-for-this-test";
+
+/// Returns the program of the previous release. `cargo xtask test` builds it, unless `SARSEN_OLD_BIN` names one.
+fn previous_release() -> PathBuf {
+    let path = PathBuf::from(std::env::var_os("SARSEN_OLD_BIN").expect("SARSEN_OLD_BIN is set"));
+    let [old, new] = [&path, &binary()].map(|path| fs::read(path).expect("a program can be read"));
+    assert!(old != new, "SARSEN_OLD_BIN names this build, not an earlier release");
+    path
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
+    let (dir, old) = (folder(), previous_release());
+    let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
+    let join = |cluster: &mut Cluster, program: Option<&PathBuf>| {
+        let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
+        let home = dir.path().join(format!("node{}", peers.len()));
+        let mut node = Member::new(&home, &repaired_every("1s"), &peers, Some(TOKEN));
+        node.run(program.cloned()).start();
+        cluster.nodes.push(node);
+    };
+    (0..3).for_each(|_| join(&mut cluster, Some(&old)));
+    cluster.await_safe();
+    let start = yesterday();
+    let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(30))];
+    under_load(&loads, &cluster.clients(), Random::announced("upgrade").number(), || {
+        progress(&loads, 20);
+        // Old nodes fill a new one, and after the first upgrades both releases fill an old one.
+        join(&mut cluster, None);
+        cluster.await_safe();
+        restart(&mut cluster, 0, &loads, |node| node.run(None));
+        join(&mut cluster, Some(&old));
+        cluster.await_safe();
+        progress(&loads, 20);
+        check_all(&loads, &cluster.clients());
+        roll(&mut cluster, &loads, |node| node.run(None));
+    });
+    cluster.await_healed(start, loads[0].end(), tests::process::BOUND);
+    check_all(&loads, &cluster.clients());
+}

@@ -1,0 +1,74 @@
+//! The builds and runs that only `cargo xtask test --full` does.
+
+use super::Runner;
+use super::catalog::Test;
+use super::needs::Environment;
+use super::tally::Tally;
+use crate::process::{must, output};
+use crate::{sim, workspace};
+use anyhow::{Context, Result};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The commit of the latest release. Its nodes must run in one cluster with those of this build.
+const PREVIOUS_RELEASE: &str = "5c43fb3";
+/// Prefix of the tests that run again with the release build.
+const RELEASE_TESTS: &str = "tests::manual::";
+
+pub fn run(
+    runner: &Runner<'_>,
+    tests: &[Test],
+    mut environment: Environment,
+    tally: &mut Tally,
+) -> Result<()> {
+    if let Some(program) = tally.count("the release build", build_release()) {
+        environment.set("SARSEN_BIN", program);
+        let again: Vec<Test> =
+            tests.iter().filter(|test| test.name.starts_with(RELEASE_TESTS)).cloned().collect();
+        runner.run(&again, &environment, tally)?;
+    }
+    tally.count("the build of the fuzz targets", build_fuzz_targets());
+    tally.count("fresh seeds of the simulator", sim::run_fresh_seeds());
+    Ok(())
+}
+
+/// Builds the database as users do, and returns its path.
+pub fn build_release() -> Result<PathBuf> {
+    must(workspace::cargo().args(["build", "--release", "--locked", "--package", "sarsen"]))?;
+    workspace::sarsen()
+}
+
+/// Builds without instrumentation, which needs no nightly compiler.
+fn build_fuzz_targets() -> Result<()> {
+    let mut cargo = workspace::cargo();
+    must(cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").args([
+        "build",
+        "--locked",
+        "--manifest-path=fuzz/Cargo.toml",
+    ]))
+}
+
+/// Returns the program of the previous release. The first call builds it from the git history.
+pub fn previous_release() -> Result<PathBuf> {
+    let home = workspace::target_dir()?.join("previous").join(PREVIOUS_RELEASE);
+    let (program, source, archive) = (home.join("bin/sarsen"), home.join("source"), home.join("source.tar"));
+    if program.is_file() {
+        return Ok(program);
+    }
+    fs::create_dir_all(&source)?;
+    let mut git = workspace::at_root(Command::new("git"));
+    output(git.args(["archive", PREVIOUS_RELEASE, "--output"]).arg(&archive)).with_context(|| {
+        format!("needs commit {PREVIOUS_RELEASE}; run `git fetch --unshallow`, or set SARSEN_OLD_BIN")
+    })?;
+    must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    println!("building the previous release, {PREVIOUS_RELEASE} (once)");
+    let mut cargo = workspace::cargo();
+    cargo
+        .env("CARGO_INCREMENTAL", "0")
+        .args(["install", "--quiet", "--debug", "--locked", "--root"])
+        .arg(&home);
+    must(cargo.arg("--path").arg(source.join("server")).arg("--target-dir").arg(source.join("target")))?;
+    fs::remove_dir_all(&source)?;
+    Ok(program)
+}

@@ -1,0 +1,171 @@
+//! `cargo xtask test`: selects tests, provides what they need, runs them, and counts the results.
+//!
+//! Rust tests run through `cargo-nextest` (`.config/nextest.toml`), and the web page's through Playwright.
+
+mod catalog;
+mod full;
+mod needs;
+mod tally;
+mod tiers;
+
+use crate::process::must;
+use crate::{peers, ui, workspace};
+use anyhow::{Context, Result, ensure};
+use catalog::Test;
+use needs::Environment;
+use std::process::{Command, ExitCode};
+use tally::Tally;
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// Run all slow tests too; without a package or name, also the release build, fuzz targets and fresh seeds
+    #[arg(long)]
+    full: bool,
+    /// Build and test only this package; `ui` is the web page
+    #[arg(short, long)]
+    package: Option<String>,
+    /// Skip the tests that need other programs, such as Prometheus, Kubernetes and Chromium
+    #[arg(long)]
+    without_peers: bool,
+    /// Start nodes from the release build, for measurements
+    #[arg(long)]
+    release: bool,
+    /// Run the tests whose name contains this, slow or not, and show their output
+    name: Option<String>,
+}
+
+/// The package that enables the features of a whole run, so that all selections share their build artifacts.
+pub const FEATURES_PACKAGE: &str = "test-features";
+/// Packages whose tests start the programs of other packages.
+const START_PROGRAMS: [&str; 4] = ["tests", "kubernetes", "xtask", ui::PACKAGE];
+
+pub fn run(options: &Options) -> Result<ExitCode> {
+    let (package, name) = match options.name.as_deref().and_then(|name| name.strip_prefix("ui::")) {
+        Some(words) => (Some(ui::PACKAGE), Some(words)),
+        // The package in the folder `server` is named after its program.
+        None => (
+            options.package.as_deref().map(|p| if p == "server" { "sarsen" } else { p }),
+            options.name.as_deref(),
+        ),
+    };
+    let is_whole = package.is_none() && name.is_none();
+    let runner = Runner::new(package, name.is_some())?;
+    let mut tests = runner.list()?;
+    if is_whole {
+        tiers::check(&tests)?;
+    }
+    let mut environment = Environment::new(options.without_peers);
+    if let Some(name) = name {
+        tests.retain(|test| test.name.contains(name));
+        ensure!(!tests.is_empty(), "no test has {name:?} in its name");
+    }
+    let listed = tests.len();
+    if options.full {
+        environment.set("HISTORIES", tiers::HISTORIES_FULL);
+    } else if name.is_none() {
+        let turn = tiers::turn();
+        tests = tiers::default_tier(tests, turn);
+        environment.set("CRASH_SHARE", tiers::crash_share(turn));
+    }
+    let left_out = listed - tests.len();
+    if options.release {
+        environment.set("SARSEN_BIN", full::build_release()?);
+    }
+
+    let mut tally = Tally::default();
+    let tests = environment.provide_for(tests, &mut tally)?;
+    runner.run(&tests, &environment, &mut tally)?;
+    if is_whole {
+        tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
+    }
+    if is_whole && options.full {
+        full::run(&runner, &tests, environment, &mut tally)?;
+    }
+
+    println!();
+    if left_out > 0 {
+        println!("{left_out} slow tests were left out; `--full` runs them");
+    }
+    let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+    Ok(if tally.report(is_ci) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Builds the database and the operator with the features of the tests.
+pub fn build_programs() -> Result<()> {
+    // `--example` makes Cargo count dev-dependencies when it resolves features.
+    let packages =
+        ["sarsen", "operator", "xtask", FEATURES_PACKAGE].into_iter().flat_map(|name| ["-p", name]);
+    must(workspace::cargo().args(["build", "--bins", "--example", "xtask"]).args(packages))
+}
+
+/// Builds, lists and runs the tests of one package, or of all.
+struct Runner<'a> {
+    package: Option<&'a str>,
+    nextest: std::path::PathBuf,
+    /// Whether the output of passing tests is shown.
+    is_verbose: bool,
+}
+
+impl<'a> Runner<'a> {
+    fn new(package: Option<&'a str>, is_verbose: bool) -> Result<Runner<'a>> {
+        if let Some(package) = package {
+            let mut known = workspace::packages()?;
+            known.retain(|name| name != FEATURES_PACKAGE);
+            known.push(ui::PACKAGE.into());
+            ensure!(
+                known.iter().any(|name| name == package),
+                "no package {package:?}; try {}",
+                known.join(", ")
+            );
+        }
+        let nextest = peers::nextest()?;
+        match package {
+            None => must(workspace::cargo().args(["build", "--workspace", "--bins", "--tests"]))?,
+            Some(package) if START_PROGRAMS.contains(&package) => build_programs()?,
+            Some(_) => {}
+        }
+        Ok(Runner { package, nextest, is_verbose })
+    }
+
+    fn nextest(&self, subcommand: &str) -> Command {
+        let mut command = workspace::at_root(Command::new(&self.nextest));
+        command.args(["nextest", subcommand, "--tests", "--run-ignored=all"]);
+        match self.package {
+            Some(package) => command.args(["-p", package, "-p", FEATURES_PACKAGE]),
+            None => command.arg("--workspace"),
+        };
+        command
+    }
+
+    fn list(&self) -> Result<Vec<Test>> {
+        let mut tests = Vec::new();
+        if self.package != Some(ui::PACKAGE) {
+            tests.extend(catalog::rust_tests(self.nextest("list")).context("building the tests")?);
+        }
+        if self.package.is_none_or(|package| package == ui::PACKAGE) {
+            tests.extend(catalog::page_tests()?);
+        }
+        tests.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(tests)
+    }
+
+    fn run(&self, tests: &[Test], environment: &Environment, tally: &mut Tally) -> Result<()> {
+        let (rust, page): (Vec<&Test>, Vec<&Test>) = tests.iter().partition(|test| test.binary.is_some());
+        if !rust.is_empty() {
+            let mut command = self.nextest("run");
+            // Most tests with processes wait more than they compute.
+            let slots = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+            command.arg(format!("--test-threads={slots}")).args(catalog::filters(&rust));
+            if self.is_verbose {
+                command.arg("--success-output=immediate");
+            }
+            tally.follow(environment.apply(&mut command), Some(rust.len()))?;
+        }
+        // Some tests of the page measure time, so they have the machine to themselves.
+        if !page.is_empty() {
+            let mut command = ui::tests(page.iter().map(|test| test.local_name()))?;
+            tally.follow(environment.apply(&mut command), Some(page.len()))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Provides what tests need from outside the workspace.
+//!
+//! Such a test is marked `#[ignore = "needs root and prometheus"]`, so that a plain `cargo test` passes anywhere.
+//! It runs here if its needs can be met, and is otherwise reported as skipped.
+
+use super::catalog::Test;
+use super::full;
+use super::tally::Tally;
+use crate::process::output;
+use crate::{peers, ui, workspace};
+use anyhow::{Context, Result, bail, ensure};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::process::Command;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Root,
+    SharedFiles,
+    PreviousRelease,
+    DebianPeers,
+    Kubernetes,
+    PackagingTools,
+    Browser,
+}
+
+/// Parses the reason of an ignored test.
+fn parse(reason: &str) -> Result<Vec<Need>> {
+    let list = reason.strip_prefix("needs ").context("an ignored test must say what it needs")?;
+    let mut needs = Vec::new();
+    for word in list.split(", ").flat_map(|part| part.split(" and ")) {
+        needs.extend_from_slice(match word {
+            "root" => &[Need::Root],
+            "root on Debian" => &[Need::Root, Need::PackagingTools],
+            "../shared" => &[Need::SharedFiles],
+            "the previous release" => &[Need::PreviousRelease],
+            "the xtask program" => &[],
+            "kube-apiserver" => &[Need::Kubernetes],
+            "chromium" => &[Need::Browser],
+            "prometheus"
+            | "prometheus-node-exporter"
+            | "victoria-metrics"
+            | "vmagent"
+            | "vmctl"
+            | "faketime" => &[Need::DebianPeers],
+            _ => bail!("unknown need {word:?}; add it to {}", file!()),
+        });
+    }
+    Ok(needs)
+}
+
+/// The environment variables of a run, through which tests find their programs and sizes.
+pub struct Environment {
+    without_peers: bool,
+    variables: BTreeMap<&'static str, OsString>,
+}
+
+impl Environment {
+    pub fn new(without_peers: bool) -> Environment {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        Environment { without_peers, variables: [("PATH", path)].into() }
+    }
+
+    pub fn set(&mut self, name: &'static str, value: impl Into<OsString>) {
+        self.variables.insert(name, value.into());
+    }
+
+    pub fn apply<'a>(&self, command: &'a mut Command) -> &'a mut Command {
+        command.envs(&self.variables)
+    }
+
+    /// Returns the tests whose needs are now met, and counts the others as skipped.
+    pub fn provide_for(&mut self, tests: Vec<Test>, tally: &mut Tally) -> Result<Vec<Test>> {
+        let mut obstacles: BTreeMap<Need, Option<String>> = BTreeMap::new();
+        let mut runnable = Vec::new();
+        for test in tests {
+            let needs = test.ignore_reason.as_deref().map_or(Ok(vec![]), parse).context(test.name.clone())?;
+            let obstacle = needs.into_iter().find_map(|need| {
+                let provide = || self.provide(need).err().map(|error| format!("{error:#}"));
+                obstacles.entry(need).or_insert_with(provide).clone()
+            });
+            match obstacle {
+                Some(obstacle) => tally.skip(&test.name, &obstacle),
+                None => runnable.push(test),
+            }
+        }
+        Ok(runnable)
+    }
+
+    fn provide(&mut self, need: Need) -> Result<()> {
+        match need {
+            Need::Root => {
+                let unshare = output(Command::new("unshare").args(["--mount", "--net", "true"]));
+                ensure!(unshare.is_ok(), "needs root, to create network namespaces");
+            }
+            Need::SharedFiles => {
+                let is_there = workspace::root().join("../shared").is_dir();
+                ensure!(is_there, "needs Prometheus's test scripts in ../shared; see CONTRIBUTING.md");
+            }
+            Need::PreviousRelease if std::env::var_os("SARSEN_OLD_BIN").is_some() => {}
+            Need::PreviousRelease => self.set("SARSEN_OLD_BIN", full::previous_release()?),
+            _ if self.without_peers => bail!("needs another program, and --without-peers is given"),
+            Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
+            Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),
+            Need::PackagingTools => {
+                ensure!(peers::is_debian(), "needs Debian");
+                peers::packaging()?;
+            }
+            Need::Browser => self.set("CHROMIUM", ui::prepare_tests()?),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_needs_is_parsed_and_a_typo_is_an_error() {
+        let needs = parse("needs root, vmctl and kube-apiserver").unwrap();
+        assert_eq!(needs, [Need::Root, Need::DebianPeers, Need::Kubernetes]);
+        assert!(parse("needs promteheus").is_err() && parse("slow").is_err() && parse("").is_err());
+    }
+}

@@ -1,0 +1,85 @@
+//! Decides which tests run by default. `--full` runs all of them.
+//!
+//! The default tier has every fast test, a few slow ones of each area, and a share of the other slow ones that rotates
+//! with the commit. A test belongs in [`SLOW`] if it takes more than about ten seconds.
+
+use super::catalog::Test;
+use crate::process::output;
+use crate::workspace;
+use anyhow::{Result, ensure};
+use std::process::Command;
+
+/// Number of random histories of the operator in the full tier.
+pub const HISTORIES_FULL: &str = "10000";
+/// Number of consecutive commits that together run every slow test.
+const SHARES: usize = 8;
+/// Number of consecutive commits that together try every crash point of `storage`.
+const CRASH_SHARES: usize = 32;
+
+/// Name prefixes of the slow tests.
+const SLOW: &[&str] = &["kubernetes::machines::", "kubernetes::operator::"];
+
+/// Name prefixes of the slow tests that always run.
+const ALWAYS: &[&str] = &[];
+
+/// Name prefixes of the tests that only the full tier runs, because they need a long build.
+const FULL_ONLY: &[&str] = &["tests::cluster::upgrade::"];
+
+/// Returns the number of commits up to `HEAD`, or 0 outside a git repository.
+pub fn turn() -> usize {
+    let count = output(workspace::at_root(Command::new("git")).args(["rev-list", "--count", "HEAD"]));
+    count.ok().and_then(|count| count.trim().parse().ok()).unwrap_or(0)
+}
+
+/// Returns the value of `CRASH_SHARE` for a turn.
+pub fn crash_share(turn: usize) -> String {
+    format!("{}/{CRASH_SHARES}", turn % CRASH_SHARES)
+}
+
+pub fn default_tier(mut tests: Vec<Test>, turn: usize) -> Vec<Test> {
+    tests.retain(|test| !is_in(FULL_ONLY, test));
+    let mut slow_count = 0;
+    tests.retain(|test| {
+        let rotates = is_in(SLOW, test) && !is_in(ALWAYS, test);
+        slow_count += usize::from(rotates);
+        !rotates || (slow_count + turn).is_multiple_of(SHARES)
+    });
+    tests
+}
+
+/// Fails if a prefix matches none of the workspace's tests, as after a renaming.
+pub fn check(all: &[Test]) -> Result<()> {
+    for prefix in [SLOW, ALWAYS, FULL_ONLY].concat() {
+        ensure!(all.iter().any(|test| is_in(&[prefix], test)), "{}: no test starts with {prefix:?}", file!());
+    }
+    Ok(())
+}
+
+fn is_in(prefixes: &[&str], test: &Test) -> bool {
+    prefixes.iter().any(|prefix| test.name.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn test(name: impl Into<String>) -> Test {
+        Test { name: name.into(), ..Test::default() }
+    }
+
+    #[test]
+    fn consecutive_commits_run_each_slow_test_once_and_the_others_always() {
+        let slow: Vec<Test> = (0..21).map(|number| test(format!("{}x{number}", SLOW[0]))).collect();
+        let all = [slow.clone(), ["model::fast", ALWAYS[0], FULL_ONLY[0]].map(test).into()].concat();
+        let runs: Vec<Test> = (100..100 + SHARES).flat_map(|turn| default_tier(all.clone(), turn)).collect();
+        let count = |name: &str| runs.iter().filter(|test| test.name == name).count();
+        assert!(slow.iter().all(|test| count(&test.name) == 1));
+        assert_eq!(["model::fast", ALWAYS[0], FULL_ONLY[0]].map(count), [SHARES, SHARES, 0]);
+    }
+
+    #[test]
+    fn a_prefix_without_a_test_is_an_error() {
+        let all: Vec<Test> = [SLOW, ALWAYS, FULL_ONLY].concat().into_iter().map(test).collect();
+        assert!(check(&all).is_ok() && check(&all[..all.len() - 1]).is_err());
+    }
+}
