@@ -10,9 +10,9 @@ use tests::random::{Random, now_ms};
 use tests::wire::{Buckets, Series, histogram, v1};
 
 /// Expressions that are tried; `SARSEN_TEST_QUERIES` asks for another number.
-const QUERIES: u32 = 300;
-/// Their seed, so that a run has the same ones as the run before; `SEED` sets another.
-const SEED: u64 = 42;
+const QUERIES: u64 = 300;
+/// Minimum percentage of the expressions for which both servers return series.
+const NONEMPTY_PERCENT_MIN: u64 = 50;
 /// Between samples.
 const INTERVAL_MS: i64 = 15_000;
 /// Samples of each series: two hours.
@@ -114,8 +114,20 @@ fn are_near(ours: &(String, Vec<f64>), theirs: &(String, Vec<f64>)) -> bool {
     ours.0 == theirs.0 && ours.1.len() == theirs.1.len() && both.all(|(a, b)| is_near(*a, *b))
 }
 
-/// What both answer, if that is not the same.
-fn difference(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Option<String> {
+/// Kinds of error that a generated expression may cause, by a part of the message in both servers.
+const ERRORS: [&str; 3] = [
+    "vector cannot contain metrics with the same labelset",
+    "many-to-many matching not allowed",
+    "many-to-one matching must be explicit",
+];
+
+/// Returns the kind of an evaluation error, or `None` for any other failure.
+fn error_kind(error: &str) -> Option<&'static str> {
+    ERRORS.into_iter().find(|kind| error.starts_with("422: ") && error.contains(kind))
+}
+
+/// Returns the number of series on which both servers agree, or a description of their difference.
+fn compare(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Result<usize, String> {
     let seconds = |ms: i64| (ms as f64 / 1e3).to_string();
     let text = query.to_string();
     let ask = |client: &Client| {
@@ -126,11 +138,19 @@ fn difference(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Option
         ))
     };
     match clients.map(ask) {
-        // What is ambiguous is refused by the newer one whatever the values are.
-        [Err(ours), _] if ours.contains("many-to-one matching must be explicit") => None,
-        [Err(_), Err(_)] => None,
+        // Prometheus 3 rejects an ambiguous match even if a comparison would drop the duplicates; 2.42 does not.
+        [Err(ours), Ok(_)] if error_kind(&ours) == Some(ERRORS[2]) => Ok(0),
+        [Err(ours), Err(theirs)]
+            if error_kind(&ours).is_some() && error_kind(&ours) == error_kind(&theirs) =>
+        {
+            Ok(0)
+        }
         [Ok(ours), Ok(theirs)] if ours.len() == theirs.len() => {
-            let (ours, theirs) = ours.iter().zip(&theirs).find(|(ours, theirs)| !are_near(ours, theirs))?;
+            let Some((ours, theirs)) =
+                ours.iter().zip(&theirs).find(|(ours, theirs)| !are_near(ours, theirs))
+            else {
+                return Ok(ours.len());
+            };
             let place = ours.1.iter().zip(&theirs.1).position(|(a, b)| !is_near(*a, *b)).unwrap_or(0);
             let around = |(labels, numbers): &(String, Vec<f64>)| {
                 let some: Vec<f64> =
@@ -138,19 +158,17 @@ fn difference(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Option
                 format!("{labels} {some:?}")
             };
             let (ours, theirs) = (around(ours), around(theirs));
-            Some(format!("{text}\n  around number {place}\n  here:       {ours}\n  Prometheus: {theirs}"))
+            Err(format!("{text}\n  around number {place}\n  here:       {ours}\n  Prometheus: {theirs}"))
         }
-        [ours, theirs] => Some(format!("{text}\n  here:       {ours:?}\n  Prometheus: {theirs:?}")),
+        [ours, theirs] => Err(format!("{text}\n  here:       {ours:?}\n  Prometheus: {theirs:?}")),
     }
 }
 
 #[test]
 #[ignore = "needs prometheus"]
 fn random_expressions_have_the_same_answers() {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let seed = number("SEED").unwrap_or(SEED);
-    let count = number("SARSEN_TEST_QUERIES").unwrap_or(u64::from(QUERIES));
-    println!("random expressions: SEED={seed}");
+    let mut random = Random::announced("random expressions");
+    let count = std::env::var("SARSEN_TEST_QUERIES").map_or(QUERIES, |text| text.parse().expect("a number"));
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     let sarsen = Sarsen::start_silent(dir.path(), free_port());
     let prometheus = peers::prometheus_of_histograms(dir.path());
@@ -159,7 +177,7 @@ fn random_expressions_have_the_same_answers() {
     // Subqueries are evaluated at whole minutes, where no sample is.
     let end = now_ms() / INTERVAL_MS * INTERVAL_MS - 11_300;
     let start = end - (SAMPLES - 1) * INTERVAL_MS;
-    let mut data = Data { random: Random::new(seed), counters: BTreeMap::new() };
+    let mut data = Data { random: Random::new(random.number()), counters: BTreeMap::new() };
     let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
     for step in 0..SAMPLES {
         let body = v1::request(&data.at(step, start + step * INTERVAL_MS)).snappy();
@@ -169,19 +187,24 @@ fn random_expressions_have_the_same_answers() {
         }
     }
 
-    let mut random = Random::new(seed);
     // No sample is ever just at the edge of a window.
     let times = (start + 45 * 60_000 + 7_000, end - 8_000);
+    let mut nonempty = 0;
     for _ in 0..count {
         let mut query = Query::random(&mut random, 3);
-        let Some(mut found) = difference(clients, &query, times) else { continue };
-        while let Some((simpler, its)) = query
-            .simpler()
-            .into_iter()
-            .find_map(|simpler| Some((simpler.clone(), difference(clients, &simpler, times)?)))
-        {
-            (query, found) = (simpler, its);
+        let mut found = match compare(clients, &query, times) {
+            Ok(series) => {
+                nonempty += u64::from(series > 0);
+                continue;
+            }
+            Err(found) => found,
+        };
+        let fails = |simpler: Query| compare(clients, &simpler, times).err().map(|found| (simpler, found));
+        while let Some(simpler) = query.simpler().into_iter().find_map(fails) {
+            (query, found) = simpler;
         }
-        panic!("SEED={seed}: {found}");
+        panic!("{found}");
     }
+    println!("{nonempty} of {count} answers had series");
+    assert!(nonempty * 100 >= count * NONEMPTY_PERCENT_MIN, "only {nonempty} of {count} answers had series");
 }
