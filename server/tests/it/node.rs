@@ -141,7 +141,15 @@ impl Node {
             }
             std::thread::yield_now();
         };
-        (status, self.stderr.take().unwrap().join().unwrap())
+        (status, self.take_log())
+    }
+
+    /// Returns the log of the ended process, and fails the test if it has a panic.
+    fn take_log(&mut self) -> String {
+        let log = self.stderr.take().map(|reader| reader.join().unwrap()).unwrap_or_default();
+        let has_panic = log.contains("a bug: ") || log.contains(" panicked at ");
+        assert!(!has_panic || std::thread::panicking(), "the node panicked:\n{log}");
+        log
     }
 
     pub fn resident_bytes(&self) -> u64 {
@@ -155,6 +163,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        self.take_log();
     }
 }
 

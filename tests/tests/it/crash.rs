@@ -100,7 +100,7 @@ impl Writer {
                     self.acknowledged.insert(request);
                     acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
-                Ok(response) if response.status >= 500 => {}
+                Ok(response) if response.status == 503 => {}
                 Ok(response) => {
                     panic!("{} is no answer to a good request: {}", response.status, response.body)
                 }

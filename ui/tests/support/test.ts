@@ -24,6 +24,7 @@ export const test = base.extend<Fixtures>({
     for (const node of nodes) {
       await node.remove();
       if (errors.length > 0) console.log(`the log of ${node.url} ends with:\n${node.log.slice(-1000)}`);
+      expect.soft(node.log, `a panic in the log of ${node.url}`).not.toMatch(/a bug: | panicked at /);
     }
   },
   node: async ({ newNode }, use) => use(await (await newNode()).start()),
