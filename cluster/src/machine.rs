@@ -41,10 +41,7 @@ pub enum Event<Done, Notice> {
     /// The node has accepted a new view. A machine's first event is always a view.
     View(Arc<View>),
     /// A peer has responded to an [`Effect::Ask`].
-    Answer {
-        token: u64,
-        reply: Bytes,
-    },
+    Answer { token: u64, reply: Bytes },
     /// An [`Effect::Ask`] could not be sent or timed out.
     Failed {
         token: u64,
@@ -52,10 +49,7 @@ pub enum Event<Done, Notice> {
         why: String,
     },
     /// An [`Effect::Work`] has completed.
-    Done {
-        token: u64,
-        done: Done,
-    },
+    Done { token: u64, done: Done },
     /// A notification from another component of the node.
     Notice(Notice),
 }

@@ -71,9 +71,7 @@ pub enum Reply {
         epoch: u64,
     },
     /// The node has no readable replica of the shard.
-    NotHeld {
-        shard: Shard,
-    },
+    NotHeld { shard: Shard },
     /// The request failed on the replica.
     Failed {
         /// Human-readable error message.

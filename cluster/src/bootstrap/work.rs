@@ -12,10 +12,7 @@ use model::{Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, Ti
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Local {
     /// Reads the ids of the local blocks and the digests of `windows`.
-    Survey {
-        shard: Shard,
-        windows: Vec<TimeRange>,
-    },
+    Survey { shard: Shard, windows: Vec<TimeRange> },
     /// Begins or resumes the import of a block.
     Begin {
         shard: Shard,
@@ -35,10 +32,7 @@ pub enum Local {
         piece: Bytes,
     },
     /// Makes a completely imported block visible.
-    Finish {
-        shard: Shard,
-        id: u128,
-    },
+    Finish { shard: Shard, id: u128 },
     /// Removes unfinished imports.
     Abandon {
         shards: Vec<Shard>,

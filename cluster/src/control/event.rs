@@ -62,10 +62,7 @@ pub enum Event {
     /// Sent every 100 ms.
     Tick,
     /// A Raft message from a peer's [`Effect::Send`].
-    Message {
-        from: NodeId,
-        bytes: Vec<u8>,
-    },
+    Message { from: NodeId, bytes: Vec<u8> },
     /// All batches up to and including this sequence number are durable.
     Persisted(u64),
     /// A call from another node. An [`Effect::Respond`] with the same id may follow immediately, later or never.
@@ -178,10 +175,7 @@ pub enum Effect {
     /// The leader's progress estimates, for display.
     Outlook(Arc<Outlook>),
     /// The result of an [`Event::Local`], [`Event::Create`] or [`Event::Read`].
-    Done {
-        token: u64,
-        result: Result<Outcome, ControlError>,
-    },
+    Done { token: u64, result: Result<Outcome, ControlError> },
     /// A message that explains why startup is waiting. Consecutive duplicates are suppressed.
     Progress(String),
     /// A peer's message was rejected and had no effect. For logging and metrics.

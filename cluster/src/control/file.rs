@@ -94,10 +94,7 @@ pub enum Error {
          the cluster and let it join again with an empty data directory",
         path.display()
     )]
-    Damaged {
-        path: PathBuf,
-        what: String,
-    },
+    Damaged { path: PathBuf, what: String },
 }
 
 impl From<Error> for Stop {

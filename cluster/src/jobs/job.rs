@@ -39,17 +39,11 @@ pub enum Kind {
     /// Empties a node and removes it permanently. A lost node is removed immediately and its replicas are rebuilt.
     Remove(NodeId),
     /// Combines [`Kind::Remove`] and [`Kind::Add`]: a node that holds little or no data takes over from another.
-    Replace {
-        old: NodeId,
-        new: NodeId,
-    },
+    Replace { old: NodeId, new: NodeId },
     /// Moves replicas to satisfy the failure domain spread and the fair shares.
     Rebalance,
     /// Changes the number of replicas per shard.
-    ReplicationFactor {
-        from: u8,
-        to: u8,
-    },
+    ReplicationFactor { from: u8, to: u8 },
     /// Rebuilds the replicas of a lost node on other nodes.
     Heal(NodeId),
 }

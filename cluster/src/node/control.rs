@@ -45,11 +45,20 @@ pub(super) enum Input {
     /// An event to pass to the controller.
     Event(Event),
     /// A request from a peer, or from a joining node if `from` is `None`.
-    Request { from: Option<NodeId>, body: Vec<u8>, respond: Respond },
+    Request {
+        from: Option<NodeId>,
+        body: Vec<u8>,
+        respond: Respond,
+    },
     /// A local request. `event` builds the event from a new token, and `done` receives the matching [`Effect::Done`].
-    Local { event: Box<dyn FnOnce(u64) -> Event + Send>, done: oneshot::Sender<Result<Outcome, Error>> },
+    Local {
+        event: Box<dyn FnOnce(u64) -> Event + Send>,
+        done: oneshot::Sender<Result<Outcome, Error>>,
+    },
     /// A local request for a copy of the replicated state. `done` is dropped if the node is still joining.
-    Look { done: oneshot::Sender<State> },
+    Look {
+        done: oneshot::Sender<State>,
+    },
     /// The data directory now has its identity file, so the node may persist its membership.
     Identified,
     /// A write to the Raft log failed.

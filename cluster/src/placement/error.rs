@@ -8,15 +8,10 @@ use model::Shard;
 pub enum Error {
     /// A failure domain path is invalid.
     #[error("failure domain {path:?} {why}; write it like eu/zone-a/rack-3")]
-    Domain {
-        path: String,
-        why: &'static str,
-    },
+    Domain { path: String, why: &'static str },
     /// The shard count is not a power of two from 1 to 65,536.
     #[error("{got} shards: their number is a power of two from 1 to 65536")]
-    ShardCount {
-        got: u32,
-    },
+    ShardCount { got: u32 },
     /// The policy and the placement have different shard counts.
     #[error(
         "the placement has {have} shards and the policy {want}: their number is fixed when a cluster is made"
@@ -29,15 +24,10 @@ pub enum Error {
     },
     /// Two nodes have the same id.
     #[error("node {node} is listed twice: give one of them a new data directory")]
-    DuplicateNode {
-        node: NodeId,
-    },
+    DuplicateNode { node: NodeId },
     /// There are more nodes than the placement algorithm supports.
     #[error("{got} nodes: a cluster has at most {max}")]
-    TooManyNodes {
-        got: usize,
-        max: usize,
-    },
+    TooManyNodes { got: usize, max: usize },
     /// The placement already has replicas, so it must be changed by moves instead of being replaced.
     #[error("shard {} has copies already: change the placement by moves", shard.0)]
     NotEmpty {
@@ -46,20 +36,13 @@ pub enum Error {
     },
     /// The shard is already moving. A shard has at most one move at a time.
     #[error("shard {} is moving already: wait for that move or cancel it", shard.0)]
-    Moving {
-        shard: Shard,
-    },
+    Moving { shard: Shard },
     /// The shard has no move to finish or to cancel.
     #[error("shard {} is not moving", shard.0)]
-    NotMoving {
-        shard: Shard,
-    },
+    NotMoving { shard: Shard },
     /// The change is invalid for the current placement, possibly because it is stale.
     #[error("the move of shard {} does not fit the placement: {why}; make a new plan", shard.0)]
-    Unfit {
-        shard: Shard,
-        why: &'static str,
-    },
+    Unfit { shard: Shard, why: &'static str },
     /// The bytes are not a valid placement.
     #[error("malformed placement at byte {offset}: {what}")]
     Malformed {

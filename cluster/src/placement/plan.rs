@@ -41,15 +41,9 @@ pub enum Reason {
     /// The source node is not a member or is still joining.
     NoMember(NodeId),
     /// The shard has too few replicas.
-    TooFew {
-        have: usize,
-        want: usize,
-    },
+    TooFew { have: usize, want: usize },
     /// The shard has too many replicas.
-    TooMany {
-        have: usize,
-        want: usize,
-    },
+    TooMany { have: usize, want: usize },
     /// A failure domain holds more replicas of this shard than the optimal spread allows.
     Crowded {
         domain: Domain,
@@ -59,9 +53,7 @@ pub enum Reason {
         most: usize,
     },
     /// A failure domain holds fewer replicas of this shard than the optimal spread requires.
-    Missing {
-        domain: Domain,
-    },
+    Missing { domain: Domain },
     /// The source node or one of its domains holds more than its fair share.
     Over {
         /// Display name of the domain or node.

@@ -54,21 +54,12 @@ pub enum Change {
         to: Option<NodeId>,
     },
     /// Marks the new replica as complete.
-    CutOver {
-        shard: Shard,
-        since: u64,
-    },
+    CutOver { shard: Shard, since: u64 },
     /// Ends the move, after enough old replicas have seen the cut-over.
-    Finish {
-        shard: Shard,
-        since: u64,
-    },
+    Finish { shard: Shard, since: u64 },
     /// Reverts a move that has not reached its cut-over, or that only drops a replica. This is safe because every write
     /// so far reached a majority of the old set, which intersects every majority of the replicas that would remain.
-    Cancel {
-        shard: Shard,
-        since: u64,
-    },
+    Cancel { shard: Shard, since: u64 },
 }
 
 /// The assignment of shards to nodes.

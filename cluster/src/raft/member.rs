@@ -58,13 +58,9 @@ pub enum Change {
         incarnation: u64,
     },
     /// Promotes a learner to voter.
-    Promote {
-        member: u64,
-    },
+    Promote { member: u64 },
     /// Removes a member permanently.
-    Remove {
-        member: u64,
-    },
+    Remove { member: u64 },
 }
 
 /// The reason why a proposal, membership change or read failed or has an unknown outcome.
@@ -84,10 +80,7 @@ pub enum Dropped {
     Unknown,
     /// The command is empty or too long.
     #[error("a command has 1 to {max} bytes and this one {got}")]
-    Size {
-        max: usize,
-        got: usize,
-    },
+    Size { max: usize, got: usize },
     /// The membership change is not valid in the current configuration.
     #[error("{0}")]
     Change(&'static str),
@@ -142,14 +135,9 @@ pub enum Effect {
         state: Vec<u8>,
     },
     /// A read may proceed: the state machine now contains everything committed before the read was requested.
-    Read {
-        token: u64,
-    },
+    Read { token: u64 },
     /// A proposal, membership change or read failed.
-    Dropped {
-        token: u64,
-        why: Dropped,
-    },
+    Dropped { token: u64, why: Dropped },
     /// The membership has changed or was restored from a snapshot.
     Changed {
         /// The change's token, if this member proposed it in the current term.

@@ -32,10 +32,7 @@ pub enum Refused {
     #[error(
         "a message for member {member} with incarnation {incarnation:016x}, which this node is not; if its Raft log was lost, it must join again as a new member"
     )]
-    Addressee {
-        member: u64,
-        incarnation: u64,
-    },
+    Addressee { member: u64, incarnation: u64 },
     /// The sender uses a known member id with a different incarnation, so it does not have that member's log.
     #[error(
         "a message from member {member} with incarnation {got:016x}, which is known as {known:016x}; its Raft log was lost or copied, and it must join again as a new member"

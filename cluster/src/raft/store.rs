@@ -21,10 +21,7 @@ pub enum Error {
         "the Raft log in {} is damaged ({what}); move the folder away and let this node join again as a new member",
         dir.display()
     )]
-    Damaged {
-        dir: PathBuf,
-        what: String,
-    },
+    Damaged { dir: PathBuf, what: String },
     /// The log belongs to another member or is missing.
     #[error(
         "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",

@@ -12,9 +12,17 @@ pub(super) enum Taken<'a> {
     Begun,
     /// A content chunk, which the caller must still validate.
     Content(Chunk<'a>),
-    Complete { shards: ShardSet, refused: Vec<(Shard, Why)>, truncated: bool, warnings: Vec<String> },
+    Complete {
+        shards: ShardSet,
+        refused: Vec<(Shard, Why)>,
+        truncated: bool,
+        warnings: Vec<String>,
+    },
     /// The request's series limit was exceeded.
-    Limit { max: u64, got: u64 },
+    Limit {
+        max: u64,
+        got: u64,
+    },
     /// The request was refused, or the response is invalid.
     Failed(Why),
 }

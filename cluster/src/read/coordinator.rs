@@ -99,9 +99,7 @@ impl fmt::Display for Why {
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A chunk of a response arrived.
-    Heard {
-        number: u32,
-    },
+    Heard { number: u32 },
     /// A response is complete.
     Answered {
         number: u32,
@@ -111,15 +109,9 @@ pub enum Event {
         refused: Vec<(Shard, Why)>,
     },
     /// A request failed.
-    Failed {
-        number: u32,
-        why: Why,
-    },
+    Failed { number: u32, why: Why },
     /// Invalidates a node's earlier responses, because the node failed before it delivered the remaining data.
-    Withdrawn {
-        node: NodeId,
-        why: Why,
-    },
+    Withdrawn { node: NodeId, why: Why },
     /// Time has passed.
     Tick,
 }

@@ -22,10 +22,7 @@ pub struct OwnAsk {
 pub enum OwnWork {
     /// Get the shards' cached digests without reading samples. Must precede `Select`, so that the selected data
     /// includes everything that the summary covers.
-    Summary {
-        shards: ShardSet,
-        range: TimeRange,
-    },
+    Summary { shards: ShardSet, range: TimeRange },
     /// Select the matching series.
     Select {
         /// Must list its shards.

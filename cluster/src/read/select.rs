@@ -44,15 +44,9 @@ pub enum Effect {
 /// An input to a select or lookup. `number` is the request number from the corresponding [`Effect`].
 pub enum Event {
     /// A local read finished.
-    Own {
-        number: u32,
-        answer: OwnAnswer,
-    },
+    Own { number: u32, answer: OwnAnswer },
     /// A chunk of a response arrived.
-    Chunk {
-        number: u32,
-        bytes: Vec<u8>,
-    },
+    Chunk { number: u32, bytes: Vec<u8> },
     /// The response stream ended, whether or not the response was complete.
     Failed {
         number: u32,

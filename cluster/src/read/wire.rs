@@ -51,10 +51,7 @@ pub enum Body {
         summaries: Summaries,
     },
     /// Fetch the samples of specific series.
-    Fetch {
-        range: TimeRange,
-        groups: Vec<Group>,
-    },
+    Fetch { range: TimeRange, groups: Vec<Group> },
     /// Look up series, label names or label values. The query must list its shards.
     Lookup {
         what: What,

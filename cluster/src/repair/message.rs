@@ -84,9 +84,7 @@ pub enum Reply {
         epoch: u64,
     },
     /// The replica does not hold the shard.
-    NotHeld {
-        shard: Shard,
-    },
+    NotHeld { shard: Shard },
     /// The replica failed to serve the request.
     Failed {
         /// Human-readable reason.

@@ -20,10 +20,7 @@ use std::task::{Context, Poll, Waker};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Local {
     /// Compute the digest of each range.
-    Digests {
-        shard: Shard,
-        ranges: Vec<TimeRange>,
-    },
+    Digests { shard: Shard, ranges: Vec<TimeRange> },
     /// Find the series in a page of the peer's digests that differ from the local data.
     Differ {
         shard: Shard,

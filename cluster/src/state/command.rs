@@ -168,10 +168,7 @@ pub enum Outcome {
     /// The new placement epoch.
     Epoch(u64),
     /// The id and revision of a record or job.
-    Record {
-        id: u64,
-        revision: u64,
-    },
+    Record { id: u64, revision: u64 },
 }
 
 /// The category of a [`Refusal`].

@@ -237,10 +237,7 @@ pub enum Error {
     PeerBusy(NodeId),
     /// The body exceeds the maximum frame size. Nothing was sent.
     #[error("a body of {got} bytes, and a frame has at most {max}")]
-    TooLarge {
-        got: usize,
-        max: usize,
-    },
+    TooLarge { got: usize, max: usize },
     /// A join request was rejected, or the address could not be reached.
     #[error("{address}: {why}")]
     Join {

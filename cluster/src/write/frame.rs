@@ -91,9 +91,7 @@ pub enum Reply {
         epoch: u64,
     },
     /// The receiver has no replica of this shard. Nothing was written.
-    NotHeld {
-        shard: Shard,
-    },
+    NotHeld { shard: Shard },
     /// The replica cannot accept the write now. The rows may or may not have been stored.
     Failed {
         /// Human-readable reason.

@@ -21,10 +21,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 pub enum Error {
     /// No complete response was received.
     #[error("{url}: {source}")]
-    Silent {
-        url: String,
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    Silent { url: String, source: Box<dyn std::error::Error + Send + Sync> },
     /// The node responded with an error status.
     #[error("{url}: {status}: {message}")]
     Refused {
@@ -38,10 +35,7 @@ pub enum Error {
     Nobody,
     /// The response cannot be parsed.
     #[error("{url}: an answer that makes no sense: {what}")]
-    Nonsense {
-        url: String,
-        what: String,
-    },
+    Nonsense { url: String, what: String },
 }
 
 /// The `data` field of a response, or an error.

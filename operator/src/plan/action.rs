@@ -48,10 +48,7 @@ pub enum Action {
         why: String,
     },
     /// Creates the pod for an existing PVC.
-    CreatePod {
-        instance: String,
-        group: String,
-    },
+    CreatePod { instance: String, group: String },
     DeletePod {
         instance: String,
         /// UID of the pod.
@@ -136,13 +133,9 @@ pub struct Facts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Creates the cluster on an instance that is waiting to join.
-    Create {
-        instance: String,
-    },
+    Create { instance: String },
     /// Assigns a node its share of the shards.
-    Add {
-        node: String,
-    },
+    Add { node: String },
     /// Moves the shards of `old` to `new` and removes `old`.
     Replace {
         old: String,
@@ -159,14 +152,9 @@ pub enum Request {
         epoch: u64,
     },
     /// Cancels a job, so that the node it was draining accepts replicas again.
-    Cancel {
-        job: u64,
-    },
+    Cancel { job: u64 },
     /// Rebuilds the replicas of an unreachable node on other nodes. The node may rejoin later.
-    Heal {
-        node: String,
-        epoch: u64,
-    },
+    Heal { node: String, epoch: u64 },
 }
 
 impl Action {

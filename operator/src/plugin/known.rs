@@ -73,13 +73,9 @@ pub enum RoleReport {
     /// Counts toward the desired size of its group.
     Member,
     /// Is replacing the instance `other`.
-    Replaces {
-        other: String,
-    },
+    Replaces { other: String },
     /// Is being replaced by the instance `other`.
-    ReplacedBy {
-        other: String,
-    },
+    ReplacedBy { other: String },
     /// Is being drained because its group is scaling in.
     Leaving,
     /// Turned out not to be needed, and is being deleted.

@@ -20,9 +20,7 @@ pub enum Histograms {
     /// Counts them like any other value.
     Counted,
     /// Adds them up for a sum or a mean. A group that mixes floats and histograms has no result.
-    Summed {
-        is_mean: bool,
-    },
+    Summed { is_mean: bool },
 }
 
 /// The accumulator of one group at one step.
