@@ -7,7 +7,7 @@ use sim::suite::{describe, run_all};
 use std::io::Write;
 use std::process::ExitCode;
 
-/// A sixth of a run's time goes to the system's allocator.
+/// The system allocator would take a sixth of a run's time.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

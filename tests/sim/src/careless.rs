@@ -1,4 +1,4 @@
-//! A file system that makes the mistakes which programs make with the real one, if one of them is planted.
+//! A file system wrapper that implements the planted bugs `SkipFolderSync` and `RetrySync`.
 
 use cluster::faults::{Mistake, planted};
 use disk::{CrashVfs, Entry, FaultVfs, File, OpenMode, Space, Vfs, vfs::Result};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 type Careful = FaultVfs<CrashVfs>;
 
-/// Forgets to sync folders, or tries a failed sync again.
+/// A file system that skips directory syncs or retries failed file syncs.
 pub struct Careless {
     inner: Careful,
     skips: bool,
@@ -14,10 +14,10 @@ pub struct Careless {
 }
 
 impl Careless {
-    /// What makes the mistake that is planted.
+    /// Wraps `inner` if either bug is planted.
     ///
     /// # Errors
-    /// The careful one as it was, when it makes none.
+    /// Returns `inner` unchanged if neither bug is planted.
     pub fn planted(inner: Careful) -> std::result::Result<Careless, Careful> {
         let (skips, retries) = (planted(Mistake::SkipFolderSync), planted(Mistake::RetrySync));
         if skips || retries { Ok(Careless { inner, skips, retries }) } else { Err(inner) }
@@ -67,7 +67,7 @@ impl Vfs for Careless {
     }
 }
 
-/// A file whose sync is tried again.
+/// A file that retries a failed sync once.
 struct Retried(Box<dyn File>);
 
 impl File for Retried {

@@ -1,7 +1,7 @@
-//! The clients that write and read, and what they are told.
+//! Simulated clients, with their requests and responses.
 //!
-//! A writer behaves as Prometheus does: one request at a time, sent again to any node until it is taken or refused for good, the next one only
-//! then. A reader asks any node for anything.
+//! A writer behaves like Prometheus: it sends one request at a time, and retries it on any node until it is accepted or
+//! permanently rejected. A reader sends random queries to random nodes.
 
 use super::ledger::Ledger;
 use super::machine::EPOCH_MS;
@@ -13,150 +13,141 @@ use crate::random::Random;
 use cluster::quorum::Consistency;
 use cluster::read::What;
 
-/// How long a client waits for an answer.
+/// Timeout for a client's request.
 pub const PATIENCE_MS: u64 = 15_000;
-/// The oldest rows are this old at the beginning.
+/// Maximum age of the rows that clients write.
 const PAST_MS: i64 = 10 * 3_600_000;
 
-/// What a client asks a node for.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// To keep rows.
     Write {
-        /// Sorted by series.
+        /// The rows, sorted by series.
         rows: Vec<Row>,
-        /// How many replicas must have them; `None` for what the namespace says.
+        /// Write consistency, or `None` for the namespace's default.
         consistency: Option<Consistency>,
     },
-    /// The rows of some series in a range, both ends included.
+    /// Reads samples.
     Read {
-        /// For [`Values::matchers`].
+        /// Selector number for [`Values::matchers`].
         which: u64,
-        /// From and to.
+        /// Inclusive time range in milliseconds.
         range: (i64, i64),
-        /// How many replicas must answer; `None` for what the namespace says.
+        /// Read consistency, or `None` for the namespace's default.
         consistency: Option<Consistency>,
-        /// Whether a part of it will do, if it says which.
+        /// Whether to accept a partial response that names the incomplete shards.
         partial: bool,
     },
-    /// Which series, or which names or values of labels, there are in a range.
+    /// Looks up series, label names or label values.
     Look {
-        /// What of them.
         what: What,
-        /// For [`Values::matchers`].
+        /// Selector number for [`Values::matchers`].
         which: u64,
-        /// From and to.
+        /// Inclusive time range in milliseconds.
         range: (i64, i64),
-        /// How many replicas must answer; `None` for what the namespace says.
+        /// Read consistency, or `None` for the namespace's default.
         consistency: Option<Consistency>,
     },
-    /// To delete what there is of some series in a range, both ends included.
+    /// Deletes the stored samples of matching series.
     Delete {
-        /// For [`Values::matchers`].
+        /// Selector number for [`Values::matchers`].
         which: u64,
-        /// From and to: another one for each.
+        /// Inclusive time range in milliseconds. The ledger identifies the deletion by this range.
         range: (i64, i64),
     },
-    /// For an operation.
+    /// Starts a cluster operation.
     Operate(Order),
-    /// To set the retention of a namespace that no client uses.
+    /// Sets the retention of a namespace that no client uses.
     Administer {
-        /// Different each time.
+        /// A random retention.
         retention_ms: u64,
     },
 }
 
-/// What a node answers.
+/// A node's response to a client.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The rows are kept.
+    /// The write was acknowledged.
     Written {
-        /// How many.
+        /// Number of accepted rows.
         rows: usize,
     },
-    /// It was read, and checked.
+    /// The read succeeded and passed the checks.
     Read {
-        /// Rows, or what was looked up.
+        /// Number of rows or lookup results.
         rows: usize,
     },
-    /// The change is agreed on.
+    /// The change was committed.
     Administered,
-    /// The change shall not be.
+    /// The change was rejected.
     Refused(String),
-    /// Nothing is known of the request's fate; it can be sent again.
+    /// The outcome is unknown, and the request may be retried.
     Failed(String),
 }
 
-/// A request under way.
+/// One attempt of a request.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Which client.
     pub client: usize,
-    /// Different for every try.
+    /// Unique number of the attempt.
     pub number: u64,
-    /// What is asked for.
     pub request: Request,
-    /// When it was asked for.
+    /// Time at which the attempt was sent.
     pub since_ms: u64,
 }
 
-/// One client.
 pub struct Client {
-    /// Whether it writes.
+    /// Whether the client is a writer rather than a reader.
     writes: bool,
-    /// What it has not been answered yet.
+    /// The request in progress, kept across retries.
     pending: Option<Request>,
-    /// The number of the try that counts.
+    /// Number of the current attempt. Responses to other attempts are ignored.
     number: u64,
     since_ms: u64,
-    /// Tries of this request.
+    /// Number of attempts of the pending request.
     tries: u64,
 }
 
-/// All clients.
 pub struct Clients {
     work: Work,
     lots: Random,
     all: Vec<Client>,
     operations: u64,
-    /// Newest timestamp written, so that time goes on where wall clocks stand still.
+    /// Simulated time of the latest write, as a Unix timestamp in milliseconds.
     newest: i64,
     stopped: bool,
-    /// Requests that were answered well, and tries that were not.
+    /// Number of requests that got a definite response.
     pub done: u64,
-    /// Tries that came to nothing.
+    /// Number of failed attempts.
     pub failed: u64,
 }
 
 impl Clients {
-    /// As many as the work wants.
+    /// Creates the writers and readers that `work` specifies.
     pub fn new(work: Work, lots: Random) -> Clients {
         let client = |writes| Client { writes, pending: None, number: 0, since_ms: 0, tries: 0 };
         let all = (0..work.writers + work.readers).map(|n| client(n < work.writers)).collect();
         Clients { work, lots, all, operations: 0, newest: EPOCH_MS, stopped: false, done: 0, failed: 0 }
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Until a client's next request.
+    /// Returns a random delay before a client's next request.
     pub fn pause_ms(&mut self) -> u64 {
         self.lots.between(1, 2 * self.work.interval_ms)
     }
 
-    /// No new requests; what is pending is still sent again.
+    /// Stops new requests. Pending requests are still retried.
     pub fn stop(&mut self) {
         self.stopped = true;
     }
 
-    /// Clients that still wait for an answer to what they want, and since when.
+    /// Returns the clients with a pending request, and when each request began.
     pub fn waiting(&self) -> impl Iterator<Item = (usize, u64)> {
         self.all
             .iter()
@@ -165,7 +156,8 @@ impl Clients {
             .map(|(n, client)| (n, client.since_ms))
     }
 
-    /// What a client does next: which of these machines it asks for what. `None` if it wants nothing.
+    /// Returns a client's next attempt and a random machine to send it to. Returns `None` if the clients were stopped
+    /// and this client has no pending request.
     pub fn next(
         &mut self,
         client: usize,
@@ -192,7 +184,8 @@ impl Clients {
         Some((machine, Operation { client, number: new.number, request, since_ms: now_ms }))
     }
 
-    /// An answer reaches its client, or its patience is at an end. `None` if it has given this try up before.
+    /// Handles a response or timeout, and returns the delay before the client's next attempt. Returns `None` if the
+    /// attempt has already ended.
     pub fn answered(&mut self, client: usize, number: u64, answer: &Answer) -> Option<u64> {
         let client = &mut self.all[client];
         if client.number != number || client.pending.is_none() {
@@ -202,7 +195,7 @@ impl Clients {
         let failed = matches!(answer, Answer::Failed(_));
         if failed {
             self.failed += 1;
-            // A reader tells its user; a writer may not drop what it has.
+            // A reader gives up after three attempts; a writer must not drop its rows.
             if !client.writes && client.tries >= 3 {
                 client.pending = None;
             }

@@ -1,7 +1,7 @@
-//! Nodes that go for good, and those that come in their place.
+//! Permanent node departures, and the nodes that replace them.
 //!
-//! The simulated administrator may make no mistake that loses data: a disk is only lost, and a node only removed, when enough copies of everything
-//! are elsewhere. What the cluster itself says to a removal is another matter, and is looked at ([`super::checks::follows`]).
+//! The simulated administrator never causes data loss: it destroys a disk or removes a node only if enough replicas
+//! remain elsewhere. The cluster's own handling of removals is checked by [`super::checks::follows`].
 
 use super::faults::Action;
 use super::machine::Disk;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl World {
-    /// A node starts on a machine: its first one, or one in place of another that was removed.
+    /// Starts a new node on a machine, wiping the disk first if it holds a removed node.
     pub(crate) fn enter(&mut self, machine: Machine) {
         if self.slots[machine].role == Role::Leaving {
             self.wipe(machine);
@@ -29,7 +29,7 @@ impl World {
         self.start(machine);
     }
 
-    /// Nodes go, or try it again later.
+    /// Carries out departure `n`, or retries in a second if it is not safe yet.
     pub(crate) fn depart(&mut self, n: usize) {
         let Departure { machines, how, instead, .. } = self.env.swarm.departures[n].clone();
         let nodes: Vec<NodeId> = machines.iter().filter_map(|&machine| self.env.tenants[machine]).collect();
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// A node is to be removed that is needed.
+    /// Requests the removal of a node that holds the only replica of a shard. The cluster must refuse.
     fn ask_in_vain(&mut self, machine: Machine, node: NodeId) {
         let at = self.processes().map(|(at, _)| at).find(|at| *at != machine);
         if let Some(at) = at {
@@ -76,12 +76,12 @@ impl World {
         }
     }
 
-    /// Another number of copies is wanted. Asked once: another request may just have wanted another one.
+    /// Requests a new replication factor. A refusal is not retried, since another request may have changed the factor.
     pub(crate) fn replicate(&mut self, to: u8) {
-        // A draining node has no node to give its copies to when more are wanted.
+        // Wait for drains: a higher factor could leave a draining node with no destination for its replicas.
         let empties =
             |(_, view): &(u64, Arc<View>)| view.nodes.values().any(|peer| peer.state == NodeState::Draining);
-        // The same holds for a drain that is asked for until the cluster has taken it.
+        // Also wait for drains that were requested but are not committed yet.
         let drains = self.leaving.keys().any(|n| self.env.swarm.departures[*n].how == How::Drained);
         let known: Vec<(Machine, u8)> = self
             .processes()
@@ -95,7 +95,7 @@ impl World {
         self.with(at, |process, out| process.start_job(out, Kind::ReplicationFactor { from, to }));
     }
 
-    /// The machine is off, and what was on its disk is gone.
+    /// Powers the machine off and replaces its disk with an empty disk.
     pub(crate) fn wipe(&mut self, machine: Machine) {
         self.stop(machine);
         let slot = &mut self.slots[machine];
@@ -107,7 +107,8 @@ impl World {
         (self.env.epochs[machine], self.env.has_lost_disk[machine]) = (0, true);
     }
 
-    /// At most one peer reaches the machine. In half of the cases the machine still reaches the others. After a while it is back.
+    /// Isolates the machine for a while so that it hears at most one peer. In half of the cases its own messages still
+    /// reach the others.
     fn banish(&mut self, machine: Machine) {
         let one = self.lots.below(2 * self.slots.len() as u64) as Machine;
         let others = (0..self.slots.len()).filter(|other| *other != machine && *other != one);
@@ -120,7 +121,7 @@ impl World {
         self.env.schedule.after(back, Event::Act(Action::Join(cuts)));
     }
 
-    /// The cluster is told that a node is gone, until it knows.
+    /// Requests a node's removal, and repeats the request until the cluster has removed the node.
     pub(crate) fn dismiss(&mut self, node: NodeId, n: usize) {
         let how = self.env.swarm.departures[n].how;
         if self.env.newest.as_ref().is_some_and(|(_, view)| !view.nodes.contains_key(&node)) {
@@ -133,7 +134,7 @@ impl World {
             let is_asked = |peer: &Peer| peer.state == NodeState::Draining;
             let asked = view.nodes.get(&node).is_some_and(is_asked);
             match how {
-                // The job goes on by itself.
+                // The removal job is already running.
                 How::Drained if asked => {}
                 How::Drained => self.with(at, |process, out| process.start_job(out, Kind::Remove(node))),
                 _ => self.with(at, |process, _| {
@@ -144,7 +145,7 @@ impl World {
         self.env.schedule.after(3_000, Event::Act(Action::Dismiss(node, n)));
     }
 
-    /// The cluster knows that a node is gone. When it knows it of all that went together, others come.
+    /// Records a node's removal. Schedules the replacements once all nodes of departure `n` are removed.
     fn dismissed(&mut self, node: NodeId, n: usize) {
         let Some(left) = self.leaving.get_mut(&n) else { return };
         left.remove(&node);
@@ -154,11 +155,11 @@ impl World {
         }
         self.leaving.remove(&n);
         let Departure { how, instead, .. } = self.env.swarm.departures[n].clone();
-        // A banished node is back before its machine is used for something else.
+        // Let a banished node reconnect before its machine is reused.
         self.replace(instead, if how == How::Banished { 30_000 } else { 10_000 });
     }
 
-    /// New nodes start on these machines.
+    /// Schedules new nodes to start on the given machines within `latest_ms`.
     fn replace(&mut self, instead: Vec<Machine>, latest_ms: u64) {
         for machine in instead {
             let after = self.lots.between(latest_ms / 3, latest_ms);
@@ -166,7 +167,7 @@ impl World {
         }
     }
 
-    /// Whether the cluster loses nothing when these nodes go now.
+    /// Returns whether the nodes are up and can safely depart now.
     fn can_spare(&self, nodes: &[NodeId], how: How) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
         let is_member = |node: &NodeId| view.nodes.get(node).is_some_and(|peer| peer.state == NodeState::Up);
@@ -174,17 +175,18 @@ impl World {
         may && (how != How::Drained || nodes.iter().all(|node| self.has_room(*node, 0)))
     }
 
-    /// Whether every shard can have all its copies without this node, when so many others have come: else it keeps some.
+    /// Returns whether the replication factor can be met without a node, once `coming` new nodes have joined. Otherwise
+    /// the node cannot be drained.
     pub(crate) fn has_room(&self, without: NodeId, coming: usize) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
         let stays = |(node, peer): &(&NodeId, &Peer)| **node != without && peer.state == NodeState::Up;
         view.nodes.iter().filter(stays).count() + coming >= usize::from(view.replication_factor)
     }
 
-    /// Whether nothing is lost when these nodes go now, as long as they are members.
+    /// Returns whether the departure of the given member nodes would leave enough replicas and voters.
     pub(crate) fn spares(&self, nodes: &[NodeId], how: How) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
-        // Others are on their way: it is not known yet what will be left of their shards.
+        // Wait for other departures: it is not known yet which replicas they will leave.
         let mut departing = self.slots.iter().enumerate().filter(|(_, slot)| slot.role == Role::Leaving);
         let leaves = departing.any(|(at, _)| {
             self.env.tenants[at].is_some_and(|node| view.nodes.contains_key(&node) && !nodes.contains(&node))
@@ -195,20 +197,20 @@ impl World {
             return false;
         }
         if how == How::Needed {
-            // By then nothing of it may have gone elsewhere.
+            // Require a settled cluster, so that the node still holds its shards when the request arrives.
             let settled =
                 view.placement.moving().next().is_none() && view.nodes.len() == self.serving().count();
             return settled && view.has_data && nodes.iter().all(|node| !view.held_by(*node).is_empty());
         }
         let gone: BTreeSet<NodeId> = self.env.lost.keys().chain(nodes).copied().collect();
         let stays = |node: &NodeId| !gone.contains(node) && view.nodes.contains_key(node);
-        // A drained node goes when all that it holds is elsewhere.
+        // A drained node counts: it leaves only after its data has been moved.
         let holds = |node: &&NodeId| stays(node) || how == How::Drained && nodes.contains(node);
         let enough = |all: &[NodeId]| all.iter().filter(holds).count() >= blocking(all.len());
         let shards = (0..view.shards()).map(|shard| Shard(shard as u16));
         let held = { shards }.all(|shard| {
-            // As it will be when the move under way has ended, too: that may be agreed on already. And as it was before, for after the cut-over enough of
-            // these have to accept it.
+            // Check the new replicas, since the end of the current move may already be committed. Also check the old
+            // replicas, since enough of them must accept the cut-over.
             let after = view.placement.replicas(shard).iter().filter(|r| r.state != ReplicaState::Leaving);
             let after: Vec<NodeId> = after.map(|r| r.node).collect();
             enough(&view.placement.old_replicas(shard)) && enough(&after)
@@ -220,9 +222,10 @@ impl World {
             && self.processes().all(|(_, process)| {
                 let Some(voters) = process.voters() else { return true };
                 let live: Vec<&NodeId> = voters.iter().filter(|node| stays(node)).collect();
-                // With fewer the next one may be about to get its vote, and two cannot do without one of them. So may one of those that go.
+                // With fewer than three voters, another may be about to be added, and two voters tolerate no failure. A
+                // departing non-voter may also be about to become a voter.
                 let about_to = usize::from(!nodes.iter().all(|node| voters.contains(node)));
-                // The leader may have proposed to take the vote of a lost or draining node.
+                // The leader may have proposed to demote a lost or draining voter.
                 let fewer = usize::from(live.iter().any(|node| view.nodes[node].state != NodeState::Up));
                 voters.len() >= 3
                     && live.len() > (voters.len() + about_to) / 2

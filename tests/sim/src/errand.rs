@@ -1,70 +1,67 @@
-//! What the simulated operator is to do in a run, drawn once.
+//! Random scenarios ("errands") for the simulated operator, generated once per run.
 //!
-//! An errand is a list of steps, one after the other; what makes it hard lies between them: a node that is emptied dies, the one that comes in its place dies, a
-//! zone is back before its copies are made elsewhere. It may end before each of its disasters, and everything can be well then.
+//! An errand is a sequence of steps that mixes operations with failures: a draining node dies, its replacement dies, or
+//! a zone returns before its replicas are rebuilt. An errand may be cut short before any failure, and the cluster must
+//! be able to recover from that point.
 
 use super::network::Machine;
 use crate::random::Random;
 
-/// One thing that is done.
+/// One step of an errand.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// A node starts on a machine that had none, and holds nothing until that is asked for.
+    /// Starts a standby node on an unused machine. The node holds no shards until an operation assigns some.
     Fetch(Machine),
-    /// A machine's disk is gone, if the cluster can do without it.
+    /// Destroys a machine's disk as soon as that is safe.
     Destroy(Machine),
-    /// These machines are away for so long: without power, or not heard.
+    /// Makes machines temporarily unavailable.
     Away {
-        /// Which.
         machines: Vec<Machine>,
-        /// For how long.
+        /// Duration of the outage.
         ms: u64,
-        /// Whether without power.
+        /// Whether the machines are powered off rather than partitioned.
         off: bool,
     },
-    /// The cluster is asked, until it has agreed.
+    /// Requests an operation, retrying until the cluster accepts it.
     Ask(Wish),
 }
 
-/// What is asked for.
+/// An operation that the operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// The node is emptied.
+    /// Moves all replicas off the node.
     Drain(Machine),
-    /// It goes for ever.
+    /// Removes the node permanently.
     Remove {
-        /// Which.
         node: Machine,
-        /// Without being emptied, since it does not answer.
+        /// Whether to skip draining because the node is unreachable.
         lost: bool,
     },
-    /// Another takes its place.
+    /// Replaces the node `old` with the node `new`.
     Replace {
-        /// Which goes.
         old: Machine,
-        /// Which comes.
         new: Machine,
-        /// The old one does not answer.
+        /// Whether the old node is unreachable.
         lost: bool,
     },
-    /// What it holds is made elsewhere, and it may come back.
+    /// Rebuilds the node's replicas elsewhere. The node may rejoin later.
     Heal(Machine),
 }
 
-/// The machines of a run, as far as they matter here.
+/// The machines available to errands.
 pub struct Ground<'a> {
-    /// By machine its failure domain; those that are fetched are added.
+    /// Failure domain of each machine. Extended for each [`Step::Fetch`].
     pub zones: &'a mut Vec<usize>,
-    /// By machine its start; the same.
+    /// First start time of each machine. Extended for each [`Step::Fetch`].
     pub starts_ms: &'a mut Vec<Option<u64>>,
-    /// Those that are there all the time.
+    /// Machines that run from the start and take part in no departure.
     pub staying: Vec<Machine>,
-    /// How many of them may go without another in their place.
+    /// Number of machines that may leave without a replacement.
     pub spare: usize,
 }
 
 impl Ground<'_> {
-    /// A machine that has no node yet, beside another.
+    /// Adds an unused machine in the same zone as `beside`.
     fn fetch(&mut self, beside: Machine) -> Machine {
         self.zones.push(self.zones[beside]);
         self.starts_ms.push(None);
@@ -72,10 +69,10 @@ impl Ground<'_> {
     }
 }
 
-/// Steps, and how long after the one before each is taken.
+/// Steps, each with its delay in milliseconds after the previous step.
 pub type Errand = Vec<(u64, Step)>;
 
-/// An errand among these machines; `None` if there is none left for one.
+/// Generates a random errand, or returns `None` if no machine is available.
 pub fn draw(lots: &mut Random, ground: &mut Ground<'_>) -> Option<Errand> {
     if ground.staying.is_empty() {
         return None;
@@ -95,7 +92,7 @@ pub fn draw(lots: &mut Random, ground: &mut Ground<'_>) -> Option<Errand> {
     Some(errand)
 }
 
-/// At once, or in the middle of what was begun.
+/// Returns a random delay in milliseconds: either short, or long enough for the previous operation to make progress.
 fn later(lots: &mut Random) -> u64 {
     if lots.percent(50) { lots.between(100, 2_500) } else { lots.between(2_500, 12_000) }
 }
@@ -109,7 +106,7 @@ fn zone_is_away(lots: &mut Random, ground: &mut Ground<'_>, one: Machine) -> Err
     let mut errand = vec![(0, away)];
     errand.extend(machines.iter().map(|machine| (lots.between(0, 500), Step::Ask(Wish::Heal(*machine)))));
     if lots.percent(40) {
-        // One of them never comes back.
+        // One machine of the zone never returns.
         errand.push((later(lots), Step::Destroy(one)));
         let new = ground.fetch(one);
         errand.push((0, Step::Fetch(new)));
@@ -126,7 +123,7 @@ fn removal(lots: &mut Random, old: Machine) -> Errand {
     ]
 }
 
-/// A node is emptied, and another is there for it; it may die meanwhile.
+/// Generates an errand that drains a node, destroys it midway, and replaces it with a standby.
 fn drained(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Errand {
     let new = ground.fetch(old);
     let mut errand =
@@ -143,7 +140,7 @@ fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Erra
             errand.push((0, Step::Destroy(old)));
             true
         }
-        // It lives, and no peer hears it.
+        // The old node keeps running but is partitioned.
         3..5 => {
             let ms = lots.between(14_000, 40_000);
             errand.push((0, Step::Away { machines: vec![old], ms, off: false }));
@@ -155,7 +152,7 @@ fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Erra
     errand.push((lots.between(0, 2_000), Step::Ask(Wish::Replace { old, new, lost: is_lost })));
     let middle = later(lots);
     match lots.below(4) {
-        // The one that comes dies.
+        // The new node dies.
         0 | 1 if is_lost || lots.percent(70) => {
             errand.push((middle, Step::Destroy(new)));
             let next = ground.fetch(new);
@@ -167,7 +164,7 @@ fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Erra
                 errand.push((0, Step::Ask(Wish::Remove { node: new, lost: true })));
             }
         }
-        // The one that goes dies.
+        // The old node dies.
         1 | 2 if !is_lost => {
             errand.push((middle, Step::Destroy(old)));
             let wish = match lots.percent(70) {
@@ -176,7 +173,7 @@ fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Erra
             };
             errand.push((0, Step::Ask(wish)));
         }
-        // Another one is to come.
+        // The replacement is redirected to a different new node.
         3 if !is_lost => {
             let dies = lots.percent(50);
             if dies {

@@ -1,86 +1,82 @@
-//! What goes wrong, when, and how it ends.
+//! Fault generation: the actions that start and end each fault.
 
 use super::network::{Machine, partition};
 use super::swarm::{FaultKind, Swarm};
 use crate::random::Random;
 use cluster::placement::NodeId;
 
-/// Something that is done to the world.
+/// A fault, a recovery or an administrative action.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// The process is gone, the files stay.
+    /// Kills the process. Its files are kept.
     Kill(Machine),
-    /// The process stops in good order, and is started again.
+    /// Stops the process gracefully and restarts it.
     Terminate(Machine),
-    /// A disk is full, or has room again.
+    /// Makes the disk full (`true`) or frees it (`false`).
     FillDisk(Machine, bool),
-    /// The machine is off.
     PowerOff(Machine),
-    /// The process starts, if it does not run.
+    /// Starts the process unless it is running.
     Start(Machine),
-    /// The process stands still.
     Pause(Machine),
-    /// It goes on.
     Resume(Machine),
-    /// Nothing passes in these directions.
+    /// Drops all messages on the given `(from, to)` links. The string names the partition in the trace.
     Cut(&'static str, Vec<(Machine, Machine)>),
-    /// It does again.
+    /// Undoes a `Cut`.
     Join(Vec<(Machine, Machine)>),
-    /// A link is slow.
+    /// Adds a delay in milliseconds to a link.
     Slow(Machine, Machine, u64),
-    /// It is as fast as before.
+    /// Undoes a `Slow`.
     SpeedUp(Machine, Machine),
-    /// A wall clock jumps.
+    /// Shifts a wall clock by the given milliseconds.
     Jump(Machine, i64),
-    /// An operation of the disk will fail.
+    /// Makes an upcoming write or sync fail.
     FailDisk(Machine),
-    /// A bit changes.
+    /// Flips a bit in a block file.
     Flip(Machine),
-    /// Files or folders are gone, if the process does not run.
+    /// Deletes log or block files, or their directory, unless the process is running.
     LoseParts(Machine),
-    /// A machine becomes part of the cluster: its process starts for the first time.
+    /// Starts a new node on the machine.
     Enter(Machine),
-    /// The nodes of [`Swarm::departures`] with this number go, if the cluster can do without them; else later.
+    /// Carries out the entry of [`Swarm::departures`] with this index, as soon as that is safe.
     Depart(usize),
-    /// The administrator has the cluster forget a node that went with this departure.
+    /// Asks the cluster to remove a node of the departure with this index.
     Dismiss(NodeId, usize),
-    /// The operator takes the next step of its errand, or tries to.
+    /// Attempts the operator's next step.
     Operate,
-    /// It says that it heals the cluster.
+    /// Acquires or renews the operator's healing lease.
     HoldLease,
-    /// The administrator wants so many copies of everything.
+    /// Changes the replication factor.
     Replicate(u8),
-    /// Syncs are slow, or no longer.
+    /// Makes syncs slow (`true`) or normal (`false`).
     SlowDisk(Machine, bool),
 }
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 
-/// Draws what goes wrong.
+/// A generator of random faults.
 pub struct Faults {
     lots: Random,
     nodes: usize,
     zones: Vec<usize>,
-    /// Only this machine's blocks rot: the atlas of faults leaves a whole copy of everything.
+    /// The only machine with bit rot, so that an intact replica of all data remains.
     rots: Option<Machine>,
-    /// Leaves disk errors to one machine at a time, too.
+    /// The only machine with disk errors.
     fails: Machine,
 }
 
 impl Faults {
-    /// For a run.
     pub fn new(swarm: &Swarm, mut lots: Random) -> Faults {
         let rots = (swarm.replication_factor >= 3).then(|| lots.below(swarm.nodes as u64) as Machine);
         let fails = lots.below(swarm.nodes as u64) as Machine;
         Faults { lots, nodes: swarm.nodes, zones: swarm.zones.clone(), rots, fails }
     }
 
-    /// Until the next fault of a kind that comes so often.
+    /// Returns a random delay before the next fault, with a mean of `every_ms`.
     pub fn pause_ms(&mut self, every_ms: u64) -> u64 {
         self.lots.between(every_ms / 4, every_ms * 7 / 4)
     }
 
-    /// What happens now and, after so many milliseconds, later.
+    /// Returns the actions that start and end a fault, each with its delay in milliseconds.
     pub fn draw(&mut self, kind: FaultKind) -> Vec<(u64, Action)> {
         let lots = &mut self.lots;
         let one = lots.below(self.nodes as u64) as Machine;
@@ -125,7 +121,7 @@ impl Faults {
                 }
                 actions
             }
-            // A disk that failed takes no more writes; the administrator starts the process again.
+            // The engine is read-only after a disk error, so the administrator restarts the process.
             FaultKind::DiskError => vec![
                 (0, Action::FailDisk(self.fails)),
                 (2_000 + long, Action::Kill(self.fails)),
@@ -153,7 +149,7 @@ impl Faults {
         }
     }
 
-    /// All machines that share a failure domain with this one.
+    /// Returns an outage of all machines in the failure domain of machine `one`.
     fn zone_outage(&mut self, one: Machine, long: u64) -> Vec<(u64, Action)> {
         let lots = &mut self.lots;
         let (inside, outside): (Vec<Machine>, Vec<Machine>) =

@@ -1,4 +1,5 @@
-//! What no node can know: which rows were made durable where. It is watched from outside of the engines, beside what they say.
+//! Ghost state: the rows that became durable on each machine, recorded outside the engine so that the engine can be
+//! checked against them.
 
 use super::node::{Host, Process};
 use super::values::{Values, rows};
@@ -13,11 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::Engine;
 
-/// By series and timestamp the value.
+/// Values by series and timestamp.
 pub type Rows = BTreeMap<(SeriesId, i64), Value>;
 
-/// Whether a row that was durable has to be there or known as damaged. Not on a disk that rots, if no value was acknowledged that wins over the one found. It may have been
-/// on this disk alone, and the damage is mended when all is back that the others have.
+/// Decides, given the value found, whether a once durable row must be present or reported as damaged.
+///
+/// A disk with bit rot may lose a row unless an acknowledged value wins over the value found. The row may have existed
+/// only on that disk, and damage counts as repaired once the other replicas' rows are fetched.
 pub type Owed<'a> = &'a dyn Fn(SeriesId, i64, Option<&Value>) -> bool;
 
 /// The rows that one machine has on its disk.
@@ -28,20 +31,23 @@ pub struct Ghost(Arc<Mutex<Rows>>, Arc<Mutex<Shards>>);
 struct Shards {
     held: ShardSet,
     given_up: ShardSet,
-    /// The last deletion that was made there.
+    /// Number of the last deletion applied on this machine.
     deleted: i64,
-    /// Rows that were lost before they were owed, and have not become durable again. Other copies may acknowledge them later.
+    /// Rows that were lost while not [`Owed`] and have not become durable again. Other replicas may acknowledge them
+    /// later.
     excused: BTreeSet<(SeriesId, i64)>,
 }
 
 impl Ghost {
-    /// Whether the row is durable there, or one that wins over it.
+    /// Returns whether the row is durable here, with this value or a value that wins over it.
     pub fn has(&self, id: SeriesId, t: i64, value: &Value) -> bool {
         self.0.lock().get(&(id, t)).is_some_and(|there| there.cmp_conflict(value).is_ge())
     }
 
-    /// These shards the machine holds a copy of, or makes one. What it has of others may be damaged and is not mended, since no node relies on it: of
-    /// a shard that was given up once, only what a client is told and the end of the run are looked at.
+    /// Records the shards that the machine holds or is copying.
+    ///
+    /// Damage in other shards is never repaired. The durability check therefore skips any shard that the machine has
+    /// ever given up, which leaves the checks of client responses and of the final state.
     pub fn holds(&self, held: ShardSet) {
         let mut shards = self.1.lock();
         let before = std::mem::replace(&mut shards.held, held);
@@ -49,7 +55,7 @@ impl Ghost {
         shards.given_up.extend(gone);
     }
 
-    /// These rows have become durable.
+    /// Records rows as durable.
     fn keep(&self, rows: impl IntoIterator<Item = (SeriesId, i64, Value)>) {
         let (mut known, mut shards) = (self.0.lock(), self.1.lock());
         for (id, t, value) in rows {
@@ -62,7 +68,7 @@ impl Ghost {
     }
 }
 
-/// An engine, watched.
+/// An engine wrapper that records durable rows in a [`Ghost`].
 pub struct Ghosted {
     engine: Arc<Engine>,
     ghost: Ghost,
@@ -73,7 +79,7 @@ pub struct Ghosted {
 }
 
 impl Ghosted {
-    /// With what is known to be durable already.
+    /// Wraps `engine`. `ghost` holds the rows that were durable before this start.
     pub fn new(engine: Arc<Engine>, ghost: Ghost, values: &Values, host: Host) -> Ghosted {
         let labels = (0..values.len()).map(|number| values.labels(number));
         let series = labels.map(|labels| (engine.key().id(labels.as_bytes()), labels.clone())).collect();
@@ -102,16 +108,16 @@ impl Ghosted {
         }
     }
 
-    /// Rows came by another way than by appending, durably.
+    /// Records rows that became durable without an append, such as those of a copied block.
     pub fn came(&self, rows: Vec<(SeriesId, i64, Value)>) {
         self.ghost.keep(rows);
     }
 
-    /// After a start: the same as [`Ghosted::check`], and whatever a start finds is durable from then on, since rows that are there already
-    /// are acknowledged without being written again.
+    /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
+    /// that it already has without writing them again.
     ///
     /// # Errors
-    /// The first row that is missing.
+    /// Describes the first missing row.
     pub fn check_start(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
         if let Some(there) = self.check(values, owed)? {
             self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value)));
@@ -119,11 +125,11 @@ impl Ghosted {
         Ok(())
     }
 
-    /// Whether everything that was durable is there. What was damaged may be missing: it is known to be. So may what is not owed. Gives what is
-    /// there, if it can be read.
+    /// Checks that every durable row is present, reported as damaged, or not [`Owed`]. Returns the engine's rows, or
+    /// `None` if reading them fails.
     ///
     /// # Errors
-    /// The first row that is missing.
+    /// Describes the first missing row.
     pub fn check(&self, values: &Values, owed: Owed<'_>) -> Result<Option<Rows>, String> {
         let known = self.ghost.0.lock();
         let selection = Selection {
@@ -137,7 +143,7 @@ impl Ghosted {
         let mut samples = Samples::default();
         for index in 0..set.len() {
             if set.read(index, TimeRange::ALL, &mut samples).is_err() {
-                // It will be known as damage from now on.
+                // The failed read makes the engine record the damage.
                 return Ok(None);
             }
             there.extend(rows(&samples).into_iter().map(|(t, value)| ((set.id(index), t), value)));
@@ -222,10 +228,10 @@ impl Replica for Ghosted {
         self.engine.deleted()
     }
     fn delete(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<(), Error> {
-        // Whatever becomes of it, what it concerns need not be there any more.
+        // Even if the deletion fails, the rows that it matches are no longer required.
         let made = self.ghost.1.lock().deleted;
         for deletion in deletions.iter().filter(|deletion| deletion.number > made) {
-            // The engine is not asked which these are: what it has of them may be damaged.
+            // Do not ask the engine for the matching series, since its data may be damaged.
             let concerned = self.series.iter().filter(|(_, labels)| deletion.concerns(labels));
             let ids: BTreeSet<SeriesId> = concerned.map(|(id, _)| *id).collect();
             let stays = |id: &SeriesId, t: i64| !(ids.contains(id) && deletion.range.contains(t));
@@ -233,14 +239,15 @@ impl Replica for Ghosted {
             self.ghost.0.lock().retain(|(id, t), _| stays(id, *t));
         }
         let deleted = self.engine.delete(upto, deletions);
-        // It makes all durable that came before, also if it fails afterwards.
+        // A deletion makes all earlier appends durable, even if it then fails.
         let _ = self.commit();
         deleted?;
         self.ghost.1.lock().deleted = upto.max(made);
         Ok(())
     }
     fn commit(&self) -> Result<(), Error> {
-        // Rows of a commit that failed stay pending: a log that ran into a full disk is replaced, and what it lacks is flushed before.
+        // Rows stay pending after a failed commit: the engine flushes them before it replaces a log that hit a full
+        // disk.
         Replica::commit(&*self.engine)?;
         let pending = std::mem::take(&mut *self.pending.lock());
         self.ghost.keep(pending);

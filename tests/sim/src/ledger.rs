@@ -1,4 +1,4 @@
-//! What was sent, what was acknowledged, and when: the truth that every answer is held against (Jepsen's *set-full*).
+//! The record of all sent and acknowledged rows, against which every response is checked (like Jepsen's *set-full*).
 
 use super::values::{Row, VERSIONS, Values};
 use cluster::placement::NodeId;
@@ -8,45 +8,45 @@ use model::{Deletion, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Not acknowledged.
+/// The time of an event that has not happened.
 const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy)]
 struct Cell {
-    /// By bit.
+    /// Bit set of the versions that were sent.
     sent: u8,
     acknowledged_ms: [u64; VERSIONS],
-    /// When the try was sent that was acknowledged.
+    /// Send time of the acknowledged attempt, per version.
     since_ms: [u64; VERSIONS],
-    /// Tries, and those that were acknowledged.
+    /// Number of attempts sent and acknowledged.
     tries: (u32, u32),
     /// When any version was last sent or acknowledged.
     last_ms: u64,
 }
 
-/// A deletion that is agreed on.
+/// A committed deletion.
 struct Made {
     deletion: Arc<Deletion>,
-    /// When a client first asked for it.
+    /// Time at which a client first requested the deletion.
     asked_ms: u64,
-    /// Since when every node has made it; [`NEVER`] before.
+    /// Time by which every node had applied the deletion, or [`NEVER`].
     everywhere_ms: u64,
 }
 
-/// Every row by series and timestamp.
+/// The history of every row, by series and timestamp.
 #[derive(Default)]
 pub struct Ledger {
     cells: BTreeMap<(u16, i64), Cell>,
     acknowledged: u64,
-    /// What clients want to delete, by the time of the samples, which is another for each; and since when.
+    /// Time of the first request for each deletion, keyed by the deleted time range, which identifies the deletion.
     asked: BTreeMap<(i64, i64), u64>,
     made: BTreeMap<i64, Made>,
-    /// By node the last deletion that it has made.
+    /// Number of the last deletion that each node has applied.
     nodes: BTreeMap<NodeId, i64>,
 }
 
 impl Ledger {
-    /// A client sends a row, now or again.
+    /// Records an attempt to write a row.
     pub fn sent(&mut self, row: Row, now_ms: u64) {
         let cell = self.cells.entry((row.series, row.t)).or_insert(Cell {
             sent: 0,
@@ -60,7 +60,7 @@ impl Ledger {
         cell.last_ms = now_ms;
     }
 
-    /// The cluster said that it has the row, to a try that was sent at `since_ms`.
+    /// Records the acknowledgement of an attempt that was sent at `since_ms`.
     pub fn acknowledged(&mut self, values: &Values, row: Row, since_ms: u64, now_ms: u64) {
         let known = self.cells.get(&(row.series, row.t)).map(|cell| cell.since_ms[usize::from(row.version)]);
         let is_gone = known.is_some_and(|known| self.may_be_gone(values, row.series, row.t, known));
@@ -74,12 +74,12 @@ impl Ledger {
         cell.last_ms = now_ms;
     }
 
-    /// A client wants to delete samples of this time.
+    /// Records a request to delete samples in `range`.
     pub fn deleting(&mut self, range: (i64, i64), now_ms: u64) {
         self.asked.entry(range).or_insert(now_ms);
     }
 
-    /// The deletions of this view are agreed on.
+    /// Records the view's deletions as committed.
     pub fn note_deletions(&mut self, view: &View, now_ms: u64) {
         for deletion in view.deletions.iter() {
             let range = (deletion.range.min.0, deletion.range.max.0);
@@ -89,7 +89,7 @@ impl Ledger {
         }
     }
 
-    /// A node works under this view.
+    /// Records that `node` has accepted `view` and therefore applied its deletions.
     pub fn sees(&mut self, node: NodeId, view: &View, now_ms: u64) {
         self.nodes.insert(node, view.deleted);
         for (number, made) in self.made.iter_mut().filter(|(_, made)| made.everywhere_ms == NEVER) {
@@ -100,20 +100,20 @@ impl Ledger {
         }
     }
 
-    /// Whether a row may have been deleted that was sent then.
+    /// Returns whether a row sent at `since_ms` may have been deleted.
     pub fn may_be_gone(&self, values: &Values, series: u16, t: i64, since_ms: u64) -> bool {
         self.made
             .values()
             .any(|made| made.everywhere_ms >= since_ms && concerns(&made.deletion, values, series, t))
     }
 
-    /// The value that wins among the acknowledged versions of a row.
+    /// Returns the winning value among the acknowledged versions of a row.
     pub fn winner_at(&self, values: &Values, series: u16, t: i64) -> Option<Value> {
         let versions = (0..).zip(self.cells.get(&(series, t))?.acknowledged_ms);
         values.winner(series, t, versions.filter(|(_, at)| *at != NEVER).map(|(version, _)| version))
     }
 
-    /// What the cluster said that it has of a series: timestamps, and the value that must win there.
+    /// Returns the timestamp and winning value of each acknowledged row of a series that cannot have been deleted.
     pub fn acknowledged_of(&self, values: &Values, series: u16) -> impl Iterator<Item = (i64, Value)> {
         self.cells.range((series, i64::MIN)..=(series, i64::MAX)).filter_map(move |(&(_, t), cell)| {
             let known = (0..VERSIONS as u8).filter(|version| {
@@ -125,28 +125,29 @@ impl Ledger {
         })
     }
 
-    /// Whether a client has sent a row of this time.
+    /// Returns whether any client has sent a row with a timestamp in `range`.
     pub fn has_sent(&self, range: TimeRange) -> bool {
         self.cells.keys().any(|(_, t)| range.contains(*t))
     }
 
-    /// Rows acknowledged.
     pub fn acknowledged_count(&self) -> u64 {
         self.acknowledged
     }
 
-    /// The newest timestamp sent of a series and some that are older, for clients that send rows again.
+    /// Returns the newest timestamp sent for a series. Clients reuse it to create conflicts.
     pub fn some_of(&self, series: u16) -> Option<i64> {
         let (&(_, t), _) = self.cells.range((series, i64::MIN)..=(series, i64::MAX)).next_back()?;
         Some(t)
     }
 
-    /// Holds what was read of a series between two timestamps, both included, against the truth. Everything that was acknowledged before `since_ms`
-    /// must be there, with a value that wins over it; nothing else may be there but what was sent. Of what was over and done when it was deleted, nothing
-    /// may be there once `deleted` says so: the last deletion under whose view this was read.
+    /// Checks the rows read from a series in the inclusive range `min..=max`.
+    ///
+    /// Every row acknowledged before `since_ms` must be present, with the acknowledged value or a value that wins over
+    /// it. Every row read must have been sent. A row must be absent if all its writes completed before a matching
+    /// deletion was requested, and that deletion is at most `deleted`, the last deletion in the read's view.
     ///
     /// # Errors
-    /// What is missing, wrong or invented.
+    /// Describes the first missing, wrong or invented row.
     pub fn check(
         &self,
         values: &Values,
@@ -212,11 +213,13 @@ impl Ledger {
         known.try_for_each(|(&(_, at), cell)| missing(at, cell))
     }
 
-    /// Holds a lookup of series between two timestamps, both included, against the truth: one that had a row there which was acknowledged before
-    /// `since_ms` must be found, one that no client ever sent a row of must not. (Those of other times may be: a block is looked at as a whole.)
+    /// Checks whether a lookup in the inclusive range `min..=max` was right to find or omit a series.
+    ///
+    /// The series must be found if it has a row in the range that was acknowledged before `since_ms`, and must not be
+    /// found if it was never written. Rows outside the range may also match, since lookups treat a block as a whole.
     ///
     /// # Errors
-    /// What is missing or invented.
+    /// Describes the missing or invented series.
     pub fn check_found(
         &self,
         values: &Values,

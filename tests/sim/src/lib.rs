@@ -1,4 +1,4 @@
-//! The simulator: a whole cluster in one thread, in simulated time, with everything that can go wrong, as a function of a seed.
+//! A deterministic simulator that runs a whole cluster in one thread, with simulated time and injected faults.
 //!
 //! ```text
 //!                 Swarm::of(seed): how many nodes, what fails, how badly
@@ -9,13 +9,14 @@
 //!                                          └─► Faults: kill, power loss, partition, pause, clocks, disks, bit rot
 //! ```
 //!
-//! [`node`] is the performer in place of `cluster::runtime`, and [`program`] stands in for the server around the node.
-//! Files lie on disks that lose power ([`disk::CrashVfs`]) and fail ([`disk::FaultVfs`]).
+//! [`node`] replaces `cluster::runtime` as the performer, and [`program`] stands in for the server around the node.
+//! The simulated disks can lose power ([`disk::CrashVfs`]) and return errors ([`disk::FaultVfs`]).
 //!
-//! A run first lets everything go wrong and looks for what must never happen, then heals everything and waits, within bounds, for what
-//! must happen: clients are answered, replicas become equal, views too. `docs/design/simulation.md` says what is checked and how to replay.
+//! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
+//! clients must get responses, and replicas and views must converge. `docs/design/simulation.md` lists the checks and
+//! explains how to replay a run.
 //!
-//! The same seed gives the same run, event by event: no threads, no clock, no other randomness, no order of hash maps.
+//! A seed determines every event. Nothing may depend on threads, real clocks, other randomness or hash map order.
 
 pub mod careless;
 pub mod checks;
@@ -49,43 +50,40 @@ use checks::{Check, Violation};
 use swarm::Swarm;
 use world::World;
 
-/// After the healing, clients go on for so long.
+/// Time for which clients keep sending new requests after the faults end.
 const AFTERMATH_MS: u64 = 15_000;
-/// And have all answers after so long.
+/// Timeout for all pending requests to complete after the clients stop.
 const ANSWERS_MS: u64 = 25_000;
-/// Then replicas are equal after so long.
+/// Timeout for the cluster to converge after the last request completes.
 const REPAIR_MS: u64 = 240_000;
 
-/// How a run ended.
+/// The result and statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Its seed.
     pub seed: u64,
-    /// What happened that must not, or did not happen in time.
+    /// The first failed check, if any.
     pub violation: Option<Violation>,
-    /// Events.
+    /// Number of trace lines.
     pub events: u64,
-    /// Rows that were acknowledged.
+    /// Number of acknowledged rows.
     pub acknowledged: u64,
-    /// Requests that were answered well, and tries that were not.
+    /// Number of completed requests and of failed attempts.
     pub answered: (u64, u64),
-    /// How often something went wrong.
+    /// Number of injected faults.
     pub faults: u64,
-    /// Blocks that came from another node, as files.
+    /// Number of blocks copied from peers as files.
     pub imported: u64,
-    /// Nodes that were removed for good.
+    /// Number of nodes removed by departures.
     pub removed: u64,
-    /// What the operator's requests have led to.
     pub operated: operator::Operated,
-    /// Changes of the placement.
+    /// The final placement epoch.
     pub epochs: u64,
-    /// How much time went by in it.
     pub simulated_ms: u64,
-    /// Everything that happened, in words, if that was wanted.
+    /// The trace text, if requested.
     pub trace: Option<String>,
 }
 
-/// Runs a seed.
+/// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
     let mut world = World::new(Swarm::of(seed), with_text);
     world.begin();
@@ -108,7 +106,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
     }
 }
 
-/// Safety first, then liveness.
+/// Runs the fault phase, which checks safety, and then the recovery phase, which checks liveness.
 fn act(world: &mut World) {
     let faults_ms = world.env().swarm.faults_ms;
     world.run_until(faults_ms);

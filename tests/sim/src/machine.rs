@@ -1,4 +1,4 @@
-//! A machine without its programs: a disk and a clock.
+//! The simulated hardware of a machine: a disk and a wall clock.
 
 use super::careless::Careless;
 use super::swarm::DiskWeather;
@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// The wall clock of every machine at the beginning: the middle of a day in 2026.
+/// Unix time at the start of every run, a day in 2026.
 pub const EPOCH_MS: i64 = 1_780_000_000_000;
 
-/// A disk that loses what was not synced when the power fails, and that can fail before that.
+/// A simulated disk that can return errors and loses unsynced data on power loss.
 pub struct Disk {
     vfs: FaultVfs<CrashVfs>,
-    /// Operations that were reported as done: a crash goes back behind none of them.
+    /// Number of operations reported as complete. A simulated crash happens at or after this journal position.
     stable: usize,
     weather: DiskWeather,
     lots: Random,
@@ -27,13 +27,13 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// An empty one.
+    /// Creates an empty disk.
     pub fn new(weather: DiskWeather, lots: Random) -> Disk {
         let vfs = FaultVfs::dropping(CrashVfs::new(), Dropped::Readable);
         Disk { vfs, stable: 0, weather, lots, slow: false, is_full: false, healed: false }
     }
 
-    /// As programs see it.
+    /// Returns the file system for the machine's process.
     pub fn vfs(&self) -> Arc<dyn Vfs> {
         match Careless::planted(self.vfs.clone()) {
             Ok(careless) => Arc::new(careless),
@@ -41,7 +41,7 @@ impl Disk {
         }
     }
 
-    /// How long a sync takes that begins now.
+    /// Returns a random duration for a sync that starts now.
     pub fn sync_ms(&mut self) -> u64 {
         let DiskWeather { sync_least_ms, sync_most_ms, stalls } = self.weather;
         let (usual, stall) =
@@ -50,17 +50,17 @@ impl Disk {
         if stalled && !self.healed { stall } else { usual }
     }
 
-    /// Where the disk is now. What was done before is promised once [`Disk::settle`] is called with it.
+    /// Returns the current journal position, for [`Disk::settle`].
     pub fn position(&self) -> usize {
         self.vfs.inner().operations()
     }
 
-    /// Everything up to here was reported as done.
+    /// Marks all operations before `position` as reported complete.
     pub fn settle(&mut self, position: usize) {
         self.stable = self.stable.max(position);
     }
 
-    /// The power fails. What was promised is there; of the rest, whatever the lots say.
+    /// Simulates a power loss and describes it. Data synced before the settled position survives; the rest is random.
     pub fn lose_power(&mut self) -> String {
         let journal = self.vfs.inner().journal();
         let after = self.lots.between(self.stable.min(journal.len()) as u64, journal.len() as u64) as usize;
@@ -77,10 +77,10 @@ impl Disk {
         format!("{survivors} after {after} of {}", journal.len())
     }
 
-    /// Errors go away with the process that saw them. A full disk stays full.
+    /// Clears injected errors, as when the process ends. A full disk stays full.
     pub fn replug(&mut self) {
         self.vfs.clear();
-        // The control plane's files have a reserve.
+        // The control plane's files have reserved space, so they stay writable.
         for folder in ["/wal", "/blocks", "/hints"].into_iter().filter(|_| self.is_full) {
             for operation in [Operation::Create, Operation::Write, Operation::Allocate] {
                 self.vfs.add(Rule::new(operation, Fault::Enospc).path(folder));
@@ -88,13 +88,13 @@ impl Disk {
         }
     }
 
-    /// There is no room for samples, or there is again.
+    /// Sets whether writes to the log, blocks and hints fail with `ENOSPC`.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
         self.replug();
     }
 
-    /// One write or sync in a file whose path has this part will fail.
+    /// Makes one upcoming write or sync fail, in a file whose path contains `part`.
     pub fn fail_one(&mut self, part: &str) -> String {
         let operation = *self.lots.pick(&[Operation::Sync, Operation::Sync, Operation::Write]);
         let fault = *self.lots.pick(&[Fault::Eio, Fault::Eio, Fault::Short]);
@@ -103,19 +103,19 @@ impl Disk {
         format!("{operation:?} {fault:?} in {part}")
     }
 
-    /// Syncs take long, or no longer.
+    /// Sets whether half of the syncs stall for seconds.
     pub fn set_slow(&mut self, slow: bool) {
         self.slow = slow;
     }
 
-    /// From now on it is a good disk.
+    /// Ends all disk faults.
     pub fn heal(&mut self) {
         self.set_full(false);
         self.slow = false;
         self.healed = true;
     }
 
-    /// Changes one bit of a file below `dir` whose name ends so; `None` if there is none.
+    /// Flips one bit in a random file under `dir` whose name ends in `suffix`. Returns `None` if there is no such file.
     pub fn flip_bit(&mut self, dir: &str, suffix: &str) -> Option<String> {
         let disk = self.vfs.inner().clone();
         let mut files = Vec::new();
@@ -138,8 +138,8 @@ impl Disk {
 }
 
 impl Disk {
-    /// Changes one bit of a segment of the log in `dir`, not of the last one: there recovery could not tell it from a torn tail, and a torn tail was
-    /// never acknowledged. Now and then.
+    /// Flips one bit in a log segment in `dir`, with a probability of 60 %. Skips the last segment, where recovery
+    /// could not distinguish corruption from an unacknowledged torn tail.
     pub fn flip_log(&mut self, dir: &str) -> Option<String> {
         let disk = self.vfs.inner().clone();
         let mut files = Vec::new();
@@ -153,7 +153,7 @@ impl Disk {
         self.flip_file(&path)
     }
 
-    /// A folder is gone, or some of the files below it, as after a restore by half or when a volume was not mounted.
+    /// Deletes one of `dirs` or some of its files, as after a partial restore or with an unmounted volume.
     pub fn lose_parts(&mut self, dirs: &[&str]) -> Option<String> {
         let disk = self.vfs.inner().clone();
         let dir = Path::new(*self.lots.pick(dirs));
@@ -191,7 +191,7 @@ fn collect(vfs: &CrashVfs, dir: &Path, suffix: &str, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// A wall clock that need not be right. What reads it is handed [`WallClock::reader`] and sees what was last set.
+/// A wall clock with an offset from the true time. [`WallClock::reader`] shows the time that was last set.
 pub struct WallClock {
     off_ms: i64,
     shown: Arc<AtomicI64>,
@@ -200,18 +200,18 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// So much before or behind the true time.
+    /// Creates a clock that is `off_ms` ahead of the true time (behind, if negative).
     pub fn new(off_ms: i64) -> WallClock {
         WallClock { off_ms, shown: Arc::new(AtomicI64::new(EPOCH_MS + off_ms)), running: Arc::default() }
     }
 
-    /// It is so late in truth.
+    /// Advances the clock to the simulated time `now_ms`.
     pub fn set(&self, now_ms: u64) {
         self.shown.store(EPOCH_MS + now_ms as i64 + self.off_ms, Relaxed);
         self.running.store(now_ms, Relaxed);
     }
 
-    /// Looks at something while the clock shows the true time.
+    /// Runs `look` while the clock shows the true time.
     pub fn by_true_time<T>(&self, now_ms: u64, look: impl FnOnce() -> T) -> T {
         self.shown.store(EPOCH_MS + now_ms as i64, Relaxed);
         let found = look();
@@ -219,24 +219,24 @@ impl WallClock {
         found
     }
 
-    /// For a process, which learns anew whether it can be believed. Clocks that differ by no more than `tolerance_ms` agree.
+    /// Returns a new [`Clock`] for a process, which must establish again whether the time can be trusted. Clocks within
+    /// `tolerance_ms` of each other agree.
     pub fn reader(&self, tolerance_ms: i64) -> Clock {
         let (shown, running) = (self.shown.clone(), self.running.clone());
         let wall = Arc::new(move || model::Timestamp(shown.load(Relaxed)));
         Clock::new(wall, Arc::new(move || running.load(Relaxed)), tolerance_ms)
     }
 
-    /// Whether it is so far off that retention hides what is there.
+    /// Returns whether the clock is off by more than a day, in which case retention may hide samples.
     pub fn is_far_off(&self) -> bool {
         self.off_ms.abs() > 86_400_000
     }
 
-    /// It jumps.
     pub fn jump(&mut self, by_ms: i64) {
         self.off_ms += by_ms;
     }
 
-    /// It is right again.
+    /// Resets the clock to the true time.
     pub fn heal(&mut self) {
         self.off_ms = 0;
     }

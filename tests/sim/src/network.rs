@@ -1,4 +1,4 @@
-//! The network between machines: what arrives, and when.
+//! The simulated network: message delays, loss, duplication and partitions.
 
 use super::swarm::NetworkWeather;
 use crate::random::Random;
@@ -6,24 +6,23 @@ use bytes::Bytes;
 use cluster::transport::Kind;
 use std::collections::BTreeMap;
 
-/// A machine, counted from 0.
+/// The index of a machine.
 pub type Machine = usize;
 
-/// Decides the fate of each message. A message that was sent arrives whatever becomes of its sender.
+/// Decides whether and when each message arrives. A message in flight arrives even if its sender dies.
 pub struct Network {
     weather: NetworkWeather,
     lots: Random,
-    /// Directions in which nothing passes, and how many faults want it so.
+    /// Number of active faults that cut each `(from, to)` link.
     cut: BTreeMap<(Machine, Machine), u32>,
-    /// Directions that take longer.
+    /// Extra delay of each slow link, in milliseconds.
     slow: BTreeMap<(Machine, Machine), u64>,
-    /// When the last message of a direction arrives, where none overtakes another.
+    /// Arrival time of the last message on each link. Keeps messages in order if reordering is disabled.
     last: BTreeMap<(Machine, Machine), u64>,
     healed: bool,
 }
 
 impl Network {
-    /// With this weather.
     pub fn new(weather: NetworkWeather, lots: Random) -> Network {
         Network {
             weather,
@@ -35,11 +34,11 @@ impl Network {
         }
     }
 
-    /// The delays after which a message that is sent now arrives: none if it is lost, two if it comes twice.
+    /// Returns the delivery delays of a message sent now: none if it is lost, two if it is duplicated.
     pub fn send(&mut self, now_ms: u64, from: Machine, to: Machine) -> Vec<u64> {
         let way = (from, to);
         let weather = self.weather;
-        // Drawn in any case, so that a cut does not shift what follows.
+        // Always draw all random numbers, so that a partition does not shift the random sequence.
         let lot = self.lots.below(10_000);
         let doubled = self.lots.below(10_000) < weather.doubled;
         let late = self.lots.below(10_000) < weather.late;
@@ -66,7 +65,7 @@ impl Network {
         arrivals
     }
 
-    /// Now and then the answer to a read breaks off, or a bit flips in a piece of a block.
+    /// Occasionally truncates a read response, or flips a bit in a block transfer.
     pub fn spoil(&mut self, kind: Kind, chunks: &mut Vec<Bytes>) {
         let lots = &mut self.lots;
         match kind {
@@ -84,17 +83,16 @@ impl Network {
         }
     }
 
-    /// Whether nothing passes in this direction.
     pub fn is_cut(&self, from: Machine, to: Machine) -> bool {
         self.cut.contains_key(&(from, to))
     }
 
-    /// Nothing passes in this direction, until [`Network::join`] was called as often.
+    /// Cuts a link in one direction. Each call must be undone by one call of [`Network::join`].
     pub fn cut(&mut self, from: Machine, to: Machine) {
         *self.cut.entry((from, to)).or_default() += 1;
     }
 
-    /// Takes one [`Network::cut`] back.
+    /// Undoes one [`Network::cut`].
     pub fn join(&mut self, from: Machine, to: Machine) {
         if let Some(count) = self.cut.get_mut(&(from, to)) {
             *count -= 1;
@@ -104,17 +102,17 @@ impl Network {
         }
     }
 
-    /// Messages of this direction take so much longer.
+    /// Adds a delay to a link in one direction.
     pub fn slow(&mut self, from: Machine, to: Machine, by_ms: u64) {
         self.slow.insert((from, to), by_ms);
     }
 
-    /// A link is as fast as the others again.
+    /// Undoes [`Network::slow`].
     pub fn speed_up(&mut self, from: Machine, to: Machine) {
         self.slow.remove(&(from, to));
     }
 
-    /// From now on everything arrives, once and in time.
+    /// Ends all network faults: from now on, every message arrives exactly once and with a normal delay.
     pub fn heal(&mut self) {
         self.cut.clear();
         self.slow.clear();
@@ -122,7 +120,7 @@ impl Network {
     }
 }
 
-/// Which directions a partition cuts.
+/// Generates a random partition, and returns its name and the `(from, to)` links that it cuts.
 pub fn partition(lots: &mut Random, nodes: usize) -> (&'static str, Vec<(Machine, Machine)>) {
     let mut order: Vec<Machine> = (0..nodes).collect();
     for at in (1..nodes).rev() {
@@ -132,16 +130,16 @@ pub fn partition(lots: &mut Random, nodes: usize) -> (&'static str, Vec<(Machine
     let (a, b) = order.split_at(size);
     let across = || a.iter().flat_map(|&x| b.iter().map(move |&y| (x, y)));
     match lots.below(4) {
-        // No node of the one half hears any node of the other.
+        // The two sides are cut off in both directions.
         0 | 1 => ("full", across().flat_map(|(x, y)| [(x, y), (y, x)]).collect()),
         2 => ("one way", across().collect()),
-        // Every node hears its two neighbours only.
+        // Each node reaches only its two neighbours.
         _ => {
             let far = |x: usize, y: usize| (x + 1) % nodes != y && (y + 1) % nodes != x;
             let all = (0..nodes).flat_map(|x| (0..nodes).map(move |y| (x, y)));
             let cuts = all.filter(|&(x, y)| x != y && far(x, y)).map(|(x, y)| (order[x], order[y]));
             let cuts: Vec<_> = cuts.collect();
-            // Three in a ring hear each other; then one link breaks.
+            // A ring of three is fully connected, so cut one link instead.
             match cuts.is_empty() {
                 true => ("link", vec![(order[0], order[1]), (order[1], order[0])]),
                 false => ("ring", cuts),

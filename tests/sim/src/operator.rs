@@ -1,8 +1,8 @@
-//! The simulated operator: runs its errand, step by step, through the requests that the Kubernetes operator makes.
+//! The simulated operator. It runs its errands step by step, with the same requests as the Kubernetes operator.
 //!
-//! What it wants follows from what one node shows, as old as that may be, and is bound to the epoch that was seen. An answer may be lost; then it asks again, the same or
-//! with what it sees by then, and now and then although it was answered. It may make no mistake that loses data: it takes nothing away that [`super::departures`]
-//! would not.
+//! It bases each request on one node's possibly stale view, and binds it to that view's epoch. If a response is lost,
+//! it repeats the request or builds a new request from a newer view. It sometimes repeats a successful request too.
+//! It never causes data loss, because it applies the same safety rules as [`super::departures`].
 
 use super::clients::{Answer, Operation, Request};
 use super::errand::{Step, Wish};
@@ -19,49 +19,47 @@ use cluster::view::{Health, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Its number as a client.
+/// The operator's client number.
 pub const OPERATOR: usize = usize::MAX - 1;
-/// Its name in jobs and leases.
+/// The operator's name in jobs and leases.
 pub const NAME: &str = "operator";
-/// How long it waits for an answer. A proposal may take longer, so that the same is asked twice at a time.
+/// Request timeout. A proposal may take longer, so a retry can overlap with the original request.
 const PATIENCE_MS: u64 = 6_000;
-/// Between two looks when something cannot be done yet.
+/// Delay before retrying a step that is not possible yet.
 const AGAIN_MS: u64 = 1_000;
-/// Its lease ends when it was not renewed for so long.
+/// Time to live of the operator's lease.
 const LEASE_MS: u64 = 10_000;
 
-/// A request, as it is made once or several times.
+/// An operator request, which may be sent several times.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
-    /// For which step of which errand.
+    /// Indexes of the errand and of its step.
     pub step: (usize, usize),
-    /// What is wanted.
     pub kind: Kind,
-    /// The node that goes does not answer.
+    /// Whether the departing node is unreachable.
     pub lost: bool,
-    /// The placement that was seen.
+    /// The placement epoch that the request is based on.
     pub epoch: u64,
 }
 
-/// How often what happened.
+/// Counters for the outcomes of operator requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Operated {
-    /// Wishes that were granted.
+    /// Accepted requests.
     pub granted: u64,
-    /// Those of them that healed what is away.
+    /// Heal jobs started.
     pub heals: u64,
-    /// Jobs that were given up, or became final, since their node did not answer any more.
+    /// Jobs that were cancelled or ended early because their node became unreachable.
     pub lost_under_way: u64,
-    /// Replacements that were replaced: the node that comes, or whose place is taken.
+    /// Replacements that superseded an earlier replacement or replaced its new node.
     pub replaced_again: u64,
-    /// Requests that were refused because of their epoch.
+    /// Requests rejected for a stale epoch.
     pub stale: u64,
-    /// Requests that were answered with what had been begun by another.
+    /// Successful requests that an earlier request had already started.
     pub repeated: u64,
 }
 
 impl Operated {
-    /// Both together.
     pub fn add(&mut self, other: &Operated) {
         self.granted += other.granted;
         self.heals += other.heals;
@@ -72,23 +70,22 @@ impl Operated {
     }
 }
 
-/// What it remembers.
+/// The state of the simulated operator.
 pub struct Operator {
     lots: Random,
-    /// The step that is due, and of which errand.
+    /// Indexes of the current errand and of its current step.
     step: (usize, usize),
-    /// Of the request whose answer is waited for; 0 if none is.
+    /// Number of the pending request, or 0 if there is none.
     number: u64,
     requests: u64,
     order: Option<Order>,
-    /// It was granted, and is asked for all the same.
+    /// Whether the current order was already accepted and is being repeated on purpose.
     granted: bool,
-    /// Until when machines are away.
+    /// End time of the last [`Step::Away`] outage.
     away_until_ms: u64,
 }
 
 impl Operator {
-    /// Before anything has happened.
     pub fn new(seed: u64) -> Operator {
         let lots = Random::new(mix(seed ^ mix(11)));
         Operator { lots, step: (0, 0), number: 0, requests: 0, order: None, granted: false, away_until_ms: 0 }
@@ -96,13 +93,13 @@ impl Operator {
 }
 
 impl World {
-    /// What the operator has yet to do; `None` when it is done.
+    /// Returns the operator's current step, or `None` if all errands are done.
     pub fn errand_left(&self) -> Option<&Step> {
         let (errand, step) = self.operator.step;
         self.env.swarm.errands.get(errand)?.get(step).map(|(_, step)| step)
     }
 
-    /// It says that it heals this cluster, and says so again in time.
+    /// Acquires or renews the healing lease, and schedules the next renewal.
     pub(crate) fn hold_lease(&mut self) {
         let machines: Vec<Machine> = self.processes().map(|(at, _)| at).collect();
         if !machines.is_empty() {
@@ -113,7 +110,7 @@ impl World {
         self.env.schedule.after(3_000, Event::Act(Action::HoldLease));
     }
 
-    /// The operator's turn.
+    /// Attempts the operator's current step.
     pub(crate) fn operate(&mut self) {
         let Some(step) = self.errand_left().cloned() else { return };
         let is_done = match step {
@@ -134,7 +131,7 @@ impl World {
                     }
                     may
                 }
-                // It was to die in the middle of something that is over.
+                // The node was meant to die during an operation that has already ended.
                 _ => return self.end_errand(),
             },
             Step::Away { machines, ms, off } => {
@@ -155,7 +152,7 @@ impl World {
         self.turn_to(if is_last { (errand + 1, 0) } else { (errand, step + 1) });
     }
 
-    /// What is left makes no sense any more.
+    /// Skips the remaining steps of the current errand.
     fn end_errand(&mut self) {
         self.turn_to((self.operator.step.0 + 1, 0));
     }
@@ -169,12 +166,12 @@ impl World {
         }
     }
 
-    /// Whether the cluster has a node as a member.
+    /// Returns whether `node` is a member in the newest view.
     fn knows(&self, node: NodeId) -> bool {
         self.env.newest.as_ref().is_some_and(|(_, view)| view.nodes.contains_key(&node))
     }
 
-    /// The last node on a machine.
+    /// Returns the last node that ran on a machine.
     fn tenant(&self, machine: Machine) -> Option<NodeId> {
         self.slots[machine].last
     }
@@ -188,7 +185,7 @@ impl World {
             }
             return;
         }
-        // One that is alone may still have one that hears it.
+        // A single isolated machine may stay connected to one peer.
         let all = self.slots.len();
         let one = if machines.len() == 1 { self.operator.lots.below(2 * all as u64) as Machine } else { all };
         let others = (0..all).filter(|other| !machines.contains(other) && *other != one);
@@ -198,7 +195,7 @@ impl World {
         self.env.schedule.after(ms, Event::Act(Action::Join(cuts)));
     }
 
-    /// Looks at the cluster, and asks if it may.
+    /// Reads a random node's view, and sends the request if its preconditions hold.
     fn consider(&mut self, wish: Wish) {
         let views: Vec<Arc<View>> =
             self.processes().filter_map(|(_, process)| process.view().cloned()).collect();
@@ -220,7 +217,7 @@ impl World {
         }
     }
 
-    /// The job to ask for, given this view.
+    /// Returns the job to request under `view`, and whether its node counts as lost.
     fn decide(&mut self, wish: Wish, view: &View) -> Result<(Kind, bool), After> {
         let node = |machine: Machine| self.tenant(machine).ok_or(After::Never);
         match wish {
@@ -268,7 +265,7 @@ impl World {
         }
     }
 
-    /// Whether a node may be asked to go now, and whether as one that is lost. So many others come with it.
+    /// Checks that a node may leave now, given that `coming` nodes replace it. Returns whether to treat it as lost.
     fn leaves(
         &self,
         machine: Machine,
@@ -277,7 +274,7 @@ impl World {
         coming: usize,
         view: &View,
     ) -> Result<bool, After> {
-        // It has gone before.
+        // The node was already removed.
         let Some(peer) = view.nodes.get(&node) else { return Ok(lost) };
         let down = peer.health == Health::Down;
         if self.env.lost.contains_key(&node) {
@@ -294,20 +291,20 @@ impl World {
         let may = begun || self.spares(&[node], how) && (lost || self.has_room(node, coming));
         match may {
             true => Ok(lost),
-            // The run does not need it to go.
+            // The faults have ended, so give up instead of waiting.
             false if self.healed => Err(After::Never),
             false => Err(After::Later),
         }
     }
 
-    /// The machine's node will not be one of the cluster's for long.
+    /// Marks the machine's node as leaving the cluster.
     fn dismisses(&mut self, machine: Machine) {
         if self.slots[machine].role == Role::Serving {
             self.slots[machine].role = Role::Leaving;
         }
     }
 
-    /// Asks a node, in a while.
+    /// Sends the current order to a random node after `after_ms`.
     fn ask(&mut self, after_ms: u64) {
         let Some(order) = self.operator.order else { return };
         let machines = self.open_to_clients();
@@ -323,7 +320,7 @@ impl World {
         self.env.schedule.after(after_ms + PATIENCE_MS, Event::Answered { client, number, answer });
     }
 
-    /// An answer reaches the operator, or its patience is at an end.
+    /// Handles a response or timeout of the operator's request.
     pub(crate) fn tell_operator(&mut self, number: u64, answer: &Answer) {
         if self.operator.number != number {
             return;
@@ -345,7 +342,7 @@ impl World {
                 if self.operator.lots.percent(70) {
                     return self.proceed();
                 }
-                // As if it had ended before it heard that.
+                // Repeat the request, as if the operator had crashed before it saw the response.
                 self.operator.granted = true;
                 self.ask(again_ms);
             }
@@ -357,7 +354,7 @@ impl World {
     }
 }
 
-/// Whether every shard of which this node has a copy keeps a majority of live, whole copies without it.
+/// Returns whether every shard held by `without` has a majority of live, complete replicas on other nodes.
 fn has_quorum(view: &View, without: NodeId) -> bool {
     let mut shards = view.placement.shards().iter();
     shards.all(|replicas| {
@@ -370,18 +367,18 @@ fn has_quorum(view: &View, without: NodeId) -> bool {
     })
 }
 
-/// Why nothing is asked for.
+/// The reason for not sending a request.
 enum After {
-    /// It is looked at again.
+    /// Not possible yet: retry the step.
     Later,
-    /// It is not needed any more; what comes next is.
+    /// No longer needed: continue with the next step.
     Over,
-    /// Nor is anything that was to come next.
+    /// Impossible: skip the rest of the errand.
     Never,
 }
 
-/// What requests of the operator have led to between two views: nothing under another epoch than was seen, and nothing twice. No two jobs empty the same node,
-/// whichever client asked for them.
+/// Checks the operations between two views: no operator request took effect under a stale epoch or twice, and no two
+/// jobs of any client drain the same node.
 pub fn follows(env: &mut Env, before: &View, view: &View) {
     let wrong =
         emptied_twice(view).or_else(|| stale(env, before, view)).or_else(|| begun_twice(env, before, view));
@@ -400,12 +397,12 @@ fn emptied_twice(view: &View) -> Option<String> {
     })
 }
 
-/// Jobs that the operator's requests have begun.
+/// Returns the jobs that the operator started between two views.
 fn begun<'a>(before: &'a View, view: &'a View) -> impl Iterator<Item = (&'a u64, &'a Job)> {
     view.jobs.iter().filter(|(id, job)| job.by == NAME && !before.jobs.contains_key(id))
 }
 
-/// A request that was done although the placement was another already.
+/// Describes a request that took effect although its epoch was stale.
 fn stale(env: &Env, before: &View, view: &View) -> Option<String> {
     let gone = view.gone.iter().filter(|(node, _)| !before.gone.contains_key(node));
     let at = gone.map(|(_, gone)| gone.at_ms).chain(begun(before, view).map(|(_, job)| job.created_ms));
@@ -414,11 +411,11 @@ fn stale(env: &Env, before: &View, view: &View) -> Option<String> {
     Some(format!("{order:?} was done although the placement was at {} already", before.epoch()))
 }
 
-/// A request that was repeated, and began a second job.
+/// Describes a repeated request that started a second job.
 fn begun_twice(env: &Env, before: &View, view: &View) -> Option<String> {
     let stands = |job: &Job| match job.stage {
         Stage::Running | Stage::Paused => true,
-        // Healing begins anew when it is wanted anew.
+        // A finished heal may be requested again.
         Stage::Done => !matches!(job.kind, Kind::Heal(_)),
         Stage::Cancelled | Stage::Failed(_) => false,
     };
@@ -436,7 +433,7 @@ fn count(env: &mut Env, before: &View, view: &View) {
     let is_over = |id: &u64| view.jobs.get(id).is_some_and(|job| job.stage == Stage::Cancelled);
     let outdone: Vec<Kind> = was_active().filter(|(id, _)| is_over(id)).map(|(_, job)| job.kind).collect();
     for (_, job) in begun(before, view) {
-        // The node that this job's forerunner brings in leaves by this job.
+        // Whether this job removes the node that an earlier replacement added.
         let follows = |old: Kind| replaces(old) && old.coming() == job.kind.leaving();
         let is_again =
             outdone.iter().any(|old| replaces(*old)) || was_active().any(|(_, old)| follows(old.kind));
@@ -446,7 +443,7 @@ fn count(env: &mut Env, before: &View, view: &View) {
             _ => env.operated.lost_under_way += u64::from(!outdone.is_empty()),
         }
     }
-    // The same job, and its node does not come back any more.
+    // Also count nodes that an operator request removed while their existing job was draining them.
     let ended = was_active().filter_map(|(_, job)| job.kind.empties()).filter(|node| {
         let at_ms = view.gone.get(node).filter(|_| !before.gone.contains_key(node)).map(|gone| gone.at_ms);
         at_ms.is_some_and(|at_ms| env.orders.contains_key(&at_ms)) && outdone.is_empty()

@@ -1,8 +1,8 @@
-//! Whether "safe" is true: what a node's view says of itself is held against what runs.
+//! Checks a node's SAFE status against the nodes that are really alive.
 //!
-//! A node notices only after a while that another one is gone. So "any one node can be lost this second" means: of the copies that the node counts on, none
-//! is silent for longer than [`KNOWN_MS`]; and one more may go at any moment. What is acknowledged is then on another
-//! copy, too, since each majority has it ([`super::checks::unreadable`]).
+//! Failure detection takes time. SAFE therefore means that every shard keeps a majority after one more failure, where a
+//! replica counts as alive until it has been silent for [`KNOWN_MS`]. Every majority has all acknowledged rows
+//! ([`super::checks::unreadable`]), so none are lost.
 
 use super::network::Machine;
 use super::world::Out;
@@ -13,26 +13,26 @@ use model::Shard;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-/// After such a silence every running node knows that another one is not there. It notices that itself within three seconds, or the leader does, and tells
-/// it with its answer to the next heartbeat; an election may come between.
+/// Silence after which every running node must have detected a peer's failure. The node or the leader detects it within
+/// three seconds, the leader reports it in its next heartbeat response, and an election may come in between.
 pub const KNOWN_MS: u64 = 9_000;
 
-/// When the simulator, which sees every message, last saw each node at work.
+/// Signs of life of each node, as observed by the simulator, which sees every message.
 #[derive(Default)]
 pub struct Signs {
-    /// When something of a node last arrived, anywhere.
+    /// Time at which a message from each node last arrived at any machine.
     heard_ms: BTreeMap<NodeId, u64>,
-    /// Since when the process of a machine runs without having stood still.
+    /// Time at which each machine's process last started or resumed.
     awake_ms: BTreeMap<Machine, u64>,
 }
 
 impl Signs {
-    /// Something that this node sent arrives.
+    /// Records the arrival of a message from `node`.
     pub fn note_sign(&mut self, node: NodeId, now_ms: u64) {
         self.heard_ms.insert(node, now_ms);
     }
 
-    /// A process starts, or goes on after it stood still.
+    /// Records that a process started or resumed.
     pub fn wakes(&mut self, machine: Machine, now_ms: u64) {
         self.awake_ms.insert(machine, now_ms);
     }
@@ -46,7 +46,7 @@ impl Signs {
     }
 }
 
-/// What a process says of its cluster under one view.
+/// The cached safety status of one view.
 #[derive(Default)]
 pub struct Claim {
     /// Assessed on first use, since most views end before a node is silent for long.
@@ -54,7 +54,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Why the claim is not true, if it says "safe" and is not.
+    /// Describes the violation if the view's status is SAFE but the cluster is not.
     pub fn is_wrong(&self, out: &Out<'_>, view: &View) -> Option<String> {
         let (now_ms, signs) = (out.now_ms(), &out.env.signs);
         let is_gone = |node: NodeId| node != view.me && signs.is_silent(node, now_ms);

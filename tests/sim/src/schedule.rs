@@ -1,17 +1,17 @@
-//! Simulated time.
+//! The event queue and the simulated clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Most events are due within this time.
+/// Time span of the ring buffer. Most events are due within it.
 const SOON_MS: u64 = 1_024;
 
-/// The planned events. They happen in the order of their time, and then in the order of their planning.
+/// A queue of events, ordered by due time and then by insertion.
 pub struct Schedule<E> {
     now_ms: u64,
     planned: u64,
-    /// A ring with one queue for each of the next milliseconds.
+    /// Ring buffer with one queue per upcoming millisecond.
     soon: Vec<VecDeque<Box<E>>>,
-    /// The events beyond the ring. Each was planned before all events that the ring gets for the same time.
+    /// Events beyond the ring's span. Each was inserted before any ring event with the same due time.
     later: BTreeMap<(u64, u64), Box<E>>,
 }
 
@@ -23,12 +23,12 @@ impl<E> Default for Schedule<E> {
 }
 
 impl<E> Schedule<E> {
-    /// Milliseconds since the beginning.
+    /// Returns the time since the start of the run.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Plans an event.
+    /// Schedules an event after `delay_ms`.
     pub fn after(&mut self, delay_ms: u64, event: E) {
         let (at_ms, event) = (self.now_ms + delay_ms, Box::new(event));
         if delay_ms < SOON_MS {

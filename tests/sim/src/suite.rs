@@ -1,4 +1,4 @@
-//! Many seeds, on several threads; each seed runs on one.
+//! Runs many seeds in parallel, each on a single thread.
 
 use super::operator::Operated;
 use super::{Report, run};
@@ -9,35 +9,30 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// Seeds between two lines of progress.
+/// Number of seeds between progress reports.
 const PROGRESS_SEEDS: u64 = 500;
 
-/// What many seeds have shown.
+/// Totals of the [`Report`]s of many seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
-    /// Seeds run.
     pub seeds: u64,
-    /// Rows acknowledged in all.
+    /// Number of acknowledged rows.
     pub acknowledged: u64,
-    /// Requests answered well, and tries that were not.
+    /// Number of completed requests and of failed attempts.
     pub answered: (u64, u64),
-    /// Faults in all.
     pub faults: u64,
-    /// Nodes that were removed for good.
+    /// Number of nodes removed by departures.
     pub removed: u64,
-    /// What the operator's requests have led to.
     pub operated: Operated,
-    /// Changes of the placement in all.
+    /// Number of placement changes.
     pub epochs: u64,
-    /// Events in all.
     pub events: u64,
-    /// Runs in which blocks came from another node, as files, and how many in all.
+    /// Number of runs that copied blocks from peers, and number of blocks copied.
     pub imported: (u64, u64),
-    /// Simulated time in all.
     pub simulated_ms: u64,
-    /// How long it took.
+    /// Elapsed wall clock time.
     pub real_ms: u64,
-    /// Reports of the runs that failed, by seed.
+    /// Reports of the failed runs, sorted by seed.
     pub failures: Vec<Report>,
 }
 
@@ -81,7 +76,8 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Runs these seeds on so many threads; each thread calls `prepare` before it begins. With `stop_early`, no seed is begun after the first failure.
+/// Runs seeds on `threads` threads, each of which first calls `prepare`. With `stop_early`, starts no seed after the
+/// first failure.
 pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: impl Fn() + Sync) -> Tally {
     let begun = now();
     let (next, stop) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
@@ -118,13 +114,11 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
     tally
 }
 
-/// A mistake that is made on purpose.
+/// A planted bug.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mistake {
-    /// In the cluster.
     Cluster(cluster::faults::Mistake),
-    /// In one node's engine.
     Storage(storage::faults::Mistake),
 }
 
@@ -140,13 +134,12 @@ impl std::fmt::Debug for Mistake {
 
 #[cfg(feature = "planted-bugs")]
 impl Mistake {
-    /// All of them.
     pub fn all() -> impl Iterator<Item = Mistake> {
         let cluster = cluster::faults::Mistake::ALL.into_iter().map(Mistake::Cluster);
         cluster.chain(storage::faults::Mistake::ALL.into_iter().map(Mistake::Storage))
     }
 
-    /// From now on this thread makes this mistake, or none.
+    /// Enables a planted bug for the current thread, or disables all with `None`.
     pub fn plant(mistake: Option<Mistake>) {
         let (mut cluster, mut storage) = (None, None);
         match mistake {
@@ -172,7 +165,7 @@ pub fn first_catch(
     caught
 }
 
-/// A run that panics has failed, and the others go on.
+/// Runs a seed and reports a panic as a violation, so that other seeds can continue.
 pub fn guarded(seed: u64) -> Report {
     let panicked = |panic: Box<dyn std::any::Any + Send>| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -183,7 +176,7 @@ pub fn guarded(seed: u64) -> Report {
     std::panic::catch_unwind(|| run(seed, false)).unwrap_or_else(panicked)
 }
 
-/// What a failure looks like to people.
+/// Formats a report's violation and the command that replays it.
 pub fn describe(report: &Report) -> String {
     let what = report.violation.as_ref().map_or("no violation".into(), Violation::to_string);
     format!("seed {}: {what}\n    replay: cargo xtask sim --seed {} --trace", report.seed, report.seed)

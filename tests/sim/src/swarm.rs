@@ -1,150 +1,140 @@
-//! What a seed means: how large the cluster is, what is done with it, and what goes wrong and how badly.
+//! Derives the configuration of a run from its seed: cluster size, workload, operations and faults.
 //!
-//! Most seeds leave most faults out. A bug that needs one fault and nothing else is drowned when everything fails all the time (swarm
-//! testing, Groce and others 2012).
+//! Most seeds omit most faults, because a bug that needs one fault in isolation is masked when all faults are active
+//! ("Swarm Testing", Groce et al., 2012).
 
 use super::errand::{self, Errand, Ground, Step};
 use super::network::Machine;
 use crate::random::{Random, mix};
 
-/// Everything that is drawn once for a run.
+/// The random configuration of a run.
 #[derive(Clone, Debug)]
 pub struct Swarm {
-    /// Where all lots come from.
     pub seed: u64,
-    /// Machines, those included that come only in place of others.
+    /// Number of machines, including those used only as replacements.
     pub nodes: usize,
-    /// The failure domain that each stands in.
+    /// Failure domain of each machine.
     pub zones: Vec<usize>,
-    /// When each is started first. `None`: when it comes in place of another.
+    /// First start time of each machine, or `None` for a machine used only as a replacement.
     pub starts_ms: Vec<Option<u64>>,
-    /// Copies of each shard that are wanted.
+    /// Initial replication factor.
     pub replication_factor: u8,
-    /// How many shards there are.
     pub shards: u32,
-    /// How long things go wrong, before everything is healed.
+    /// Duration of the fault phase.
     pub faults_ms: u64,
-    /// The network on an ordinary day.
     pub network: NetworkWeather,
-    /// The disks on an ordinary day.
     pub disk: DiskWeather,
-    /// How often what goes wrong.
+    /// Enabled faults, each with its mean interval in milliseconds.
     pub faults: Vec<(FaultKind, u64)>,
-    /// Nodes that go for good.
     pub departures: Vec<Departure>,
-    /// What the simulated operator does.
+    /// Scenarios for the simulated operator.
     pub errands: Vec<Errand>,
-    /// It heals the cluster, and the leader takes no node for lost meanwhile.
+    /// Whether the operator holds the healing lease, which stops the leader from declaring nodes lost.
     pub holds_lease: bool,
-    /// When another number of copies is wanted, and how many.
+    /// Replication factor changes, as (time in milliseconds, new factor).
     pub replication: Vec<(u64, u8)>,
-    /// After how long a node that no peer hears is lost, and its copies made elsewhere.
+    /// Silence after which a node is declared lost and its replicas are rebuilt elsewhere.
     pub loss_grace_ms: u64,
-    /// How far wall clocks are apart at the beginning, at most.
+    /// Maximum initial offset of a wall clock from the true time.
     pub skew_ms: u64,
-    /// For how long samples are kept. Longer than everything that clients write is old, by the true time.
+    /// Retention period. Exceeds the true age of every row that clients write.
     pub retention_ms: Option<i64>,
-    /// What clients do.
     pub work: Work,
 }
 
-/// How messages travel.
+/// Baseline behaviour of the network, apart from injected faults.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkWeather {
-    /// The fastest.
     pub delay_least_ms: u64,
-    /// The slowest of the ordinary ones.
+    /// Maximum delay of a message that is not late.
     pub delay_most_ms: u64,
-    /// Of ten thousand, how many are lost.
+    /// Lost messages per 10,000.
     pub lost: u64,
-    /// Of ten thousand, how many arrive twice.
+    /// Duplicated messages per 10,000.
     pub doubled: u64,
-    /// Of ten thousand, how many are seconds late.
+    /// Messages delayed by seconds, per 10,000.
     pub late: u64,
-    /// Whether messages overtake each other.
+    /// Whether messages can be reordered.
     pub overtaking: bool,
-    /// Of a hundred answers about blocks, how many have a wrong bit.
+    /// Percentage of block transfer responses with a flipped bit.
     pub flipped: u64,
 }
 
-/// How long a sync takes.
+/// Baseline sync latency of the disks.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskWeather {
-    /// The fastest.
     pub sync_least_ms: u64,
-    /// The slowest of the ordinary ones.
+    /// Maximum duration of a sync that does not stall.
     pub sync_most_ms: u64,
-    /// Of a hundred, how many take seconds.
+    /// Percentage of syncs that stall for seconds.
     pub stalls: u64,
 }
 
-/// What can go wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// A process is killed; its files stay.
+    /// A process is killed. Its files are kept.
     Kill,
-    /// A machine loses power: what was not synced is there, gone or torn.
+    /// A machine loses power. Unsynced data is kept, lost or torn.
     PowerLoss,
-    /// All machines at once.
+    /// All machines lose power at once.
     PowerLossOfAll,
-    /// A process stands still for a while.
+    /// A process is suspended for a while.
     Pause,
-    /// Some machines do not hear some others, in both directions, in one, or in a ring.
+    /// The network is partitioned in both directions, in one direction, or into a ring.
     Partition,
-    /// Messages between two machines take long.
+    /// Messages from one machine to another are delayed.
     SlowLink,
     /// A wall clock jumps by up to an hour.
     ClockJump,
-    /// A wall clock is a year off for a while, also when its process starts; now and then those of all.
+    /// One wall clock, or sometimes all, is a year off for a while, possibly across a restart.
     WrongClock,
     /// A write or sync fails.
     DiskError,
-    /// A bit of a finished block changes.
+    /// A bit flips in a block file.
     BitFlip,
-    /// When a process starts again, the log or the blocks are gone, or some files of them.
+    /// Some or all log or block files vanish across a restart.
     MissingParts,
     /// Syncs take seconds for a while.
     SlowDisk,
-    /// All machines of a failure domain at once, for a while: killed, without power, or not heard by the others.
+    /// All machines of a failure domain are killed, powered off or partitioned for a while.
     ZoneOutage,
-    /// A disk has no room for a while.
+    /// A disk is full for a while.
     FullDisk,
-    /// The processes stop in good order and start again, one after the other, as in an upgrade.
+    /// A graceful rolling restart, as in an upgrade.
     Rollout,
 }
 
-/// Nodes that go for good, and whether others come.
+/// A permanent departure of nodes, and their replacements.
 #[derive(Clone, Debug)]
 pub struct Departure {
-    /// About when. It waits until the cluster can do without them.
+    /// Earliest time of the departure. It is postponed until it is safe.
     pub at_ms: u64,
-    /// Where they run; several only if they are lost.
+    /// The departing machines. More than one only for [`How::Lost`].
     pub machines: Vec<Machine>,
-    /// In which way they go.
     pub how: How,
-    /// Machines on which new nodes join when the old ones are removed: the same ones, wiped, or others, or fewer.
+    /// Machines, wiped or new, on which nodes join after the removal. May be fewer than `machines`.
     pub instead: Vec<Machine>,
 }
 
-/// How a node goes.
+/// The kind of a departure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// Its disk is gone.
+    /// The node loses its disk and is then removed.
     Lost,
-    /// Its disk is gone, and the cluster is not told.
+    /// The node loses its disk and is never removed.
     Abandoned,
-    /// It is emptied, and then removed.
+    /// The node is drained and then removed.
     Drained,
-    /// It is removed as it stands, and runs on until it hears of it.
+    /// The node is removed without draining, and keeps running until it learns of its removal.
     Removed,
-    /// It is removed while it hears at most one peer, and comes back as if nothing had happened.
+    /// The node is removed while it hears at most one peer, and later reconnects unaware of its removal.
     Banished,
-    /// It stays: it has the only copy of something, and it is asked once to remove it.
+    /// The node holds the only replica of a shard. Its removal is requested once and must be refused.
     Needed,
 }
 
 impl FaultKind {
-    /// All that need no second failure domain.
+    /// The basic faults, which any seed may enable. [`Swarm::of`] chooses the others separately.
     pub const ALL: [FaultKind; 10] = [
         FaultKind::Kill,
         FaultKind::PowerLoss,
@@ -159,49 +149,45 @@ impl FaultKind {
     ];
 }
 
-/// What clients do.
+/// The client workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Work {
-    /// Series that there are.
     pub series: u16,
-    /// Clients that write.
     pub writers: usize,
-    /// Clients that read.
     pub readers: usize,
-    /// Between two requests of one client, on average.
+    /// Mean delay between a client's requests.
     pub interval_ms: u64,
-    /// Series in one request, at most.
+    /// Maximum number of series per write.
     pub batch_series: u64,
-    /// Of a hundred rows, how many are of a time long past.
+    /// Percentage of rows with a timestamp up to ten hours old.
     pub old: u64,
-    /// Of a hundred rows, how many have a second value from another client.
+    /// Percentage of rows that reuse the newest timestamp of their series, possibly with a different value.
     pub conflicting: u64,
-    /// Of a hundred requests, how many are changes of a namespace.
+    /// Percentage of writer requests that change a namespace.
     pub administration: u64,
-    /// Of a hundred requests, how many delete samples.
+    /// Percentage of writer requests that delete samples.
     pub deletions: u64,
-    /// Of a hundred values, how many are histograms.
+    /// Percentage of values that are histograms.
     pub histograms: u64,
-    /// Of a hundred requests of readers, how many look up series or labels.
+    /// Percentage of reader requests that look up series or labels.
     pub lookups: u64,
-    /// Of a hundred reads of samples, how many are content with a part of them.
+    /// Percentage of sample reads that accept a partial response.
     pub partial: u64,
 }
 
-/// One stream of lots for each concern: to leave one concern out does not shift the others.
+/// Independent random streams, so that disabling one part of the simulation does not shift the others.
 pub struct Streams {
-    /// Delays and losses.
+    /// Message delays and losses.
     pub network: Random,
-    /// What survives a crash, how long a sync takes, which bit flips.
+    /// Crash outcomes, sync latencies and bit flips.
     pub disk: Random,
-    /// What clients do.
+    /// Client requests.
     pub work: Random,
-    /// What goes wrong when.
+    /// Fault targets and timing.
     pub faults: Random,
 }
 
 impl Streams {
-    /// Those of a seed.
     pub fn new(seed: u64) -> Streams {
         let stream = |n: u64| Random::new(mix(seed ^ mix(n)));
         Streams { network: stream(1), disk: stream(2), work: stream(3), faults: stream(4) }
@@ -209,13 +195,13 @@ impl Streams {
 }
 
 impl Swarm {
-    /// Whether the operator has a machine's node come.
+    /// Returns whether the operator starts the machine's node as a standby.
     pub fn is_fetched(&self, machine: Machine) -> bool {
         let mut steps = self.errands.iter().flatten();
         steps.any(|(_, step)| matches!(step, Step::Fetch(fetched) if *fetched == machine))
     }
 
-    /// What a seed means.
+    /// Derives the configuration from a seed.
     pub fn of(seed: u64) -> Swarm {
         let mut lots = Random::new(mix(seed ^ mix(5)));
         let nodes = *lots.pick(&[3, 3, 3, 3, 4, 5, 6]);
@@ -245,9 +231,9 @@ impl Swarm {
         let faults_ms = lots.between(20_000, 90_000);
         let mut operator = Random::new(mix(seed ^ mix(10)));
         let is_operated = operator.percent(70);
-        // Where bits rot as well there need be no whole copy left.
+        // Bit rot combined with the loss of a node could destroy the last intact replica.
         let rots = faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
-        // Where bits rot the others' copies are whole as long as nothing moves.
+        // With bit rot, the other replicas are known to be intact only if no shard moves, so never declare a node lost.
         let loss_grace_ms = *Random::new(mix(seed ^ mix(8))).pick(&[6_000, 12_000, 25_000, NEVER_MS]);
         let loss_grace_ms = if rots { NEVER_MS } else { loss_grace_ms };
         let Machines { mut zones, mut starts_ms, departures, replication_factor } = {
@@ -259,7 +245,7 @@ impl Swarm {
                 wide_cluster(&mut wide, faults_ms, rots, loss_grace_ms < NEVER_MS)
             } else {
                 let late_ms = if lots.percent(20) { lots.between(3_000, 15_000) } else { 0 };
-                // Lots of their own, so that what was drawn before moves came stays as it was.
+                // A separate random stream keeps the other choices of existing seeds unchanged.
                 let mut moves = Random::new(mix(seed ^ mix(6)));
                 let alone_ms = if moves.percent(20) { moves.between(4_000, 15_000) } else { 0 };
                 let loses = moves.percent(35) && replication_factor >= 2 && !rots;
@@ -280,14 +266,14 @@ impl Swarm {
         let (mut errands, holds_lease) = (Vec::new(), operator.percent(50));
         let mut faults_ms = faults_ms;
         if is_operated && starts_ms.len() >= 5 && replication_factor >= 2 && !rots {
-            // What dies is known to be dead only after a while.
+            // Leave enough time for failure detection.
             faults_ms = faults_ms.max(60_000);
             let mut ground = ground(&mut zones, &mut starts_ms, &departures, replication_factor);
             for _ in 0..operator.between(1, 2) {
                 errands.extend(errand::draw(&mut operator, &mut ground));
             }
         }
-        // Lots of their own, so that seeds without these are as they were.
+        // A separate random stream keeps seeds without these faults unchanged.
         let mut more = Random::new(mix(seed ^ mix(11)));
         let jumps = faults.iter().any(|(kind, _)| *kind == FaultKind::ClockJump);
         let retention_ms = (jumps && more.percent(50)).then_some(RETENTION_MS);
@@ -304,10 +290,10 @@ impl Swarm {
             faults.push((FaultKind::Rollout, more.between(15_000, 40_000)));
         }
         let first_nodes = starts_ms.iter().flatten().count();
-        // Bits rot only where there are three copies of everything.
+        // Bit rot requires three replicas of every shard, so such runs keep their replication factor.
         let mut wishes = Random::new(mix(seed ^ mix(9)));
         let mut replication = Vec::new();
-        // A node cannot be emptied whose copies have no other place, and errands leave three nodes.
+        // A drain needs a destination for every replica, and errands may leave only three nodes.
         let fitting = |factor: u8| if errands.is_empty() { factor } else { factor.min(3) };
         if zones.len() >= 4 && replication_factor >= 2 && !rots && wishes.percent(30) {
             let first = *wishes.pick(&[2, 2, 4]);
@@ -340,7 +326,7 @@ impl Swarm {
                 series: lots.between(8, 40) as u16,
                 writers: lots.between(1, 3) as usize,
                 readers: lots.between(1, 2) as usize,
-                // What goes wrong among many nodes needs time more than requests.
+                // Bugs in large clusters need simulated time more than they need requests.
                 interval_ms: *lots.pick(if first_nodes >= 5 { &[300, 500, 900] } else { &[100, 300, 700] }),
                 batch_series: lots.between(3, 15),
                 old: *lots.pick(&[0, 5, 30]),
@@ -355,7 +341,7 @@ impl Swarm {
     }
 }
 
-/// What the operator finds.
+/// Returns the machines that remain available to errands, given the planned departures.
 fn ground<'a>(
     zones: &'a mut Vec<usize>,
     starts_ms: &'a mut Vec<Option<u64>>,
@@ -373,7 +359,7 @@ fn ground<'a>(
     Ground { zones, starts_ms, staying, spare }
 }
 
-/// Which machines there are, and which come and go.
+/// The machines of a run, with their joins and departures.
 struct Machines {
     zones: Vec<usize>,
     starts_ms: Vec<Option<u64>>,
@@ -381,34 +367,34 @@ struct Machines {
     replication_factor: u8,
 }
 
-/// Thirty days: a clock that is a year ahead puts everything before it.
+/// Thirty days, so that all samples look expired to a clock that is a year ahead.
 const RETENTION_MS: i64 = 30 * 86_400_000;
-/// A grace that is longer than any run.
+/// A grace period longer than any run.
 const NEVER_MS: u64 = 900_000;
-/// Failure domains of a wide cluster.
+/// Number of failure domains in a wide cluster.
 const ZONES: usize = 3;
 
-/// Five to nine nodes in three failure domains. Some join when there is data, some go, some of these are replaced.
+/// Generates five to nine nodes in three failure domains, with late joins, departures and replacements.
 fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> Machines {
     let nodes = *lots.pick(&[5, 5, 6, 6, 6, 7, 7, 8, 9]);
     let replication_factor = *lots.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3]);
     let mut zones: Vec<usize> = (0..nodes).map(|machine| machine % ZONES).collect();
     let mut starts_ms = vec![Some(0); nodes];
     let late = *lots.pick(&[0, 0, 1, 2, 3]);
-    // At last those, so that the first ones are there to begin with.
+    // The last machines join late, so that the first machines can form the cluster.
     for start in starts_ms.iter_mut().rev().take(late) {
         *start = Some(lots.between(3_000, faults_ms * 2 / 3));
     }
     let mut departures: Vec<Departure> = Vec::new();
     let count = if rots { 0 } else { *lots.pick(&[0, 1, 1, 2, 2, 3]) };
-    // So many are left at least, when all have gone that are not replaced.
+    // Number of nodes that may leave without a replacement.
     let mut spare = nodes.saturating_sub(usize::from(replication_factor).max(3));
     let mut staying: Vec<Machine> = (0..nodes).collect();
     let mut abandoned = false;
     for _ in 0..count {
         let kind = lots.below(100);
         let at_ms = match departures.last() {
-            // In the middle of what the last one has begun.
+            // Overlap with the recovery from the previous departure.
             Some(Departure { at_ms, .. }) if lots.percent(50) => at_ms + lots.between(1_000, 12_000),
             _ => lots.between(6_000, faults_ms),
         };
@@ -416,7 +402,7 @@ fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> M
         let how = match kind {
             0..60 if replication_factor == 1 => How::Needed,
             _ if replication_factor == 1 => How::Drained,
-            // One, so that the leader does not take it for something between the nodes.
+            // At most one, so that the leader does not mistake the failures for a network partition.
             15..40 if heals && replication_factor == 3 && !abandoned => How::Abandoned,
             0..50 => How::Lost,
             50..65 => How::Drained,
@@ -426,7 +412,7 @@ fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> M
         abandoned |= how == How::Abandoned;
         let mut machines = vec![one];
         if kind < 15 && how == How::Lost && replication_factor == 3 {
-            // The whole failure domain.
+            // Lose the whole failure domain.
             machines.extend(staying.iter().filter(|machine| zones[**machine] == zones[one]));
             staying.retain(|machine| zones[*machine] != zones[one]);
         }
@@ -434,7 +420,7 @@ fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> M
         for machine in machines.iter().filter(|_| how != How::Needed) {
             match lots.below(100) {
                 0..40 if spare > 0 => spare -= 1,
-                // The address of a node that may come back is not free.
+                // An abandoned node is still a member, so its address cannot be reused.
                 0..75 if how != How::Abandoned => instead.push(*machine),
                 _ => {
                     instead.push(zones.len());

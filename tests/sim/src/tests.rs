@@ -7,7 +7,7 @@ use crate::{regressions, run};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A number from the environment, for longer runs by hand.
+/// Reads a number from an environment variable, which allows longer manual runs.
 fn setting(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is not a number")),
@@ -29,7 +29,7 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
         failures.join("\n")
     );
     println!("{tally}");
-    // A run in which nothing happens proves nothing.
+    // Guard against a vacuous pass: the seeds must do real work and hit real faults.
     let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds;
     let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
     let copied = tally.imported.0 > seeds / 8;

@@ -1,14 +1,14 @@
-//! What happened, line by line.
+//! The event trace of a run.
 
 use std::cell::RefCell;
 use std::fmt::{Arguments, Write};
 
 thread_local! {
-    /// What nodes have logged since the last line.
+    /// Node log output that has not been added to the trace yet.
     static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// From now on traces also have the log of the nodes. For a program that runs one seed.
+/// Includes the nodes' logs in traces. Installs a global subscriber, so it suits only a program that runs one seed.
 pub fn capture_log() {
     struct Log;
     impl std::io::Write for Log {
@@ -22,28 +22,26 @@ pub fn capture_log() {
     tracing_subscriber::fmt().without_time().with_target(false).with_writer(|| Log).init();
 }
 
-/// The events of a run. They are always counted, and put into words only on request.
+/// The events of a run. They are always counted, but formatted only on request.
 pub struct Trace {
     lines: u64,
     text: Option<String>,
 }
 
 impl Trace {
-    /// With or without text.
     pub fn new(with_text: bool) -> Trace {
         Trace { lines: 0, text: with_text.then(String::new) }
     }
 
-    /// Adds a line.
     pub fn add(&mut self, now_ms: u64, what: Arguments<'_>) {
         self.lines += 1;
         if let Some(text) = &mut self.text {
-            // A String takes everything.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "{:>8}.{:03} {what}", now_ms / 1000, now_ms % 1000);
         }
     }
 
-    /// Adds what the process at a machine has logged in its turn.
+    /// Adds the log output of a process's last turn.
     pub fn add_log(&mut self, now_ms: u64, machine: usize) {
         if self.text.is_some() {
             for line in String::from_utf8_lossy(&LOGGED.take()).lines() {
@@ -52,12 +50,10 @@ impl Trace {
         }
     }
 
-    /// How many lines there were.
     pub fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// The text, if it was kept.
     pub fn into_text(self) -> Option<String> {
         self.text
     }

@@ -1,7 +1,7 @@
-//! The data of a run: series by number, and values that follow from seed, series, timestamp and version.
+//! The test data of a run: numbered series, and values derived from seed, series, timestamp and version.
 //!
-//! So that whatever is read can be checked without a stored copy: a value that follows from none of the versions that were sent was
-//! invented. A row can be sent in several versions by several clients; the conflict rule says which one must be seen.
+//! Any value read can therefore be checked without a stored copy: it must match a version that was sent. Clients may
+//! send several versions of a row, and the conflict rule decides which must be visible.
 
 use crate::random::mix;
 use model::histogram::{Counts, ResetHint, Span};
@@ -9,35 +9,33 @@ use model::value::{Value, stale};
 use model::{Batch, BatchSeries, Histogram, HistogramRow, Labels, Matcher, Samples, SeriesKey};
 use std::sync::Arc;
 
-/// Versions of one row that there may be.
+/// Maximum number of versions of a row.
 pub const VERSIONS: usize = 3;
 
-/// A row that was sent: series, timestamp, version.
+/// One version of a sample. [`Values::value`] derives its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
-    /// Which series.
     pub series: u16,
-    /// Milliseconds.
+    /// Timestamp in milliseconds.
     pub t: i64,
-    /// Which of its values.
     pub version: u8,
 }
 
 /// All series of a run.
 pub struct Values {
     seed: u64,
-    /// Of a hundred values, how many are histograms.
+    /// Percentage of values that are histograms.
     histograms: u64,
     labels: Vec<Labels>,
-    /// Of `labels`, sorted, with the number of the series.
+    /// The label sets with their series numbers, sorted for binary search.
     by_labels: Vec<(Labels, u16)>,
 }
 
-/// How many metric names there are.
+/// Number of metric names.
 const METRICS: u16 = 3;
 
 impl Values {
-    /// Those of a seed. Of a hundred values, so many are histograms.
+    /// Creates `series` series. `histograms` is the percentage of values that are histograms.
     pub fn new(seed: u64, series: u16, histograms: u64) -> Values {
         let of = |n: u16| {
             let (name, instance) = (format!("m{}", n % METRICS), format!("i{n}"));
@@ -50,28 +48,24 @@ impl Values {
         Values { seed, histograms, labels, by_labels }
     }
 
-    /// The series of these labels.
+    /// Returns the number of the series with the given labels.
     pub fn number_of(&self, labels: &Labels) -> Option<u16> {
         let at = self.by_labels.binary_search_by(|(known, _)| known.cmp(labels)).ok()?;
         Some(self.by_labels[at].1)
     }
 
-    /// How many series there are.
     pub fn len(&self) -> u16 {
         self.labels.len() as u16
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty()
     }
 
-    /// The labels of a series.
     pub fn labels(&self, series: u16) -> &Labels {
         &self.labels[usize::from(series)]
     }
 
-    /// What a row's value is.
     pub fn value(&self, row: Row) -> Value {
         let bits =
             mix(self.seed ^ mix(u64::from(row.series) << 48 ^ row.t as u64 ^ u64::from(row.version) << 62));
@@ -86,12 +80,12 @@ impl Values {
         })
     }
 
-    /// Of these versions of a row, the value that wins.
+    /// Returns the winning value among the given versions of a row.
     pub fn winner(&self, series: u16, t: i64, versions: impl Iterator<Item = u8>) -> Option<Value> {
         versions.map(|version| self.value(Row { series, t, version })).max_by(Value::cmp_conflict)
     }
 
-    /// Rows, sorted by series, as a sender would put them into one request.
+    /// Builds a write batch from rows that are sorted by series.
     pub fn batch(&self, key: SeriesKey, rows: &[Row], checked: bool) -> Batch {
         let mut batch = Batch::default();
         for group in rows.chunk_by(|a, b| a.series == b.series) {
@@ -125,7 +119,7 @@ impl Values {
         batch
     }
 
-    /// What a reader asks for: all series, or those of one metric.
+    /// Returns the matchers for selector number `which`: all series for 0, otherwise one metric.
     pub fn matchers(&self, which: u64) -> Vec<Matcher> {
         match which % u64::from(METRICS + 1) {
             0 => vec![
@@ -138,7 +132,7 @@ impl Values {
         }
     }
 
-    /// Whether [`Values::matchers`] match a series.
+    /// Returns whether the [`Values::matchers`] for `which` match a series.
     pub fn matches(&self, which: u64, series: u16) -> bool {
         match which % u64::from(METRICS + 1) {
             0 => true,
@@ -147,7 +141,7 @@ impl Values {
     }
 }
 
-/// One of all kinds: exponential buckets and the sender's own, whole numbers and others, some of them stale markers.
+/// Derives a histogram from `bits`: exponential or custom buckets, integer or float counts, sometimes a stale marker.
 fn histogram(bits: u64) -> Histogram {
     let (a, b) = (bits >> 8 & 0xff, bits >> 16 & 0xffff);
     let spans = vec![Span { offset: (bits >> 32) as i32 % 100, length: 1 }, Span { offset: 3, length: 1 }];
@@ -174,7 +168,7 @@ fn histogram(bits: u64) -> Histogram {
     }
 }
 
-/// The rows of a series in the order of time, whatever they are.
+/// Returns floats and histograms together, sorted by timestamp.
 pub fn rows(samples: &Samples) -> Vec<(i64, Value)> {
     let floats = samples.timestamps.iter().zip(&samples.values).map(|(t, value)| (*t, Value::Float(*value)));
     let histograms = samples.histograms.iter().map(|(t, _, value)| (*t, Value::Histogram(value.clone())));

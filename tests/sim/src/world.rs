@@ -22,97 +22,77 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 use std::sync::Arc;
 
-/// Something that happens.
 pub enum Event {
-    /// A message arrives.
     Arrive {
-        /// At which machine it was sent.
         from: Machine,
-        /// And where it arrives.
         to: Machine,
-        /// What.
         packet: Packet,
     },
-    /// What a process asked to be told after a while.
+    /// A process's timer fires.
     Timer {
-        /// Where it runs.
         machine: Machine,
-        /// Which start of it asked.
+        /// The incarnation of the process that set the timer. Timers of earlier incarnations are ignored.
         run: u64,
-        /// What for.
         timer: Timer,
     },
     /// A client's request arrives.
     Ask {
-        /// Where.
         machine: Machine,
-        /// What it wants.
         operation: Operation,
     },
-    /// An answer reaches a client, or it gives up waiting for one.
+    /// A response reaches a client, or its request times out.
     Answered {
-        /// Which client.
         client: usize,
-        /// Which of its tries.
+        /// The attempt number.
         number: u64,
-        /// What it is told.
         answer: Answer,
     },
-    /// It is a client's turn.
+    /// The client with this index sends its next request.
     Turn(usize),
-    /// One fault of the swarm's list is due.
+    /// The entry of [`Swarm::faults`] with this index is due.
     Fault(usize),
-    /// Something is done to the world.
     Act(Action),
 }
 
-/// What all parts of the simulation share.
+/// State shared by all parts of the simulation.
 pub struct Env {
-    /// Time.
     pub schedule: Schedule<Event>,
-    /// What happened.
     pub trace: Trace,
-    /// Between machines.
     pub network: Network,
-    /// What rows are.
     pub values: Values,
-    /// What was sent and acknowledged.
     pub ledger: Ledger,
-    /// What is durable where, by machine.
+    /// The durable rows of each machine.
     pub ghosts: Vec<Ghost>,
-    /// Since when no clock is far off; `u64::MAX` while one is.
+    /// Time since which no clock has been far off, or `u64::MAX` while a clock is far off.
     pub clocks_since_ms: u64,
-    /// The machine whose disk loses bits, and files.
+    /// The machine whose disk has suffered bit rot or lost files.
     pub rots: Option<Machine>,
-    /// By machine the newest epoch that its disk has seen.
+    /// The newest epoch accepted on each machine's current disk.
     pub epochs: Vec<u64>,
     /// The nodes that have ever served.
     pub served: BTreeSet<NodeId>,
-    /// By machine whether its first disk is gone.
+    /// Whether each machine has ever lost its disk.
     pub has_lost_disk: Vec<bool>,
-    /// Blocks that came from another node, as files.
+    /// Number of blocks copied from peers as files.
     pub imported: u64,
-    /// By machine the node on its disk.
+    /// The node stored on each machine's disk.
     pub tenants: Vec<Option<NodeId>>,
-    /// Nodes whose disks are gone, and what was on them.
+    /// Nodes that lost their disk, with the rows that were on it.
     pub lost: BTreeMap<NodeId, Ghost>,
-    /// The newest view that any node has, or had, and after how many changes of the state.
+    /// The newest view that any node has had, with its number of applied state changes.
     pub newest: Option<(u64, Arc<View>)>,
-    /// What each change of the placement led to.
+    /// The placement of each epoch.
     pub placements: BTreeMap<u64, Placement>,
-    /// Requests of the operator, by when they were proposed.
+    /// The operator's requests, keyed by proposal time.
     pub orders: BTreeMap<u64, Order>,
-    /// What they have led to.
     pub operated: Operated,
-    /// By a process's node and a node that was removed, since when the process knows that.
+    /// Time at which a node's current process learned of a removal, keyed by (observer, removed node).
     pub informed: BTreeMap<(NodeId, NodeId), u64>,
-    /// When each node was heard of.
     pub signs: Signs,
     /// The leader of each term.
     pub leaders: BTreeMap<u64, NodeId>,
-    /// What the run is.
     pub swarm: Swarm,
-    /// The first thing that must not be.
+    /// The first failed check.
     pub violation: Option<Violation>,
 }
 
@@ -129,17 +109,17 @@ impl Env {
         self.violation.get_or_insert(violation);
     }
 
-    /// The machine with the disk of a node; `None` if that is gone.
+    /// Returns the machine that has the node's disk, or `None` if the disk is lost.
     pub fn home(&self, node: NodeId) -> Option<Machine> {
         self.tenants.iter().position(|tenant| *tenant == Some(node))
     }
 
-    /// What is durable at a node, or was when its disk was lost.
+    /// Returns the durable rows of a node. For a lost disk, returns the rows at the time of the loss.
     pub fn ghost(&self, node: NodeId) -> Option<&Ghost> {
         self.lost.get(&node).or_else(|| self.ghosts.get(self.home(node)?))
     }
 
-    /// A node leads in a term. There is one in each.
+    /// Records the leader of a term, and checks that the term has no other leader.
     pub fn leads(&mut self, term: u64, node: NodeId) {
         let known = *self.leaders.entry(term).or_insert(node);
         if known != node {
@@ -148,32 +128,28 @@ impl Env {
     }
 }
 
-/// What a process is given whenever it runs.
+/// A process's access to its machine and the rest of the simulation during one turn.
 pub struct Out<'a> {
-    /// Where it runs.
     pub me: Machine,
-    /// Which start of it this is.
+    /// The incarnation of the process, which changes with every restart.
     pub run: u64,
-    /// Everything outside.
     pub env: &'a mut Env,
-    /// Its disk.
     pub disk: &'a mut Disk,
-    /// Its wall clock.
     pub clock: &'a WallClock,
 }
 
 impl Out<'_> {
-    /// A clock that only goes forward.
+    /// Returns the monotonic simulated time.
     pub fn now_ms(&self) -> u64 {
         self.env.schedule.now_ms()
     }
 
-    /// Random numbers of this run of this process for one purpose, the same in every run of the seed.
+    /// Returns a generator determined by the seed, the machine, the incarnation and `purpose`.
     pub fn dice(&self, purpose: u64) -> Random {
         Random::new(mix(self.env.swarm.seed ^ mix(self.run << 32 | (self.me as u64) << 16 | purpose)))
     }
 
-    /// The same as a source of 128 bits.
+    /// Like [`Out::dice`], but returns a source of 128-bit numbers.
     pub fn random_bits(&self, purpose: u64) -> impl Fn() -> u128 + use<> {
         let lots = Mutex::new(self.dice(purpose));
         move || {
@@ -182,18 +158,18 @@ impl Out<'_> {
         }
     }
 
-    /// This process did something that it must not.
+    /// Records a violation by this process.
     pub fn violated(&mut self, check: Check, what: Arguments<'_>) {
         self.env.violated(check, format!("{} {what}", self.me));
     }
 
-    /// To be told after a while.
+    /// Sets a timer that fires after `after_ms`.
     pub fn timer(&mut self, after_ms: u64, timer: Timer) {
         let (machine, run) = (self.me, self.run);
         self.env.schedule.after(after_ms, Event::Timer { machine, run, timer });
     }
 
-    /// Sends something to another process, or to itself.
+    /// Sends a packet over the simulated network. The destination may be this machine.
     pub fn send(&mut self, to: Machine, packet: Packet) {
         let env = &mut *self.env;
         let arrivals = env.network.send(env.schedule.now_ms(), self.me, to);
@@ -204,7 +180,7 @@ impl Out<'_> {
         }
     }
 
-    /// Answers a client.
+    /// Sends a response to a client.
     pub fn answer(&mut self, operation: &Operation, answer: Answer) {
         let Operation { client, number, .. } = *operation;
         let me = self.me;
@@ -219,76 +195,72 @@ impl Out<'_> {
     }
 }
 
-/// What a machine is to the cluster.
+/// A machine's role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Nothing yet, or nothing any more: it has no data.
+    /// The machine has no node and no data.
     Idle,
-    /// A node that belongs to it.
+    /// The machine's node is a member.
     Serving,
-    /// A node that goes, or that was removed and may not know it.
+    /// The machine's node is leaving, or was removed and may not know it.
     Leaving,
 }
 
-/// A machine and what runs on it.
+/// A machine and its process.
 pub(crate) struct Slot {
     pub disk: Disk,
     clock: WallClock,
     pub role: Role,
-    /// Whether its first node has been started.
+    /// Whether the machine's first node has been started.
     pub entered: bool,
     pub process: Option<Process>,
-    /// The last node that was here.
+    /// The last node that ran on this machine.
     pub last: Option<NodeId>,
-    /// How often something was started here.
+    /// Incarnation counter, incremented by every start and stop.
     run: u64,
-    /// Whether it has no power.
+    /// Whether the machine is powered off.
     pub is_off: bool,
-    /// What waits for a process that stands still.
+    /// Events held back while the process is paused, or `None` if it is not paused.
     paused: Option<Vec<Event>>,
 }
 
-/// A whole run.
+/// The complete state of a run.
 pub struct World {
     pub(crate) env: Env,
     pub(crate) slots: Vec<Slot>,
     clients: Clients,
     faults: Faults,
     pub(crate) lots: Random,
-    /// Machines on which nodes are yet to start in place of others.
+    /// Machines whose replacement nodes have not started yet.
     pub(crate) coming: BTreeSet<Machine>,
-    /// By departure the nodes that the cluster does not know yet to be gone.
+    /// Nodes that the cluster has not removed yet, by departure index.
     pub(crate) leaving: BTreeMap<usize, BTreeSet<NodeId>>,
-    /// The simulated operator.
     pub(crate) operator: Operator,
     pub(crate) healed: bool,
-    /// How often something went wrong.
     fault_count: u64,
-    /// How many nodes the cluster has forgotten.
+    /// Number of nodes removed by departures.
     pub(crate) removed: u64,
-    /// Good answers to the auditor.
+    /// Number of successful audit reads.
     audited: usize,
 }
 
-/// Where the write-ahead log is.
+/// Directory of the write-ahead log.
 const LOG: &str = "/data/wal";
-/// And the blocks.
 const BLOCKS: &str = "/data/blocks";
 
-/// The client that asks every node for everything at the end.
+/// Client number of the auditor, which reads all data from every node at the end of a run.
 const AUDITOR: usize = usize::MAX;
 
-/// What [`World::audit`] has asked for.
+/// The reads started by [`World::audit`].
 #[derive(Clone, Copy, Debug)]
 pub struct Audit {
-    /// Questions.
+    /// Number of reads.
     pub questions: usize,
-    /// When they have to be answered.
+    /// Time by which all reads must succeed.
     pub deadline_ms: u64,
 }
 
 impl World {
-    /// Before anything has happened.
     pub fn new(swarm: Swarm, with_text: bool) -> World {
         let Streams { network, mut disk, work, mut faults } = Streams::new(swarm.seed);
         let mut slots = Vec::new();
@@ -351,7 +323,7 @@ impl World {
         }
     }
 
-    /// Starts everything, and plans the first turn of every participant.
+    /// Schedules the initial events: node starts, clients, departures, operations and faults.
     pub fn begin(&mut self) {
         let swarm = self.env.swarm.clone();
         self.env.note(format_args!("{swarm:?}"));
@@ -382,7 +354,7 @@ impl World {
         }
     }
 
-    /// Lets time go by until then, or until something is wrong.
+    /// Processes events until `end_ms` or the first violation.
     pub fn run_until(&mut self, end_ms: u64) {
         while self.env.violation.is_none()
             && let Some(event) = self.env.schedule.next_before(end_ms)
@@ -391,7 +363,7 @@ impl World {
         }
     }
 
-    /// Lets time go by until something is so, or until then; whether it is.
+    /// Processes events until the condition `is` holds, and returns `false` on a violation or at `end_ms`.
     pub fn run_until_it(&mut self, end_ms: u64, mut is: impl FnMut(&World) -> bool) -> bool {
         loop {
             if self.env.violation.is_some() {
@@ -417,14 +389,14 @@ impl World {
                 }
                 let slot = &mut self.slots[to];
                 if let Some(waiting) = &mut slot.paused {
-                    // A socket's buffer is not endless.
+                    // Model a bounded socket buffer.
                     if waiting.len() < 10_000 {
                         waiting.push(Event::Arrive { from, to, packet });
                     }
                 } else if slot.process.is_some() {
                     self.with(to, |process, out| process.receive(out, from, packet));
                 } else if let (Packet::Request { call: Some(call), .. }, false) = (packet, slot.is_off) {
-                    // Its kernel says that no process listens.
+                    // The machine is on but has no process, so its kernel refuses the connection.
                     let packet = Packet::Refused { call };
                     for delay in self.env.network.send(self.env.schedule.now_ms(), to, from) {
                         let packet = packet.clone();
@@ -498,7 +470,7 @@ impl World {
                 self.env.schedule.after(pause, Event::Fault(n));
             }
             Event::Act(action) => {
-                // After the healing, what was planned before does no harm any more.
+                // Once the faults have ended, drop scheduled actions except those needed for recovery.
                 let anyway = matches!(
                     action,
                     Action::Start(_) | Action::Enter(_) | Action::Dismiss(..) | Action::Operate
@@ -560,7 +532,7 @@ impl World {
                 let what = self.slots[machine].disk.lose_parts(&[LOG, BLOCKS]);
                 self.env.note(format_args!("{machine} has lost {what:?}"));
             }
-            // Those that were to come later have come with the healing.
+            // `heal` has already started the nodes that were due later.
             Action::Enter(machine) if self.slots[machine].entered && !self.coming.contains(&machine) => {}
             Action::Enter(machine) => self.enter(machine),
             Action::Depart(n) => self.depart(n),
@@ -572,10 +544,10 @@ impl World {
         }
     }
 
-    /// Whether all that one machine has is on two others, too: then its disk may rot.
+    /// Returns whether every shard has three settled replicas, which makes bit rot on one disk recoverable.
     fn has_whole_copies(&self) -> bool {
         let mut views = self.processes().map(|(_, process)| process.view()).peekable();
-        // No move is under way or to come: a copy that is given up is no copy any more.
+        // No move may be active or still to come, since a move could drop an intact replica.
         let nodes = self.env.swarm.starts_ms.iter().flatten().count();
         let whole = |view: &Arc<View>| {
             view.nodes.len() == nodes
@@ -586,7 +558,7 @@ impl World {
         views.peek().is_some() && views.all(|view| view.is_some_and(whole))
     }
 
-    /// As long as a clock is far off, its node may hide what it has.
+    /// Updates `clocks_since_ms`. While a clock is far off, retention may hide samples from reads.
     fn look_at_clocks(&mut self) {
         let before = self.env.clocks_since_ms;
         let all_right = !self.slots.iter().any(|slot| slot.clock.is_far_off());
@@ -624,7 +596,7 @@ impl World {
         slot.is_off = false;
         slot.run += 1;
         self.env.signs.wakes(machine, self.env.schedule.now_ms());
-        // What it had heard it may have to hear again.
+        // A restarted node may have to learn of removals again.
         self.env.informed.retain(|(node, _), _| Some(*node) != slot.last);
         slot.clock.set(self.env.schedule.now_ms());
         let mut out =
@@ -637,14 +609,14 @@ impl World {
             }
             Err(why) => {
                 out.note(format_args!("does not start: {why}"));
-                // The administrator tries again.
+                // The administrator retries the start.
                 slot.disk.replug();
                 self.env.schedule.after(2_000, Event::Act(Action::Start(machine)));
             }
         }
     }
 
-    /// Lets the process of a machine do something.
+    /// Runs `act` in a turn of the machine's process, if there is a process. Schedules a restart if it stops.
     pub(crate) fn with(&mut self, machine: Machine, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
         let slot = &mut self.slots[machine];
         let Some(process) = &mut slot.process else { return };
@@ -659,21 +631,21 @@ impl World {
         }
     }
 
-    /// Nothing goes wrong any more, and everything runs.
+    /// Ends all faults and starts all stopped nodes.
     pub fn heal(&mut self) {
         self.env.note(format_args!("-- heal"));
         self.healed = true;
         self.env.network.heal();
         for machine in 0..self.slots.len() {
             if self.env.swarm.starts_ms[machine].is_some() && !self.slots[machine].entered {
-                // It would have come later.
+                // Start late joiners now.
                 self.enter(machine);
             }
             self.resume(machine);
             let slot = &mut self.slots[machine];
             slot.disk.heal();
             slot.clock.heal();
-            // A process whose disk has failed has to be started again.
+            // An engine that became read-only after a disk error needs a restart.
             if slot.process.as_ref().is_some_and(Process::is_read_only) {
                 self.stop(machine);
             }
@@ -682,32 +654,30 @@ impl World {
         self.look_at_clocks();
     }
 
-    /// What all parts of the simulation share.
     pub fn env(&mut self) -> &mut Env {
         &mut self.env
     }
 
-    /// What all parts of the simulation share, read-only.
     pub fn env_ref(&self) -> &Env {
         &self.env
     }
 
-    /// Clients want nothing new any more.
+    /// Stops new client requests. Pending requests are still retried.
     pub fn stop_clients(&mut self) {
         self.clients.stop();
     }
 
-    /// Clients that still want something, and since when.
+    /// Returns the clients with a pending request, and when each request began.
     pub fn waiting(&self) -> Vec<(usize, u64)> {
         self.clients.waiting().collect()
     }
 
-    /// Requests that were answered well, and tries that were not.
+    /// Returns the number of completed requests and of failed attempts.
     pub fn answered(&self) -> (u64, u64) {
         (self.clients.done, self.clients.failed)
     }
 
-    /// Asks every machine for everything.
+    /// Sends a read of all data to every member.
     pub fn audit(&mut self) -> Audit {
         let now = self.env.schedule.now_ms();
         let machines: Vec<Machine> = self.serving().collect();
@@ -720,22 +690,23 @@ impl World {
         Audit { questions: machines.len(), deadline_ms: now + PATIENCE_MS }
     }
 
-    /// Answers to the audit so far.
+    /// Returns the number of successful audit reads so far.
     pub fn audited(&self) -> usize {
         self.audited
     }
 
-    /// The machines with a node that belongs to the cluster.
+    /// Returns the machines whose nodes are cluster members.
     pub fn serving(&self) -> impl Iterator<Item = Machine> {
         (0..self.slots.len()).filter(|machine| self.slots[*machine].role == Role::Serving)
     }
 
-    /// How many nodes are yet to come in place of others.
+    /// Returns the number of replacement nodes that have not started yet.
     pub fn coming(&self) -> usize {
         self.coming.len()
     }
 
-    /// The machines that clients may ask. Until everything is well, that includes removed nodes, which may not know of their removal.
+    /// Returns the machines that clients may contact. Until the faults end, this includes removed nodes, which may not
+    /// know of their removal.
     pub(crate) fn open_to_clients(&self) -> Vec<Machine> {
         let may = |machine: &Machine| match self.slots[*machine].role {
             Role::Idle => false,
@@ -746,22 +717,20 @@ impl World {
         if machines.is_empty() { vec![0] } else { machines }
     }
 
-    /// The processes that run, of nodes that belong to the cluster, by machine.
+    /// Returns the running processes of cluster members, with their machines.
     pub fn processes(&self) -> impl Iterator<Item = (Machine, &Process)> {
         self.serving().filter_map(|machine| Some((machine, self.slots[machine].process.as_ref()?)))
     }
 
-    /// How often something went wrong.
     pub fn fault_count(&self) -> u64 {
         self.fault_count
     }
 
-    /// How many nodes were removed for good.
+    /// Returns the number of nodes removed by departures.
     pub fn removed(&self) -> u64 {
         self.removed
     }
 
-    /// The end.
     pub fn into_env(self) -> Env {
         self.env
     }

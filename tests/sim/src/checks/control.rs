@@ -1,4 +1,4 @@
-//! What must be so at every step of a control plane.
+//! Invariants that are checked after every step of the control plane.
 
 use crate::checks::Check;
 use crate::node::{Host, Process};
@@ -15,22 +15,22 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What was last seen of a process's controller.
+/// The last observed state of a process's controller.
 #[derive(Default)]
 pub struct Observed {
-    /// The nodes that vote; `None` while it joins.
+    /// The Raft voters, or `None` while the node is joining.
     pub voters: Option<BTreeSet<NodeId>>,
-    /// The change of the state and the members from which `voters` follows.
+    /// The applied change count and Raft membership for which `voters` was computed.
     counted: (u64, Membership),
-    /// The last term in which it led.
+    /// The last term in which this node was the leader.
     led: u64,
     view: Option<Arc<View>>,
-    /// After how many changes of the state that view is.
+    /// Number of state changes applied in `view`.
     applied: u64,
 }
 
 impl Observed {
-    /// Plans the checks of a moment.
+    /// Schedules the checks for a controller step or a newly accepted view.
     pub fn note(&mut self, host: &Host, moment: Moment<'_>) {
         match moment {
             Moment::Stepped(controller) => self.note_step(host, controller),

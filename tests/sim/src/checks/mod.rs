@@ -1,4 +1,5 @@
-//! What must be so: here of placements and at the end of a run, and in the modules of each step and answer.
+//! The simulator's checks. This file checks placements and the final state; the submodules check individual steps
+//! and responses.
 
 pub mod control;
 pub mod reads;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::sync::Arc;
 
-/// What is still different between nodes: views, and digests of replicas. `None` if nothing is.
+/// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
 pub fn unequal(world: &World) -> Option<String> {
     if world.coming() > 0 {
         return Some(format!("{} nodes are yet to come", world.coming()));
@@ -36,7 +37,7 @@ pub fn unequal(world: &World) -> Option<String> {
     }
     let (_, first) = processes[0];
     let Some(view) = first.view() else { return Some("the first node has no view".into()) };
-    // A node whose disk is gone without the cluster being told stays known as lost.
+    // A node that lost its disk and was never removed stays in the view as `Lost`.
     let there = view.nodes.values().filter(|peer| peer.state != NodeState::Lost).count();
     if there != nodes || view.leader.is_none() {
         let (jobs, outlook) = (&view.jobs, first.node().map(|node| node.status().outlook));
@@ -79,7 +80,7 @@ pub fn unequal(world: &World) -> Option<String> {
     let copies = nodes.min(usize::from(view.replication_factor));
     for (_, process) in &processes {
         let jobs = process.view().into_iter().flat_map(|view| &view.jobs);
-        // More copies than there are nodes: others may come.
+        // A replication factor above the node count keeps its job active until more nodes join.
         let waits =
             |kind: &Kind| matches!(kind, Kind::ReplicationFactor { to, .. } if usize::from(*to) > nodes);
         if let Some((id, job)) = { jobs }.find(|(_, job)| job.is_active() && !waits(&job.kind)) {
@@ -118,7 +119,8 @@ pub fn unequal(world: &World) -> Option<String> {
     misplaced(view)
 }
 
-/// The copies that must be there in the end. A lost node stays listed while there are too few other nodes, since it may return.
+/// Returns the replicas that must exist at the end of a run. Excludes lost nodes while there are too few other nodes:
+/// the placement then keeps them listed because they may return.
 fn copies_of(view: &View, shard: Shard) -> Vec<&cluster::placement::Replica> {
     let is_lost = |peer: &Peer| peer.state == NodeState::Lost;
     let is_short = view.nodes.values().filter(|peer| !is_lost(peer)).count() < view.replication_factor.into();
@@ -126,7 +128,7 @@ fn copies_of(view: &View, shard: Shard) -> Vec<&cluster::placement::Replica> {
     view.placement.replicas(shard).iter().filter(|replica| !is_awaited(&replica.node)).collect()
 }
 
-/// A shard whose copies are not where they should be.
+/// Describes the first shard whose replicas differ from the target placement.
 fn misplaced(view: &View) -> Option<String> {
     let nodes: Vec<Node> = view.nodes.iter().filter_map(|(id, peer)| placed(*id, peer)).collect();
     let replication_factor = NonZeroU8::new(view.replication_factor)?;
@@ -140,7 +142,7 @@ fn misplaced(view: &View) -> Option<String> {
     for (number, wanted) in target.shards.iter().enumerate() {
         let shard = Shard(number as u16);
         let mut have: Vec<NodeId> = view.placement.replicas(shard).iter().map(|r| r.node).collect();
-        // What can be said without the product's own idea of it.
+        // Check the zone spread independently of the placement algorithm.
         let spread: BTreeSet<&Domain> =
             have.iter().filter_map(|id| Some(&view.nodes.get(id)?.zone)).collect();
         if spread.len() < zones.len().min(have.len()) {
@@ -159,12 +161,14 @@ fn placed(id: NodeId, peer: &Peer) -> Option<Node> {
     Some(Node { id, domain: peer.zone.clone(), capacity, state: peer.state })
 }
 
-/// Whether a view may follow what was known on a machine before, in this run of its process or an earlier one: epochs do not go back, an epoch is
-/// the same for every node, no change takes copies away that are needed, and after each everything that was acknowledged can be read.
+/// Checks a machine's new view against its earlier views, including those from before a restart.
+///
+/// Epochs must not decrease, an epoch must have the same placement on every node, and no change may drop a required
+/// replica.
 pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
     let (me, epoch) = (out.me, view.epoch());
     let known = std::mem::replace(&mut out.env.epochs[me], epoch);
-    // A node that has never served has done nothing under any epoch.
+    // A node that has never served has not used any epoch, so its epoch may decrease.
     if epoch < known && out.env.served.contains(&view.me) {
         out.env.violated(Check::ControlPlane, format!("the epoch of {me} goes back from {known} to {epoch}"));
     }
@@ -186,7 +190,7 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
     for number in 0..view.shards() {
         let shard = Shard(number as u16);
         let (then, now) = (&before.placement, &view.placement);
-        // Where a copy only goes, that may be given up.
+        // A move that only drops a replica may be rolled back.
         let is_back = now.old_replicas(shard) == then.old_replicas(shard);
         if then.phase(shard) == Phase::CutOver && now.changed(shard) > then.changed(shard) && !is_back {
             ends(out, before, shard);
@@ -195,12 +199,13 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
             let (may, _) = readers(placement.replicas(shard), Consistency::Majority);
             may.iter().filter(|node| counts(node)).count()
         };
-        // A node that was removed meanwhile was not given up by a move. A lost node may be given up.
+        // Do not count nodes that were removed since (no move dropped them), or lost nodes (a move may drop them).
         let had = count(then, &|node| view.nodes.get(node).is_some_and(|peer| peer.state != NodeState::Lost));
-        // A node that went between the two views may have gone after the move.
+        // Count nodes removed between the two views: the removal may have followed the move.
         let have = count(now, &|node| !before.gone.contains_key(node));
         let wanted = view.replication_factor.min(before.replication_factor);
-        // A node that has skipped epochs may have missed a lower factor, or a move to a node that went since. The other nodes check those steps.
+        // A node that skipped epochs may have missed a lower replication factor, or a move to a node that has since
+        // been removed. The other nodes check those steps.
         if have < had.min(usize::from(wanted)) && epoch <= before.epoch() + 1 {
             out.env.violated(
                 Check::Moves,
@@ -210,7 +215,8 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
     }
 }
 
-/// A view after so many changes of the state, if that is more than any had before: what it changes must be safe.
+/// If `view` is newer than any seen so far (by `applied` state changes), records it and checks that the change keeps
+/// all acknowledged rows readable.
 fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
     if env.newest.as_ref().is_some_and(|(known, _)| *known >= applied) {
         return;
@@ -259,17 +265,18 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
     }
 }
 
-/// Why a row that was acknowledged might be missing in an answer, if it might be: so many of the replicas that answer reads in the newest placement lack
-/// it that they are a majority. `None` if it is in every answer.
+/// Explains how a majority read under the newest placement could miss an acknowledged row. Returns `None` if every read
+/// majority includes a replica with the row.
 pub fn unreadable(env: &Env, shard: Shard, (id, t): (SeriesId, i64), value: &Value) -> Option<String> {
     let (_, view) = env.newest.as_ref()?;
     let (may, need) = readers(view.placement.replicas(shard), Consistency::Majority);
-    // Whose disk is gone answers nothing any more.
+    // A node that lost its disk no longer answers reads.
     let answers = may.iter().filter(|node| !env.lost.contains_key(node));
     let lacks = |node: &&NodeId| !env.ghost(**node).is_some_and(|ghost| ghost.has(id, t, value));
     let lacking: Vec<&NodeId> = answers.filter(lacks).collect();
     let epoch = view.epoch();
-    // A new copy is made from so many that each majority has one among them: a majority must have had it, those included that are lost since.
+    // A new replica is copied from a set that intersects every majority, so a majority must have held the row. Replicas
+    // that were lost since count too.
     let without = may.iter().filter(lacks).count();
     if view.placement.phase(shard) == Phase::Settled
         && may.len() - without < Consistency::Majority.need(may.len())
@@ -282,11 +289,11 @@ pub fn unreadable(env: &Env, shard: Shard, (id, t): (SeriesId, i64), value: &Val
         .then(|| format!("{shard:?} is read from {may:?} in epoch {epoch}, and {lacking:?} lack what was acknowledged at {t}"))
 }
 
-/// The move of a shard ends: no majority of its old replicas may be left that could still answer reads as before its cut-over, those included that
-/// the cluster has removed and that may not know it.
+/// Checks that no majority of the old replicas can still serve reads under the pre-cut-over placement when a move ends.
+/// This includes removed nodes, which may not know of their removal.
 fn ends(out: &mut Out<'_>, before: &View, shard: Shard) {
     let (old, since) = (before.placement.old_replicas(shard), before.placement.changed(shard));
-    // Whose disk is gone answers nothing any more.
+    // A node that lost its disk no longer answers reads.
     let may = |node: &&NodeId| out.env.home(**node).is_some_and(|machine| out.env.epochs[machine] < since);
     let behind = old.iter().filter(may).count();
     if behind > old.len() / 2 {
@@ -297,11 +304,11 @@ fn ends(out: &mut Out<'_>, before: &View, shard: Shard) {
     }
 }
 
-/// Every replica by itself has everything that was acknowledged and nothing that was not sent, and all are equal, sample by sample: digests
-/// are not taken at their word.
+/// Checks sample by sample, without trusting digests, that all replicas are equal, have every acknowledged row, and
+/// have no row that was never sent.
 ///
 /// # Errors
-/// What is different.
+/// Describes the first difference.
 pub fn content(world: &World) -> Result<(), String> {
     let env = world.env_ref();
     let processes: Vec<_> = world.processes().collect();

@@ -1,4 +1,4 @@
-//! What must be so of every answer to a reader.
+//! Checks of every read response.
 
 use crate::checks::Check;
 use crate::clients::Answer;
@@ -10,29 +10,28 @@ use cluster::view::View;
 use model::{Error, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client wants to know.
+/// The parameters of a client's read.
 pub struct Wanted {
-    /// What to look up; samples without it.
+    /// The kind of lookup, or `None` to read samples.
     pub what: Option<What>,
-    /// For `Values::matchers`.
+    /// Selector number for `Values::matchers`.
     pub which: u64,
-    /// From and to.
+    /// Inclusive time range in milliseconds.
     pub range: (i64, i64),
-    /// How many replicas must answer; `None` for a majority.
+    /// Read consistency, or `None` for the default (a majority).
     pub consistency: Option<Consistency>,
-    /// Whether a part of it will do.
+    /// Whether a partial response is acceptable.
     pub partial: bool,
 }
 
-/// What a node has read.
+/// The result of a read.
 pub enum Found {
-    /// Series with their samples.
     Samples(Box<dyn SeriesSet>),
-    /// What was looked up, each as text.
+    /// Lookup results, formatted as text.
     Texts(Vec<String>),
 }
 
-/// Checks a read that began at `since_ms` under this view, and gives what its client is told.
+/// Checks a read that began at `since_ms` under `view`, and returns the response for the client.
 pub fn answer(
     out: &mut Out<'_>,
     view: &View,
@@ -40,7 +39,7 @@ pub fn answer(
     since_ms: u64,
     found: Result<Found, Error>,
 ) -> Answer {
-    // One copy alone may lag behind, and a clock that is far off may hide what is there.
+    // A single replica may lag, and retention may hide samples while a clock is far off.
     let may_lack = wanted.consistency == Some(Consistency::One) || since_ms <= out.env.clocks_since_ms;
     let since_ms = if may_lack { 0 } else { since_ms };
     let checked = match found {
@@ -63,7 +62,7 @@ pub fn answer(
     }
 }
 
-/// An error that says that copies are missing names shards that there are.
+/// Checks that an `Unavailable` error names existing shards and reports fewer replicas than needed.
 fn named(out: &mut Out<'_>, view: &View, error: &Error) {
     if let Error::Unavailable { shards, have, need, .. } = error {
         let there = shards.iter().all(|shard| u32::from(*shard) < view.shards());
@@ -75,12 +74,12 @@ fn named(out: &mut Out<'_>, view: &View, error: &Error) {
 }
 
 enum Wrong {
-    /// The read has failed; the client is told.
+    /// The read failed. This is reported to the client and is not a violation.
     Unreadable(String),
     Violation(String),
 }
 
-/// Holds what was looked up against the truth.
+/// Checks lookup results against the ledger.
 fn check_found(
     out: &Out<'_>,
     found: &BTreeSet<String>,
@@ -91,7 +90,7 @@ fn check_found(
     let mut rest = found.clone();
     for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {
         let labels = values.labels(number);
-        // What a series puts into the answer, and whether nothing else does.
+        // The results that this series contributes, and whether they are attributed to it alone.
         let (texts, alone): (Vec<String>, bool) = match &wanted.what {
             Some(What::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
             Some(What::Values(name)) => (labels.get(name).map(str::to_owned).into_iter().collect(), true),
@@ -111,7 +110,7 @@ fn check_found(
     }
 }
 
-/// The shards that warnings name: what is missing of others is not said.
+/// Returns the shards named in the warnings. All other shards must be complete.
 fn named_in(warnings: &[String]) -> ShardSet {
     let numbers = |warning: &String| -> Vec<Shard> {
         let words = warning.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -121,7 +120,7 @@ fn named_in(warnings: &[String]) -> ShardSet {
     warnings.iter().flat_map(numbers).collect()
 }
 
-/// Holds everything that was read against the truth. Of shards that a warning names, samples may be missing.
+/// Checks the samples of a read against the ledger. Shards named in a warning may lack samples.
 fn check(
     out: &Out<'_>,
     view: &View,
@@ -148,7 +147,7 @@ fn check(
         }
     }
     let named = named_in(set.warnings());
-    // A copy with gaps is better than none where there is no other.
+    // A shard's only replica may answer despite gaps, even if no partial response was requested.
     let has_others = |shard: Shard| view.placement.replicas(shard).len() > 1;
     if named.iter().any(has_others) && !wanted.partial {
         return Err(Wrong::Violation(format!("a part, although all was asked for: {:?}", set.warnings())));

@@ -1,4 +1,4 @@
-//! What must be so of a replica's answers to its peers.
+//! Checks of a replica's responses to its peers.
 
 use crate::checks::Check;
 use crate::node::Process;
@@ -13,20 +13,18 @@ use cluster::{repair, write};
 use model::{Replica, ShardSet};
 use std::sync::Arc;
 
-/// A request of a peer.
+/// A request from a peer.
 pub struct Served {
-    /// The peer, unless it is a stranger.
+    /// The sender, or `None` if it is not a cluster member.
     pub from: Option<NodeId>,
-    /// What it is about.
     pub kind: Kind,
-    /// Its bytes.
     pub body: Bytes,
-    /// The view that its answer must fit: at first that of its arrival.
+    /// The view that the response is checked against. Initially the view when the request arrived.
     pub view: Option<Arc<View>>,
 }
 
 impl Served {
-    /// The node is about to serve it.
+    /// Runs the checks that are due just before the node serves the request.
     pub fn begins(mut self, process: &Process, out: &mut Out<'_>) -> Served {
         let (Some(view), Some(engine)) = (&self.view, process.replica()) else { return self };
         if self.kind == Kind::Read
@@ -34,14 +32,14 @@ impl Served {
         {
             out.violated(Check::Replicas, format_args!("{what}"));
         }
-        // Rows count under the placement of the moment in which they enter the engine.
+        // A write is checked against the placement at the moment its rows enter the engine.
         if self.kind == Kind::Write && process.view().is_some_and(|now| now.epoch() != view.epoch()) {
             self.view = process.view().cloned();
         }
         self
     }
 
-    /// A replica serves only under its own placement, and takes no rows from a removed node.
+    /// Checks that the replica served only under its own epoch and accepted no rows from a removed node.
     pub fn check(&self, out: &mut Out<'_>, answer: &Result<Vec<Bytes>, Declined>) {
         let kind = self.kind;
         if let Err(Declined::Malformed(why)) = answer {
@@ -66,13 +64,13 @@ impl Served {
         }
     }
 
-    /// The epoch that the request names, unless the answer is a refusal.
+    /// Returns the request's epoch, or `None` if the request was refused.
     fn epoch_if_served(&self, chunks: &[Bytes]) -> Option<u64> {
         let (body, first) = (&self.body, chunks.first()?);
         let (epoch, is_served) = match self.kind {
             Kind::Write => {
                 let (_, reply) = write::Reply::decode(first).ok()?;
-                // A reply that asks for series may have taken no rows.
+                // A reply that asks for missing series may not have appended any rows.
                 let is_taken = matches!(reply, write::Reply::Appended { missing, .. } if missing.is_empty());
                 (write::Header::decode(body).ok()?.0.epoch, is_taken)
             }
@@ -81,7 +79,7 @@ impl Served {
                 let is_refused = matches!(reply, repair::Reply::Stale { .. } | repair::Reply::Behind { .. });
                 (repair::Request::decode(body).ok()?.epoch, !is_refused)
             }
-            // A refusal is one piece, and an answer has at least a beginning and an end.
+            // A refusal is one chunk; a response has at least a header and an end marker.
             Kind::Read => (Question::decode(body).ok()?.epoch, chunks.len() > 1),
             _ => return None,
         };
@@ -89,7 +87,8 @@ impl Served {
     }
 }
 
-/// Whether a node gives samples of shards that it knows to be damaged, unless it was asked to.
+/// Describes the violation if the replica would serve samples from shards that it knows are damaged, although the
+/// request does not allow damaged data.
 fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<String> {
     let damage = replica.damage();
     if damage.is_empty() {
@@ -112,6 +111,6 @@ fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<St
         Ok(())
     };
     let _ = serve(view, replica, &request.encode(), 1, &|| 0, &mut emit);
-    // A header that refuses all of them, and the end.
+    // Refusing all shards takes two chunks: the header and the end marker.
     (chunks > 2).then_some(text)
 }

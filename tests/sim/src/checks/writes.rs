@@ -1,4 +1,4 @@
-//! What must be so when a write is acknowledged.
+//! Checks that run when a write is acknowledged.
 
 use crate::checks::Check;
 use crate::clients::Answer;
@@ -13,19 +13,19 @@ use std::sync::Arc;
 
 /// One append that has become durable.
 pub struct Accepted {
-    /// Its series, by their index in the batch.
+    /// Batch indexes of the appended series.
     pub series: Vec<u32>,
-    /// The node's epoch when its own replica took the rows.
+    /// The node's epoch when its local replica appended the rows.
     pub epoch: u64,
-    /// For each series of the batch the view under which it was written.
+    /// The view under which each series of the batch was written.
     pub views: Vec<Option<Arc<View>>>,
-    /// What was refused for good.
+    /// Permanently rejected rows.
     pub rejected: Vec<Rejection>,
-    /// What the node's clock showed when the write began.
+    /// The node's wall clock time when the write began, in milliseconds.
     pub shown: i64,
 }
 
-/// Checks that the rows that a client sent at `since_ms` are kept, and gives what it is told.
+/// Checks that the rows sent at `since_ms` are durable on enough replicas, and returns the response for the client.
 pub fn acknowledge(
     out: &mut Out<'_>,
     (rows, batch): (&[Row], &Batch),
@@ -60,7 +60,7 @@ pub fn acknowledge(
             }
         }
     }
-    // Only what others may rely on. Clients that are content with one copy have been warned.
+    // Only rows on a majority enter the ledger: `Consistency::One` does not promise that reads see them.
     for (row, id, view) in &kept {
         let env = &mut *out.env;
         if env.ledger.may_be_gone(&env.values, row.series, row.t, since_ms) {
@@ -71,10 +71,10 @@ pub fn acknowledge(
         let value = out.env.values.value(*row);
         let replicas = view.placement.replicas(id.shard(view.shards()));
         let has = |replica: &&placement::Replica| {
-            // A replica that acknowledged had it, although its disk may be gone by now.
+            // Count a replica that had the row even if its disk has been lost since.
             out.env.ghost(replica.node).is_some_and(|ghost| ghost.has(*id, row.t, &value))
         };
-        // Before the move and after it: the product's own idea of the two is not asked.
+        // Compute the replica sets before and after the move independently of the code under test.
         let before = |r: &&placement::Replica| {
             !matches!(r.state, ReplicaState::Initializing { .. } | ReplicaState::Arrived)
         };
@@ -89,7 +89,7 @@ pub fn acknowledge(
             Consistency::Majority => sets.iter().all(|(have, all)| *have > all / 2),
             Consistency::All => sets.iter().all(|(have, all)| have == all && *all > 0),
         };
-        // A replica that knew, when the client asked, that this node was removed cannot have agreed.
+        // A replica that knew of this node's removal when the client sent the write must not have accepted it.
         let agrees = |r: &&placement::Replica| {
             let told = out.env.informed.get(&(r.node, view.me));
             told.is_none_or(|told_ms| *told_ms > since_ms)
@@ -115,10 +115,10 @@ pub fn acknowledge(
         if !is_enough(Consistency::Majority) {
             continue;
         }
-        // Also when the cluster has gone on in the meantime, and a replica that acknowledged belongs to it no more.
+        // The row must be readable even if the placement has since dropped a replica that acknowledged it.
         match super::unreadable(out.env, id.shard(view.shards()), (*id, row.t), &value) {
             None => out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now),
-            // It was promised one copy. Other writes gave it a majority of an outdated placement.
+            // Only one replica was promised. Other writes put the row on a majority of an outdated placement.
             Some(_) if consistency == Consistency::One => {}
             Some(why) => out.env.violated(
                 Check::Readable,
@@ -126,9 +126,9 @@ pub fn acknowledge(
             ),
         }
     }
-    // By the true time clients send nothing too old and nothing of the future.
+    // By the true time, clients never send expired or future rows, so a rejection is normally a violation.
     let me = out.me;
-    // No node can tell the present from a late sender whose rows fit the node's wrong clock.
+    // Exception: a node whose clock is behind cannot detect that if a client has sent old rows that match the clock.
     let is_misled = |row: &Row, shown: i64| {
         let near = TimeRange::new(shown - FUTURE_MS as i64 / 2 - now as i64, shown + FUTURE_MS as i64 / 2);
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)

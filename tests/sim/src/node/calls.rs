@@ -1,4 +1,4 @@
-//! The simulator's transport: packets between processes, and the calls that are still open.
+//! The simulator's transport: packets between processes, and pending calls.
 
 use super::{Process, Timer, address};
 use crate::checks::served::Served;
@@ -12,44 +12,38 @@ use std::collections::BTreeMap;
 use std::fmt;
 use tokio::sync::oneshot;
 
-/// A connection breaks after such a silence, as the transport's pings find.
+/// Silence after which a connection counts as broken. Models the pings of the real transport.
 const BROKEN_MS: u64 = 7_000;
 
-/// The pieces of an answer, in order.
+/// The chunks of a response, in order.
 pub type Chunks = Vec<Bytes>;
 
-/// What travels.
+/// A message between processes.
 #[derive(Clone)]
 pub enum Packet {
-    /// A question, or a frame that needs no answer.
+    /// A request, or a one-way frame.
     Request {
-        /// The sender and the intended receiver. A stranger names neither.
+        /// The sender and the intended receiver, or `None` if the sender addresses a machine, as when joining.
         between: Option<(NodeId, NodeId)>,
-        /// For the answer, if one is wanted.
+        /// The call number, or `None` for a one-way frame.
         call: Option<u64>,
-        /// What it is about.
         kind: Kind,
-        /// Its bytes.
         body: Bytes,
     },
-    /// A whole answer.
+    /// A complete response.
     Reply {
-        /// The sender's node.
         from: NodeId,
-        /// To which question.
         call: u64,
-        /// Its pieces, or why there are none.
         answer: Result<Chunks, Declined>,
     },
-    /// No node listens there, or another node does.
+    /// Connection refused: the intended node is not listening on that machine.
     Refused {
-        /// To which question.
         call: u64,
     },
 }
 
 impl Packet {
-    /// The node that says it sent this.
+    /// Returns the sender that the packet names, if any.
     pub fn sender(&self) -> Option<NodeId> {
         match self {
             Packet::Request { between, .. } => between.map(|(from, _)| from),
@@ -75,11 +69,11 @@ impl fmt::Display for Packet {
     }
 }
 
-/// Where a packet goes.
+/// The destination of a packet.
 #[derive(Clone, Copy)]
 pub enum Target {
     Node(NodeId),
-    /// Any node there.
+    /// Any node that runs on the machine.
     Machine(Machine),
 }
 
@@ -99,13 +93,13 @@ type Caller = oneshot::Sender<Result<Chunks, Error>>;
 pub struct Calls {
     pub port: Option<Port>,
     pub peers: BTreeMap<NodeId, Machine>,
-    /// When each connected peer last answered.
+    /// Time of the last response from each connected peer.
     heard_ms: BTreeMap<NodeId, u64>,
     open: BTreeMap<u64, (Target, Caller)>,
 }
 
 impl Process {
-    /// Sends a request. `None` if the receiver's address is unknown.
+    /// Sends a request. Returns `None` if the receiver's address is unknown.
     pub(super) fn send(
         &self,
         out: &mut Out<'_>,
@@ -121,7 +115,7 @@ impl Process {
         Some(())
     }
 
-    /// Sends a question. The caller gets its answer or an error in time.
+    /// Sends a request. `caller` receives the response or an error within `timeout_ms`.
     pub(super) fn call(
         &mut self,
         out: &mut Out<'_>,
@@ -138,7 +132,7 @@ impl Process {
         out.timer(timeout_ms, Timer::Expire(call));
     }
 
-    /// A packet came from the process at another machine.
+    /// Handles a packet from the process on `machine`.
     pub fn receive(&mut self, out: &mut Out<'_>, machine: Machine, packet: Packet) {
         match packet {
             Packet::Request { between, call, kind, body } => {
@@ -148,7 +142,7 @@ impl Process {
                 };
                 let served =
                     Served { from: between.map(|(from, _)| from), kind, body, view: self.view().cloned() };
-                // The control plane's task has a queue; all other calls run on threads beside it.
+                // Control plane messages go through one task's queue. Other calls run on threads, which may stall.
                 let delay_ms = if matches!(kind, Kind::Raft | Kind::Control) { 0 } else { self.stall_ms() };
                 let caller = call.map(|call| (machine, call));
                 self.after(out, delay_ms, move |process, out| process.serve(out, serving, served, caller));
@@ -167,12 +161,12 @@ impl Process {
         }
     }
 
-    /// A call has had its time.
+    /// Fails a call with a timeout if it is still pending.
     pub(super) fn expire(&mut self, call: u64, now_ms: u64) {
         self.fail(call, "timed out", now_ms.saturating_sub(BROKEN_MS));
     }
 
-    /// Ends a call badly. The connection is broken unless the peer has answered since `since_ms`.
+    /// Fails a call, and marks the connection as broken unless the peer has responded since `since_ms`.
     fn fail(&mut self, call: u64, why: &str, since_ms: u64) {
         let Some((to, caller)) = self.calls.open.remove(&call) else { return };
         if let Target::Node(node) = to
@@ -190,7 +184,7 @@ impl Process {
         }
     }
 
-    /// Hands a request to the node, and sends its answer back.
+    /// Passes a request to the node and sends back the response.
     fn serve(&mut self, out: &mut Out<'_>, serving: Serving, served: Served, caller: Option<(Machine, u64)>) {
         let (from, kind, body) = (served.from, served.kind, served.body.clone());
         let Some((machine, call)) = caller else { return serving.frame(from, kind, &body, None) };

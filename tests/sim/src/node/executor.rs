@@ -1,11 +1,12 @@
-//! Runs the tasks of one process in an order that depends on nothing but the seed.
+//! A deterministic executor for the tasks of one process.
 
 use cluster::node::performer::Pending;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-/// The numbers of the tasks that were woken. The executor picks the lowest, since tokio's `watch` wakes its receivers in a random order.
+/// Numbers of the woken tasks. The executor polls the lowest first, because tokio's `watch` wakes its receivers in
+/// random order.
 type Ready = Arc<Mutex<Vec<u64>>>;
 
 #[derive(Default)]
@@ -32,7 +33,7 @@ impl Executor {
         }
     }
 
-    /// Polls the oldest task that was woken. Whether there was one.
+    /// Polls the oldest woken task. Returns `false` if no task was woken.
     pub fn poll_next(&mut self) -> bool {
         let mut ready = self.ready.lock();
         let Some(number) = ready.iter().min().copied() else { return false };

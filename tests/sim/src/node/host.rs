@@ -1,4 +1,4 @@
-//! The simulator's [`Performer`]. Tasks cannot reach the world, so each effect waits in a queue until its task has yielded.
+//! The simulator's [`Performer`]. Tasks cannot access the world directly, so effects are queued until the task yields.
 
 use super::calls::{Chunks, Target};
 use super::{Act, Process, Timer, address};
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use tokio::sync::oneshot;
 
-/// What the tasks of a process see of their machine. Clones share it.
+/// A shared handle through which tasks access their machine.
 #[derive(Clone)]
 pub struct Host(pub(super) Arc<Shared>);
 
@@ -31,12 +31,12 @@ pub(super) struct Shared {
 }
 
 impl Host {
-    /// Acts on the world when the running task has yielded.
+    /// Queues `act` to run after the current task yields.
     pub fn later(&self, act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static) {
         self.0.acts.lock().push_back(Box::new(act));
     }
 
-    /// The same, with a result.
+    /// Like [`Host::later`], but waits for the result of `act`.
     pub async fn with<T: Send + 'static>(
         &self,
         act: impl FnOnce(&mut Process, &mut Out<'_>) -> T + Send + 'static,
@@ -88,14 +88,14 @@ impl Performer for Host {
         address(self.0.machine)
     }
 
-    /// A process without a port refuses all calls anyway.
+    /// Does nothing, since a process without a port already refuses all calls.
     fn wait(&self, _: Stranger) {}
 
     fn open(&self, _: Identity, _: Vec<String>, port: Port) {
         self.later(|process, _| process.calls.port = Some(port));
     }
 
-    /// Removed nodes are not refused, as on a connection that was open before.
+    /// Does not refuse removed nodes. This models connections that were opened before the removal.
     fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, _: &BTreeSet<NodeId>) {
         let peers = peers.iter().map(|(node, at)| (*node, super::machine_of(&at.address))).collect();
         self.later(|process, _| process.calls.peers = peers);

@@ -1,4 +1,5 @@
-//! The simulator's performer: a process with tasks, threads and connections in simulated time. It decides nothing.
+//! The simulator's performer: a process with tasks, threads and connections in simulated time. It only executes effects
+//! and contains no cluster logic.
 
 mod calls;
 mod executor;
@@ -22,20 +23,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 
-/// Of a hundred pieces of work, how many stall, and for how long at most.
+/// Percentage of work items that stall, each for up to `STALL_MS_MAX`.
 const STALLS: u64 = 10;
 const STALL_MS_MAX: u64 = 300;
 
-/// Something that a process does to the world.
+/// A deferred action with access to the process and the world.
 type Act = Box<dyn FnOnce(&mut Process, &mut Out<'_>) + Send>;
 
-/// What a process wants to be woken for.
+/// The action to take when a timer fires.
 pub enum Timer {
-    /// A task's pause is over.
+    /// Wakes a sleeping task.
     Wake(Waker),
-    /// The call with this number has had its time.
+    /// Times out the call with this number.
     Expire(u64),
-    /// The act with this number is due.
+    /// Runs the planned action with this number.
     Act(u64),
 }
 
@@ -45,15 +46,15 @@ pub struct Process {
     pub(super) host: Host,
     executor: Executor,
     calls: Calls,
-    /// Acts that are due later. They stay here so that they end with the process.
+    /// Delayed actions. They are stored here rather than in the schedule so that they are dropped with the process.
     planned: BTreeMap<u64, Act>,
-    /// The work of the threads that keep an order.
+    /// Work queues of the threads that run their work in order.
     queues: BTreeMap<Thread, VecDeque<Work>>,
     numbers: u64,
     lots: Random,
 }
 
-/// `host:port` of a machine.
+/// Returns the `host:port` of a machine.
 pub fn address(machine: Machine) -> String {
     format!("m{machine}:7421")
 }
@@ -64,7 +65,7 @@ fn machine_of(address: &str) -> Machine {
 }
 
 impl Process {
-    /// A process without tasks.
+    /// Creates a process without tasks.
     pub(super) fn new(out: &Out<'_>, program: Program) -> Process {
         Process {
             program,
@@ -78,7 +79,7 @@ impl Process {
         }
     }
 
-    /// Acts, and then runs all tasks until each one waits.
+    /// Runs `act`, and then all tasks until none can make progress.
     pub fn turn(&mut self, out: &mut Out<'_>, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
         self.host.0.now_ms.store(out.now_ms(), Relaxed);
         act(self, out);
@@ -94,7 +95,7 @@ impl Process {
         out.disk.settle(out.disk.position());
     }
 
-    /// A timer rings.
+    /// Handles a timer that has fired.
     pub fn ring(&mut self, out: &mut Out<'_>, timer: Timer) {
         match timer {
             Timer::Wake(waker) => waker.wake(),
@@ -103,7 +104,7 @@ impl Process {
         }
     }
 
-    /// Acts after a while, or at once.
+    /// Runs `act` after `delay_ms`, or immediately if the delay is zero.
     pub(super) fn after(
         &mut self,
         out: &mut Out<'_>,
@@ -118,7 +119,8 @@ impl Process {
         out.timer(delay_ms, Timer::Act(number));
     }
 
-    /// How long a thread stands still before its next step. A process learns its id in its first turn, so nothing stalls before that.
+    /// Returns a random stall before a thread's next step. Returns zero until the node id is known, because a process
+    /// must learn its id in its first turn.
     pub(super) fn stall_ms(&mut self) -> u64 {
         if self.program.me.is_some() && self.lots.percent(STALLS) { self.lots.below(STALL_MS_MAX) } else { 0 }
     }
@@ -134,13 +136,13 @@ impl Process {
         });
     }
 
-    /// The process ends. Writes that were on their way may reach the disk; a power loss decides how much of them.
+    /// Kills the process. Pending writes reach the disk, but a following power loss may discard them.
     pub fn kill(mut self) {
         self.program.interrupt();
         std::mem::take(&mut self.queues).into_values().flatten().for_each(|work| work());
     }
 
-    /// The voters of the control plane as this process knows them; `None` while it joins.
+    /// Returns the Raft voters known to this process, or `None` while it is joining.
     pub fn voters(&self) -> Option<BTreeSet<NodeId>> {
         self.host.0.observed.lock().voters.clone()
     }
@@ -152,7 +154,7 @@ impl Process {
 }
 
 impl Drop for Process {
-    /// Waiting acts hold the node, which holds the host, which holds them.
+    /// Breaks a reference cycle: queued actions hold the node, which holds the host, which holds the actions.
     fn drop(&mut self) {
         self.host.0.acts.lock().clear();
     }

@@ -1,4 +1,4 @@
-//! Performs a read in a task, as `ClusterSource` does on a thread that blocks.
+//! Drives a read in an async task, as `ClusterSource` does on a blocking thread.
 
 use cluster::machine::{Machine, Now};
 use cluster::node::Node;
@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Performs the request's effects until it is over.
+/// Performs the request's effects until it completes.
 pub async fn perform_read<R: Reader>(
     performer: &(dyn Performer + 'static),
     node: &Node,
@@ -57,7 +57,7 @@ pub async fn perform_read<R: Reader>(
                     };
                     performer.work(Thread::Any, Box::new(work));
                 }
-                // Answers keep coming, as those do that are already on their way.
+                // Cancel nothing, to model responses that are already in flight.
                 Effect::Cancel => {}
             }
         }

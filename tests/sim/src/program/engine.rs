@@ -1,4 +1,4 @@
-//! The engine and its threads: syncs that take time, and maintenance.
+//! The storage engine of a process, with its commit loop and maintenance thread in simulated time.
 
 use super::{DATA, Program};
 use crate::checks::Check;
@@ -15,16 +15,14 @@ use std::sync::Arc;
 use storage::block::{Files, Reader};
 use storage::{Engine as Storage, Options, identity::Identity};
 
-/// Between two looks of the engine at what there is to flush.
+/// Interval between maintenance runs.
 const MAINTAIN_MS: u64 = 2_000;
-/// Bytes of blocks that are scrubbed each time.
+/// Bytes of blocks scrubbed per maintenance run.
 const SCRUB_BYTES: u64 = 64 << 10;
 
-/// The engine of a process.
 pub struct Engine {
-    /// As it is.
     pub replica: Arc<Storage>,
-    /// The same, watched.
+    /// `replica`, wrapped to record durable rows.
     pub ghosted: Arc<Ghosted>,
     syncing: bool,
 }
@@ -40,7 +38,7 @@ fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>)
 }
 
 impl Engine {
-    /// Everything that was durable is there by the true time, or is known as damaged.
+    /// Checks, with the clock set to the true time, that every durable row is present or reported as damaged.
     fn look(&self, out: &mut Out<'_>) {
         let check = || self.ghosted.check(&out.env.values, &owed(out, self.replica.key()));
         let there = out.clock.by_true_time(out.now_ms(), check);
@@ -54,22 +52,21 @@ impl Engine {
 }
 
 impl Program {
-    /// A sync on its way gets there, or does not; a crash decides how much of it.
+    /// Completes a pending sync when the process is killed. A following power loss may still discard its data.
     pub fn interrupt(&self) {
         if let Some(engine) = self.engine.as_ref().filter(|engine| engine.syncing) {
-            // The process is gone before it could see an error.
+            // The process dies before it could see an error.
             let _ = engine.replica.commit();
         }
     }
 }
 
 impl Process {
-    /// Its engine, once it has one.
+    /// Returns the engine once it is open.
     pub fn replica(&self) -> Option<&Arc<Storage>> {
         self.program.engine.as_ref().map(|engine| &engine.replica)
     }
 
-    /// Whether its engine takes no writes.
     pub fn is_read_only(&self) -> bool {
         self.replica().is_some_and(|engine| engine.stats().read_only.is_some())
     }
@@ -84,16 +81,16 @@ impl Process {
         options.identity = Some(Identity { cluster, node, disk, shards });
         options.disk_reserve_bytes = 0;
         options.replay_threads = Some(1);
-        // Small, so that segments turn over and blocks are written all the time; and so small that there are some when a node joins early.
+        // Small segments force frequent rotation and flushes. With 2 KiB, even a node that joins early finds blocks.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
         let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
         if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) {
-            // So that merges are due: five of these are a window that replicas compare.
+            // Short blocks trigger compaction. Five of them make up one repair window.
             options.block_window_ms = 1_440_000;
             options.compaction_quiet_ms = 3_000;
         }
         options.retention_ms = out.env.swarm.retention_ms;
-        // Where bits rot, every byte comes from the disk each time, so that the rot is seen.
+        // Disable the cache in runs with bit rot, so that every read sees the corruption.
         let may_rot = out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
         options.block_cache_bytes = if may_rot { 1 } else { 1 << 20 };
         options.wal_bytes_max = 3 * segment_bytes;
@@ -110,7 +107,7 @@ impl Process {
         if let Err(what) = there {
             out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
         }
-        // Nothing but rot damages what is written as it must be.
+        // Only bit rot may damage a block.
         let rots = out.env.rots == Some(out.me);
         let lost = model::Replica::damage(&*replica);
         if let Some(block) = lost.iter().find(|damage| !rots && damage.what.contains(".block")) {
@@ -130,7 +127,7 @@ impl Process {
         Ok(ghosted)
     }
 
-    /// Rows were appended: the commit loop syncs them, which takes time.
+    /// Schedules a sync of the appended rows, as the commit loop would, unless a sync is already pending.
     pub fn sync_soon(&mut self, out: &mut Out<'_>) {
         if self.program.engine.as_mut().is_some_and(|engine| !std::mem::replace(&mut engine.syncing, true)) {
             let sync_ms = out.disk.sync_ms();
@@ -146,10 +143,10 @@ impl Process {
         }
     }
 
-    /// What the maintenance thread does.
+    /// Runs one iteration of the maintenance thread.
     fn maintain(&mut self, out: &mut Out<'_>) {
         let Some(engine) = &self.program.engine else { return };
-        // A whole round of scrubbing, every few of these.
+        // A full scrub takes a few iterations.
         if let Err(e) = engine.replica.scrub_step(SCRUB_BYTES) {
             out.note(format_args!("scrub: {e}"));
         }
@@ -167,13 +164,13 @@ impl Process {
         if out.clock.is_far_off() {
             engine.look(out);
         }
-        // A log that was replaced has been committed on the way.
+        // Replacing the log commits pending rows, so update the ghost state.
         let _ = engine.ghosted.commit();
         self.check_status(out);
         self.after(out, MAINTAIN_MS, Process::maintain);
     }
 
-    /// Blocks besides the known ones have come from another node: they must be whole, and are durable from now on.
+    /// Verifies each block that is not in `known`, and so was copied from a peer, and records its rows as durable.
     pub fn check_imports(&self, out: &mut Out<'_>, known: &[u128]) {
         let Some(engine) = &self.program.engine else { return };
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {

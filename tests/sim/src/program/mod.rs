@@ -1,4 +1,5 @@
-//! What `sarsen server` does around a node, without HTTP and configuration: it starts the node, opens the engine, and passes on requests.
+//! A stand-in for `sarsen server` without HTTP and configuration. It starts the node, opens the engine and forwards
+//! requests.
 
 mod engine;
 mod operations;
@@ -24,13 +25,12 @@ use storage::identity::{Identity, peek};
 
 /// The data directory.
 pub const DATA: &str = "/data";
-/// How far ahead of the wall clock a sample may be.
+/// Maximum time by which a sample may be ahead of the wall clock.
 pub const FUTURE_MS: u64 = 600_000;
-/// How long a read may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// Bytes of hints for all nodes.
+/// Maximum total size of a node's hints for all its peers.
 const HINT_BYTES_MAX: u64 = 64 << 10;
-/// Between two checks of the node's claim that the data is safe.
+/// Interval between checks that a reported SAFE status is true.
 const CLAIM_MS: u64 = 250;
 
 /// The state of the program in a process.
@@ -39,17 +39,17 @@ pub struct Program {
     /// The last view that the node has accepted.
     pub(super) view: Option<Arc<View>>,
     pub(super) claim: Claim,
-    /// The machine's clock, and how far it is believed.
+    /// The machine's wall clock, with the process's trust in it.
     clock: Clock,
     engine: Option<engine::Engine>,
     node: Option<Arc<Node>>,
     stopped: Option<String>,
 }
 
-/// The defaults, with everything small and frequent enough to happen within a run.
+/// Returns node options with sizes and intervals small enough to exercise every mechanism within a run.
 fn options(out: &Out<'_>, clock: Clock) -> Options {
     let swarm = &out.env.swarm;
-    // The first machine makes the cluster; the others name all of them.
+    // The first machine creates the cluster; the others get all addresses as their join list.
     let founds = out.me == 0 && !out.env.has_lost_disk[0];
     let mut options = Options {
         listen: address(out.me),
@@ -79,7 +79,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
     options
 }
 
-/// Starts the node, and resolves with the reason when it must stop.
+/// Runs the node, and returns the error that stops it.
 async fn main(
     host: &Host,
     options: Options,
@@ -107,10 +107,10 @@ async fn main(
 }
 
 impl Process {
-    /// Starts with what is on the disk.
+    /// Starts a process from the current disk contents.
     ///
     /// # Errors
-    /// When it cannot start, and what would fix it.
+    /// Returns the node's error message if it fails to start.
     pub fn start(out: &mut Out<'_>) -> Result<Process, String> {
         let clock = out.clock.reader(FUTURE_MS as i64 / 2);
         let (options, vfs, mut lots) = (options(out, clock.clone()), out.disk.vfs(), out.dice(5));
@@ -152,7 +152,7 @@ impl Process {
         self.after(out, CLAIM_MS, Process::check_claim);
     }
 
-    /// The hints keep their bound, and the node claims no newer placement than it works under.
+    /// Checks that hints stay within their size limit, and that the node reports no newer epoch than it has accepted.
     fn check_status(&self, out: &mut Out<'_>) {
         let Some(node::Status { hints, health, view, .. }) = self.node().map(|node| node.status()) else {
             return;
@@ -173,7 +173,7 @@ impl Process {
         }
     }
 
-    /// Stops in good order, as for an upgrade.
+    /// Begins a graceful shutdown, as for an upgrade.
     pub fn terminate(&mut self) {
         let (host, Some(node)) = (self.host.clone(), self.program.node.clone()) else { return };
         self.host.spawn(Box::pin(async move {
@@ -186,22 +186,21 @@ impl Process {
         }));
     }
 
-    /// Why it must stop.
+    /// Returns the reason if the process has stopped.
     pub fn stopped(&self) -> Option<&str> {
         self.program.stopped.as_deref()
     }
 
-    /// The node's id.
     pub fn id(&self) -> NodeId {
         self.program.me.expect("BUG: a process runs without an id")
     }
 
-    /// The cluster as it sees it.
+    /// Returns the last view that the node has accepted.
     pub fn view(&self) -> Option<&Arc<View>> {
         self.program.view.as_ref()
     }
 
-    /// Its node, once that serves.
+    /// Returns the node once it is serving.
     pub fn node(&self) -> Option<&Arc<Node>> {
         self.program.node.as_ref()
     }

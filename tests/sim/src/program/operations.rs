@@ -1,4 +1,4 @@
-//! Changes of the cluster that the administrator and the operator ask for.
+//! Cluster operations requested by the simulated administrator and operator.
 
 use crate::clients::Answer;
 use crate::node::{Host, Process};
@@ -12,21 +12,21 @@ use cluster::state::{Command, Outcome};
 use cluster::view::Health;
 
 impl Process {
-    /// Proposes a change. The administrator looks for the result itself.
+    /// Proposes a command and ignores the result. The administrator watches the views instead.
     pub fn command(&self, command: Command) {
         if let Some(node) = self.node().cloned() {
             self.host.spawn(Box::pin(async move { drop(node.propose(command).await) }));
         }
     }
 
-    /// Proposes a job in the same way.
+    /// Proposes a job and ignores the result.
     pub fn start_job(&self, out: &Out<'_>, kind: Kind) {
         let (at_ms, by) = (out.now_ms(), "the administrator".into());
         self.command(Command::StartJob { kind, lost: false, epoch: None, at_ms, by, copies: 0, bytes: 0 });
     }
 }
 
-/// What a client is told of a change.
+/// Converts the result of a proposal into a client response.
 pub fn answer<T>(result: Result<T, Error>) -> Answer {
     match result {
         Ok(_) => Answer::Administered,
@@ -35,7 +35,7 @@ pub fn answer<T>(result: Result<T, Error>) -> Answer {
     }
 }
 
-/// Starts an operation as the HTTP API does: after catching up, and never with a node as lost that answers.
+/// Starts an operation as the HTTP API does: catches up first, and refuses to treat a responding node as lost.
 pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
     if let Err(error) = node.catch_up().await {
         return Answer::Failed(error.to_string());
@@ -45,7 +45,7 @@ pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
     if leaving.is_some_and(|peer| peer.health != Health::Down) {
         return Answer::Refused("it answers".into());
     }
-    // The checks recognise an order's job by its time.
+    // The checks match a job to its order by creation time, so that time must be unique.
     let register = move |_: &mut Process, out: &mut Out<'_>| {
         let at_ms = (out.now_ms()..).find(|at_ms| !out.env.orders.contains_key(at_ms)).unwrap_or(0);
         out.env.orders.insert(at_ms, order);

@@ -1,4 +1,4 @@
-//! Requests of clients: each goes to the node as the HTTP API would pass it on, and its answer goes through the checks.
+//! Forwards client requests to the node as the HTTP API would, and checks the responses.
 
 use super::READ_TIMEOUT;
 use super::operations::{answer, operate};
@@ -19,7 +19,7 @@ use model::{Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, 
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// What a request works with.
+/// The handles needed to serve a request.
 struct Api {
     host: Host,
     node: Arc<Node>,
@@ -28,7 +28,7 @@ struct Api {
 }
 
 impl Process {
-    /// Takes a client's request.
+    /// Spawns a task that serves a client's request.
     pub fn take_request(&mut self, out: &mut Out<'_>, operation: Operation) {
         let (Some(node), Some(engine)) = (self.node().cloned(), &self.program.engine) else {
             return out.answer(&operation, Answer::Failed("starting".into()));
@@ -74,7 +74,7 @@ impl Api {
         self.host.with(move |_, out| out.env.values.matchers(which)).await
     }
 
-    /// Writes as `ingest` does: first all rows as they are, then the unknown series with labels that were checked.
+    /// Writes as `ingest` does: appends all rows, then appends the unknown series again with validated labels.
     async fn write(
         &self,
         rows: Vec<Row>,
