@@ -1,10 +1,11 @@
-//! A cluster of Kubernetes to try things by hand: the real control plane, machines that are played, and real databases in their pods.
+//! A Kubernetes cluster for manual experiments: a real control plane, simulated machines, and real databases in pods.
 //!
 //! ```console
 //! $ unshare --net --mount target/debug/examples/kubernetes bash
 //! ```
 //!
-//! starts it in namespaces of its own, and then the program that is named, with `KUBECONFIG` set. It ends with that.
+//! This starts the cluster in separate Linux namespaces and runs the given program with `KUBECONFIG` set. The cluster
+//! stops when the program exits.
 
 use anyhow::{Context, Result};
 use kubernetes::nodes::{Kubernetes, Parameters};

@@ -1,7 +1,7 @@
-//! The real control plane: etcd, kube-apiserver, kube-controller-manager and kube-scheduler, as processes of a test.
+//! A real control plane for tests: etcd, kube-apiserver, kube-controller-manager and kube-scheduler as child processes.
 //!
-//! The controller manager does without the controllers that [`nodes`](super::nodes) plays: those that attach and grow volumes, which vendors bring,
-//! and the one that collects pods, whose clocks cannot be set.
+//! The controllers that [`nodes`](super::nodes) simulates are disabled: volume attachment and expansion, which need
+//! vendor drivers, and the pod garbage collector, whose timing cannot be configured.
 
 use anyhow::{Context, Result};
 use base64::Engine;
@@ -20,66 +20,64 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tests::process::{Process, free_port};
 
-/// The administrator's token, which allows everything.
+/// Bearer token of the cluster administrator.
 const TOKEN: &str = "of-the-administrator";
-/// Controllers that others play.
+/// Flag that disables the simulated controllers.
 const LEFT_OUT: &str = "--controllers=*,-pod-garbage-collector-controller,-persistentvolume-attach-detach-controller,\
                         -persistentvolume-expander-controller";
-/// What is written down: what was asked by those that run in the cluster, so not by the test or by what plays the machines.
+/// Audit policy that logs only requests of service accounts, which excludes the test and the simulated machines.
 const AUDITED: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
     "rules": [{"level": "Metadata", "userGroups": ["system:serviceaccounts"]}]}"#;
 
-/// How long the control plane waits before it acts.
+/// Timeouts of the control plane.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// Without a sign of life for so long, a node's state is unknown.
+    /// Time without a heartbeat after which a node's status becomes `Unknown`.
     pub node: Duration,
-    /// How long pods that do not say otherwise stay on a node that is not ready.
+    /// Default time for which a pod tolerates a node that is not ready or unreachable.
     pub toleration: Duration,
-    /// How long the scheduler waits for a volume on the node that it chose.
+    /// Scheduler timeout for binding a volume on the chosen node.
     pub volume: Duration,
 }
 
-/// A control plane of its own. It ends when this is dropped.
+/// A running control plane, stopped on drop.
 pub struct ControlPlane {
-    // Clients go before the servers that they use.
+    // Ordered so that clients are dropped before their servers.
     _processes: [Process; 4],
     dir: PathBuf,
     url: String,
     port: u16,
     config: Config,
-    /// Where in the audit log the interest begins.
+    /// Byte offset in the audit log at which `requests` starts reading.
     heard: AtomicU64,
 }
 
-/// A request of something that runs in the cluster.
+/// An API request of a service account, from the audit log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// As in roles: get, list, watch, create, update, patch, delete, deletecollection.
+    /// The RBAC verb: get, list, watch, create, update, patch, delete or deletecollection.
     pub verb: String,
-    /// Such as `pods` or `sarsenclusters.sarsen.dev`.
+    /// The resource, such as `pods` or `sarsenclusters.sarsen.dev`.
     pub resource: String,
-    /// Empty for all, and for what lies in none.
+    /// Empty for requests across all namespaces and for cluster-scoped resources.
     pub namespace: String,
-    /// Empty for the collection.
+    /// Empty for requests on a collection.
     pub name: String,
-    /// Such as `status`.
+    /// The subresource, such as `status`.
     pub subresource: String,
-    /// What the client calls itself.
     pub user_agent: String,
-    /// The status of HTTP.
+    /// The HTTP status code.
     pub status: u64,
-    /// Whether it was to change nothing.
     pub dry_run: bool,
 }
 
 impl Request {
-    /// Whether it was to change something.
+    /// Returns whether the request is a mutation and not a dry run.
     pub fn is_write(&self) -> bool {
         !matches!(self.verb.as_str(), "get" | "list" | "watch") && !self.dry_run
     }
 
-    /// From a line of the audit log. A watch is told when it begins, everything else when it has ended.
+    /// Parses an audit log line. Reports a watch when it starts, and any other request when it completes.
     fn parse(line: &str) -> Option<Request> {
         let event: Value = serde_json::from_str(line).ok()?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -103,7 +101,8 @@ impl Request {
 }
 
 impl ControlPlane {
-    /// Starts everything, with its files below `dir` and the API server at this address of the machine, and returns when pods can be made.
+    /// Starts the control plane with its files in `dir` and the API server on `address`. Returns once pods can be
+    /// created.
     pub fn start(dir: &Path, address: Ipv4Addr, patience: Patience) -> ControlPlane {
         let [store_port, peer_port, port, manager_port, scheduler_port] = [(); 5].map(|()| free_port());
         let file = |name: &str| dir.join(name);
@@ -154,7 +153,7 @@ impl ControlPlane {
 
         let mut command = program("kube-controller-manager", dir);
         command.args(["--kubeconfig", "kubeconfig", "--leader-elect=false"]);
-        // By itself it asks 20 times a second.
+        // The default is 20 requests per second.
         command.args(["--kube-api-qps=1000", "--kube-api-burst=1000"]);
         command.args([
             "--service-account-private-key-file",
@@ -175,7 +174,7 @@ impl ControlPlane {
         command.args(["--secure-port", &scheduler_port.to_string()]);
         let scheduler = Process::start("kube-scheduler", &mut command, &file("kube-scheduler.log"));
 
-        // No pod is taken in a namespace without it.
+        // The API server rejects pods until the namespace has its default service account.
         let accounts: Api<ServiceAccount> = Api::namespaced(client, "default");
         manager.await_ready(|| runtime.block_on(accounts.get("default")).is_ok());
         ControlPlane {
@@ -188,23 +187,25 @@ impl ControlPlane {
         }
     }
 
-    /// Where the API server listens.
+    /// Returns the API server's port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Writes a file with which kubectl and other clients may do everything.
+    /// Writes a kubeconfig with administrator rights.
     pub fn kubeconfig(&self, path: &Path) {
         write(path, &kubeconfig_of(&self.url, &self.dir, TOKEN));
     }
 
-    /// Writes a file with which a client authenticates by this token.
+    /// Writes a kubeconfig that authenticates with `token`.
     pub fn kubeconfig_of(&self, path: &Path, token: &str) {
         write(path, &kubeconfig_of(&self.url, &self.dir, token));
     }
 
-    /// A client that may do everything, and calls itself so. It is to be made within a runtime, whose it is then. It asks only once: kube's own would
-    /// ask for minutes again what is refused with 429, 503 or 504, evictions too.
+    /// Returns an administrator client, bound to the current tokio runtime.
+    ///
+    /// The client does not retry. By default, kube would retry 429, 503 and 504 responses for minutes, including
+    /// refused evictions.
     pub fn client(&self, user_agent: &str) -> Client {
         let mut config = self.config.clone();
         let value = user_agent.parse().expect("a user agent has no control characters");
@@ -212,7 +213,7 @@ impl ControlPlane {
         Client::try_from(config).expect("a client can be made")
     }
 
-    /// What service accounts have asked for, in its order.
+    /// Returns the requests of service accounts since the last `forget_requests`, in order.
     pub fn requests(&self) -> Vec<Request> {
         let text = fs::read(self.audit_log()).expect("the API server writes an audit log");
         let heard =
@@ -220,7 +221,7 @@ impl ControlPlane {
         String::from_utf8_lossy(&text[heard..]).lines().filter_map(Request::parse).collect()
     }
 
-    /// Forgets what was asked for.
+    /// Excludes all requests so far from later calls of `requests`.
     pub fn forget_requests(&self) {
         let length = fs::metadata(self.audit_log()).map_or(0, |file| file.len());
         self.heard.store(length, Ordering::Relaxed);
@@ -233,7 +234,7 @@ impl ControlPlane {
 
 fn program(name: &str, dir: &Path) -> Command {
     let mut command = Command::new(name);
-    // Memory is there, and collecting garbage is much of what they do.
+    // Trade memory for CPU: these programs spend much of their time in garbage collection.
     command.current_dir(dir).env("GOGC", "400");
     command
 }
@@ -242,9 +243,9 @@ fn write(path: &Path, text: &str) {
     fs::write(path, text).unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
 }
 
-/// The keys that service accounts' tokens are signed and checked with, as PEM.
+/// Generates the private and public key for service account tokens, in PEM format.
 fn keys() -> [String; 2] {
-    /// What says of the 65 bytes after it that they are a public key on the curve P-256 (RFC 5480).
+    /// DER prefix that marks the following 65 bytes as a P-256 public key (RFC 5480).
     const PUBLIC: [u8; 26] = [
         0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86,
         0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
@@ -270,7 +271,7 @@ fn kubeconfig_of(url: &str, dir: &Path, token: &str) -> String {
     config.to_string()
 }
 
-/// What the scheduler goes by. It tries again soon: a test has no time.
+/// Returns the scheduler's configuration, with a short backoff to keep tests fast.
 fn scheduling(bind_timeout: Duration) -> String {
     let volumes = json!({"name": "VolumeBinding", "args": {"bindTimeoutSeconds": bind_timeout.as_secs()}});
     let config = json!({
@@ -282,7 +283,8 @@ fn scheduling(bind_timeout: Duration) -> String {
     config.to_string()
 }
 
-/// A client of a server that is ready. The certificate that it trusts is one that the server makes by itself when it starts.
+/// Connects to the API server, and fails unless it is ready. Trusts the certificate that the server generates at
+/// startup.
 async fn answering(kubeconfig: &Path) -> Result<(Config, Client)> {
     let kubeconfig = Kubeconfig::read_from(kubeconfig).context("reading a kubeconfig")?;
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;

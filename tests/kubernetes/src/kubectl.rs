@@ -1,10 +1,11 @@
-//! The real kubectl, as a process.
+//! Runs the real kubectl.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Runs it with words and with what it is to read, by the file `kubeconfig`. Says whether it was content, and what it printed.
+/// Runs kubectl with the space-separated arguments in `line` and with `input` on stdin. Returns whether it succeeded,
+/// and its stdout followed by its stderr.
 pub fn kubectl(kubeconfig: &Path, line: &str, input: &str) -> (bool, String) {
     let mut command = Command::new("kubectl");
     command.env("KUBECONFIG", kubeconfig).env("HOME", kubeconfig.parent().unwrap_or(Path::new("/")));

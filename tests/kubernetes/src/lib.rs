@@ -7,8 +7,9 @@
 //!                    control: kube-apiserver, etcd, kube-controller-manager, kube-scheduler
 //! ```
 //!
-//! Validation, authorization, garbage collection, eviction and scheduling are real. Only the parts that need a container
-//! engine are simulated: a pod is a set of real processes in their own namespaces, on a machine that can be lost.
+//! Validation, authorization, garbage collection, eviction and scheduling are real. Only the parts that need a
+//! container engine are simulated: a pod is a set of real processes in their own namespaces, on a machine that can be
+//! lost.
 //!
 //! The tests are modules of the library, so that it is compiled only once.
 

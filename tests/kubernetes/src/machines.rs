@@ -1,4 +1,4 @@
-//! Machines and controllers, with real processes in pods.
+//! Tests of the simulated machines and controllers, with real processes in pods.
 
 mod everyday;
 
@@ -38,7 +38,7 @@ impl Case {
 
     fn with(mut parameters: Parameters) -> Case {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
-        // Containers run as another user, which must be able to walk to their folders.
+        // Containers run as another user, which must be able to traverse this directory.
         tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
         for (image, path) in
             [("sarsen", binary()), ("sleep", "/usr/bin/sleep".into()), ("false", "/usr/bin/false".into())]
@@ -67,7 +67,7 @@ impl Case {
         self.kubernetes.must(async move { pods.get_opt(name).await })
     }
 
-    /// Waits until a pod is as it should be.
+    /// Waits until the pod satisfies `is_so`.
     fn await_pod(&self, name: &str, what: &str, is_so: impl Fn(&Pod) -> bool) -> Pod {
         until(&format!("{name}: {what}"), BOUND, || match self.pod(name) {
             Some(pod) if is_so(&pod) => Ok(pod),
@@ -103,7 +103,7 @@ impl Case {
         );
     }
 
-    /// The volume of a claim.
+    /// Returns the volume bound to a claim.
     fn volume(&self, claim: &str) -> PersistentVolume {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let volumes: Api<PersistentVolume> = Api::all(self.kubernetes.client());
@@ -113,7 +113,7 @@ impl Case {
         })
     }
 
-    /// The events about a pod that have this reason.
+    /// Returns a pod's events with the given reason.
     fn events(&self, pod: &str, reason: &str) -> Vec<Event> {
         let events: Api<Event> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let params = ListParams::default().fields(&format!("involvedObject.name={pod},reason={reason}"));
@@ -134,7 +134,7 @@ impl Case {
         });
     }
 
-    /// Does the same objects that an operator makes for a database `db`: configuration, secret, names.
+    /// Creates the ConfigMap, Secret and headless Service that the operator would create for a database `db`.
     fn database(&self) {
         self.create::<ConfigMap>(
             json!({"metadata": {"name": "db-config"}, "data": {"sarsen.yaml": "log_level: info\n"}}),
@@ -144,7 +144,7 @@ impl Case {
             "publishNotReadyAddresses": true, "selector": {"app": "db"}, "ports": [{"name": "http", "port": 7420}]}}));
     }
 
-    /// A node of the database with a claim of its own.
+    /// Creates a database pod and its claim.
     fn database_node(&self, name: &str, zone: &str, join: &[&str]) {
         let claim = format!("data-{name}");
         self.claim(&claim, CLASS_LOCAL);
@@ -201,7 +201,7 @@ fn database_pod(name: &str, zone: &str, claim: &str, join: &[&str]) -> Value {
                 "terminationMessagePolicy": "FallbackToLogsOnError"}]}})
 }
 
-/// A pod that does nothing, on a volume if it is given a claim.
+/// Returns a pod that only sleeps, and mounts `claim` if given.
 fn idle_pod(name: &str, zone: &str, claim: Option<&str>) -> Value {
     let mut pod = json!({"metadata": {"name": name, "labels": {"app": "idle"}}, "spec": {
         "nodeSelector": {"topology.kubernetes.io/zone": zone}, "terminationGracePeriodSeconds": 1,
@@ -257,7 +257,7 @@ fn a_database_in_a_pod_is_ready_behind_its_gate_is_restarted_and_ends_after_its_
     let client = Client::at(&address(&pod));
     assert!(client.is_ok("/-/ready"));
 
-    // The claim is bound, and its volume pinned to the host.
+    // The claim is bound, and its volume is pinned to the host.
     let volume = serde_json::to_value(case.volume("data-one")).expect("JSON");
     assert_eq!(volume["status"]["phase"], "Bound");
     assert_eq!(volume["spec"]["claimRef"]["name"], "data-one");
@@ -269,14 +269,14 @@ fn a_database_in_a_pod_is_ready_behind_its_gate_is_restarted_and_ends_after_its_
         .collect();
     assert!(!data.is_empty(), "the database keeps its data on the volume");
 
-    // Killed, it comes back with the same address and data.
+    // A killed container restarts with the same address and data.
     case.kubernetes.kill(NAMESPACE, "one");
     let again = case
         .await_pod("one", "to be ready again", |pod| container(pod)["restartCount"] == 1 && is_ready(pod));
     assert_eq!(container(&again)["lastState"]["terminated"]["exitCode"], 137);
     assert_eq!(address(&again), address(&pod));
 
-    // Deleted, it ends by itself, and is gone.
+    // A deleted pod shuts down gracefully and disappears.
     case.delete("one");
     let mut output = String::new();
     until("the pod to be gone", BOUND, || {
@@ -349,7 +349,7 @@ fn three_pods_are_one_database_over_names_that_outlive_addresses() {
         .to_vec();
     await_safe(&addresses[2], 3);
 
-    // A machine that starts again gives its pod another address; the others find it by its name.
+    // After a reboot the pod has a new IP address, and its peers find it through DNS.
     let host = node_of(&case.pod("two").expect("the pod"));
     case.kubernetes.lose(&host, Disk::Kept);
     case.await_node(&host, "Unknown");
@@ -390,7 +390,7 @@ fn a_pod_of_a_lost_machine_hangs_until_the_node_object_goes_and_its_claim_is_stu
     case.await_node(&host, "Unknown");
     case.await_pod("one", "not ready", |pod| !is_ready(pod));
     case.await_pod("one", "Terminating", |pod| pod.metadata.deletion_timestamp.is_some());
-    // It would have gone within its grace of a second, if a kubelet could end it.
+    // A working kubelet would have stopped the pod within its grace period of one second.
     let seen = std::time::Instant::now();
     until("time to pass", BOUND, || {
         if seen.elapsed() > Duration::from_secs(3) { Ok(()) } else { Err(String::new()) }
@@ -412,7 +412,7 @@ fn a_pod_of_a_lost_machine_hangs_until_the_node_object_goes_and_its_claim_is_stu
         _ => Ok(()),
     });
 
-    // The machine is back: it registers, and the pod runs where its data is.
+    // The machine returns and registers again, so the pod can run next to its data.
     case.kubernetes.restore(&host);
     let back = case.await_pod("two", "to be ready", is_ready);
     assert_eq!(node_of(&back), host);
@@ -434,7 +434,7 @@ fn processes_of_a_silent_kubelet_live_on_until_it_hears_that_they_should_not() {
     case.kubernetes.taint(&host, "node.kubernetes.io/out-of-service", "NoExecute");
     case.await_gone("one");
     assert_eq!(case.kubernetes.pids(NAMESPACE, "one"), before, "nobody told the machine");
-    // It even starts them again.
+    // The disconnected kubelet even restarts killed containers.
     case.kubernetes.kill(NAMESPACE, "one");
     until("another process", BOUND, || match case.kubernetes.pids(NAMESPACE, "one") {
         pids if !pids.is_empty() && pids != before => Ok(()),
@@ -505,7 +505,7 @@ fn what_cannot_run_says_why() {
     case.await_pod("unknown", "to fail pulling", |pod| waiting(pod) == "ImagePullBackOff");
     let large = case.await_pod("large", "unschedulable", |pod| condition(pod, "PodScheduled").0 == "False");
     assert!(condition(&large, "PodScheduled").1.contains("2 Insufficient memory"), "{large:?}");
-    // An image that exists, given to a pod that waits for one, is started.
+    // A pod that failed to pull its image starts once it is given an existing image.
     let pods = case.pods();
     let patch = json!({"spec": {"containers": [{"name": "main", "image": "sleep"}]}});
     case.kubernetes
@@ -551,7 +551,7 @@ fn a_volume_of_the_network_follows_its_pod_and_grows() {
         }
     });
 
-    // A deleted claim stays while its pod does, and its volume goes with it.
+    // A deleted claim remains while a pod uses it. Its volume is then deleted with it.
     case.kubernetes.must(claims.delete("data", &DeleteParams::default()));
     let held = case.kubernetes.must(claims.get("data"));
     assert!(held.metadata.deletion_timestamp.is_some() && !held.finalizers().is_empty());
@@ -574,20 +574,20 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     let case = Case::start();
     let kubernetes = &case.kubernetes;
     case.database();
-    // The database, because it answers.
+    // Use a database pod, because it answers requests.
     case.database_node("one", "a", &[]);
     let containers_ready = |pod: &Pod| condition(pod, "ContainersReady").0 == "True";
     let pod = case.await_pod("one", "containers ready", containers_ready);
     let (host, client) = (node_of(&pod), Client::at(&address(&pod)));
 
-    // A process that stands still is not ready. (It may be restarted by its liveness probe meanwhile.)
+    // A frozen process fails its readiness probe. The liveness probe may restart it meanwhile.
     kubernetes.freeze(NAMESPACE, "one", true);
     case.await_pod("one", "containers not ready", |pod| !containers_ready(pod));
     kubernetes.freeze(NAMESPACE, "one", false);
     case.await_pod("one", "containers ready", containers_ready);
     let pids = kubernetes.pids(NAMESPACE, "one");
 
-    // Without a cable the pod is unreachable, but it lives.
+    // An unplugged machine is unreachable, but its processes keep running.
     kubernetes.unplug(&host);
     let address = address(&pod).parse().expect("an address");
     let reached = TcpStream::connect_timeout(&address, Duration::from_millis(500));
@@ -599,7 +599,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     case.await_node(&host, "True");
     assert_eq!(kubernetes.pids(NAMESPACE, "one"), pids);
 
-    // Two volumes are exchanged while no pod uses them, then one is emptied.
+    // Swap two volumes while their containers are stopped, then wipe one.
     for (name, zone) in [("two", "b"), ("three", "c")] {
         let claim = format!("data-{name}");
         case.claim(&claim, CLASS_LOCAL);
@@ -616,7 +616,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     assert_eq!(std::fs::read_dir(&folder).expect("the folder stays").count(), 0);
     case.await_pod("two", "to be restarted", |pod| container(pod)["restartCount"] == 2 && is_ready(pod));
 
-    // A zone goes dark and comes back with its disks.
+    // A zone loses power and returns with its disks intact.
     let third = node_of(&case.pod("three").expect("the pod"));
     kubernetes.power("c", false);
     assert!(kubernetes.pids(NAMESPACE, "three").is_empty());
@@ -627,7 +627,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     for host in ["c1", "c2"] {
         case.await_node(host, "True");
     }
-    // Its time to tolerate that may be over meanwhile; then its kubelet ends it.
+    // The pod's toleration may have expired meanwhile, in which case its kubelet stops it.
     until("the pod to run or to be gone", BOUND, || match case.pod("three") {
         Some(pod) if !is_ready(&pod) || pod.metadata.deletion_timestamp.is_some() => {
             Err(format!("{:?}", pod.status))
@@ -636,7 +636,7 @@ fn disks_cables_and_power_fail_as_they_are_told_to() {
     });
     assert!(kubernetes.folder(NAMESPACE, "data-three").join("two").exists(), "the disk is as it was");
 
-    // Another machine of the same name has none of the folders.
+    // A replacement machine with the same name has none of the volume directories.
     let id = |case: &Case| {
         let nodes: Api<Node> = Api::all(case.kubernetes.client());
         let node = case.kubernetes.must(async { nodes.get(&third).await });

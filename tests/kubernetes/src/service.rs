@@ -1,4 +1,4 @@
-//! What `kube-proxy` is for a Service: one address, behind which are all pods that are ready.
+//! A stand-in for `kube-proxy`: a TCP proxy that balances connections over the ready pods of a Service.
 
 use super::nodes::Kubernetes;
 use super::nodes::shared::Shared;
@@ -12,17 +12,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// How long a pod may take to accept a connection.
+/// Timeout for connecting to a pod.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// An address of pods. It goes when this is dropped.
+/// A proxy with one address for a set of pods. Stops on drop.
 pub struct Service {
     address: SocketAddr,
     ends: Arc<AtomicBool>,
 }
 
 impl Service {
-    /// The ready pods with this label, at this port of theirs.
+    /// Starts a proxy to `port` of the ready pods that have `label`.
     pub fn start(kubernetes: &Kubernetes, label: (&str, &str), port: u16) -> Service {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a port");
         let address = listener.local_addr().expect("a listener has an address");
@@ -37,7 +37,7 @@ impl Service {
                     return;
                 }
                 let pods: Vec<String> = ready.lock().clone();
-                // With no pod ready the connection is refused, as it is there.
+                // Drop the connection if no pod is ready. A real Service refuses it.
                 let Some(ip) = pods.get(turn.fetch_add(1, Ordering::Relaxed) % pods.len().max(1)) else {
                     continue;
                 };
@@ -48,7 +48,7 @@ impl Service {
         Service { address, ends }
     }
 
-    /// `host:port`.
+    /// Returns the proxy's `host:port`.
     pub fn address(&self) -> String {
         self.address.to_string()
     }

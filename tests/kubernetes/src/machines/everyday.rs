@@ -1,4 +1,4 @@
-//! What happens to machines and pods on an ordinary day: too little memory, an upgrade of the node, a folder that an administrator removed.
+//! Tests of routine events on simulated machines: memory pressure, node shutdown, and a deleted volume directory.
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn a_pod_evicted_for_memory_stays_failed_and_its_node_takes_no_others_for_a_whil
     assert_eq!(case.node_ready(&host).as_deref(), Some("True"));
     case.await_taint(&host, "node.kubernetes.io/memory-pressure", false);
 
-    // Its claim is free for the next one as soon as it is deleted, which takes no time.
+    // A failed pod is deleted immediately, which frees its claim for the next pod.
     case.delete("one");
     assert!(case.pod("one").is_none(), "there is nothing to wait for");
     case.create::<Pod>(idle_pod("one", "a", Some("data")));
@@ -61,7 +61,7 @@ fn a_machine_that_shuts_down_fails_its_pods_refuses_others_and_comes_back_withou
     if !inside() {
         return;
     }
-    // Long enough for the pods to be seen before the controller deletes them from a node that is not ready.
+    // A long toleration lets the test inspect the pods before the controller evicts them from the unready node.
     let case = Case::with(Parameters { toleration: Duration::from_secs(300), ..Parameters::default() });
     let mut slow = idle_pod("slow", "a", None);
     slow["spec"]["terminationGracePeriodSeconds"] = json!(30);
@@ -72,7 +72,7 @@ fn a_machine_that_shuts_down_fails_its_pods_refuses_others_and_comes_back_withou
     case.create::<Pod>(quick);
     case.await_pod("quick", "to be ready", is_ready);
 
-    // A process that stands still hears no SIGTERM, and the machine waits for it.
+    // A frozen process cannot handle SIGTERM, so the shutdown waits for it.
     case.kubernetes.freeze(NAMESPACE, "slow", true);
     case.kubernetes.shut_down(&host);
     case.await_node(&host, "False");
@@ -135,7 +135,7 @@ fn a_pod_whose_folder_is_gone_waits_for_it_and_one_event_counts_the_tries() {
 
     std::fs::create_dir(&folder).expect("the folder can be made");
     case.await_pod("two", "to be ready", is_ready);
-    // Under a pod that is there the processes go with it, and do not come back.
+    // Removing the directory of a running pod kills its processes, and they cannot restart.
     case.kubernetes.remove_folder(NAMESPACE, "data");
     case.await_pod("two", "to back off", |pod| !is_ready(pod) && container(pod)["restartCount"] != 0);
 }

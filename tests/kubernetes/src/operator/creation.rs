@@ -1,4 +1,4 @@
-//! A database that is lost before clients may write is begun anew, without manual work.
+//! The operator automatically recreates a database that is lost before it has accepted writes.
 
 use super::losses::go_on;
 use super::*;
@@ -45,7 +45,7 @@ fn a_database_that_loses_its_creator_before_it_is_complete_is_begun_anew() {
 }
 
 impl Case {
-    /// The instances that have taken their part, as any of them says.
+    /// Returns the instances in state `up`, according to the first node that answers.
     fn full_members(&self) -> Vec<String> {
         let ips = self.pods().into_values().filter_map(|pod| pod.status?.pod_ip);
         let said = ips.filter_map(|ip| Client::at(&format!("{ip}:7420")).get("/api/v1/status/cluster").ok());
@@ -60,7 +60,7 @@ impl Case {
         names
     }
 
-    /// The instance that was told to create the database.
+    /// Returns the instance that was chosen to create the database.
     fn creator(&self) -> String {
         let claims = self.claims();
         let creates =

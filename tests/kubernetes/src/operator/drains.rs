@@ -1,11 +1,11 @@
-//! Machines that are taken out of service by people: what may go goes, one at a time, and comes back with its data.
+//! Draining Kubernetes nodes: pods are evicted one at a time, only when that is safe, and return with their data.
 
 use super::*;
 use kube::api::EvictParams;
 use tests::namespaces::inside;
 
 impl Case {
-    /// What a drain asks for; the code if it is refused.
+    /// Evicts a pod as `kubectl drain` does. Returns the HTTP status if the eviction is refused.
     pub fn evict(&self, name: &str) -> Result<(), u16> {
         let api: Api<Pod> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         match self.kubernetes.wait(async move { api.evict(name, &EvictParams::default()).await }) {
@@ -41,7 +41,7 @@ fn one_pod_at_a_time_is_evicted_and_a_cordoned_machine_is_waited_for() {
         case.await_ready();
         assert_eq!(uids(&case), claims, "with its claim");
 
-        // As a drain does it: no new pod may go there, and the volume is nowhere else.
+        // Cordon first, as a drain does. The new pod cannot be scheduled, because its volume is on that machine.
         let machine = case.machine("db-b-1");
         case.kubernetes.cordon(&machine, true);
         until("an eviction to be allowed", HEALED, || case.evict("db-b-1").map_err(|code| code.to_string()));
@@ -68,7 +68,7 @@ fn no_machine_is_drained_while_copies_are_missing() {
     case.under_load(|loads| {
         losses::go_on(loads, 50);
         case.destroy("db-b-1");
-        // Slow enough that there is a middle.
+        // Throttle the transfer so that the test can act while it runs.
         case.kubernetes.slow(NAMESPACE, "db-b-3", 512);
         case.await_status("copies to be made", |status| {
             status["replacements"].as_array().is_some_and(|list| {
@@ -76,7 +76,7 @@ fn no_machine_is_drained_while_copies_are_missing() {
             })
         });
         let mut refused = 0;
-        // The budget follows the shards, between two batches of copies as well.
+        // The disruption budget must block evictions while replicas are missing, even between two batches of moves.
         while case.is_whole().is_err() {
             for name in ["db-a-1", "db-b-2", "db-b-3", "db-c-2"] {
                 let answer = case.evict(name);

@@ -1,11 +1,11 @@
-//! Losses on purpose: the operator takes a node and a zone by itself, and says how the database took it.
+//! Failure drills: the operator takes down a node and then a zone, and reports how the database coped.
 
 use super::losses::go_on;
 use super::*;
 use tests::manual::{Page, Terminal};
 use tests::namespaces::inside;
 
-/// Loads write from a day ago on.
+/// Age of the first samples that the test loads write.
 const DAY_MS: i64 = 86_400_000;
 
 impl Case {
@@ -31,7 +31,7 @@ impl Case {
         self.kubernetes.must(async move { api.get(&name).await })
     }
 
-    /// Waits until a drill has passed and holds nothing any more, and returns its run.
+    /// Waits until a drill has passed and its finalizer is removed, and returns the report of its run.
     fn await_passed(&self, name: &str) -> Value {
         until(&format!("drill {name} to pass"), HEALED, || {
             let drill = self.drill(name);
@@ -46,7 +46,7 @@ impl Case {
     }
 }
 
-/// Waits until there are samples in the whole range that a drill compares, and nothing is written there any more.
+/// Waits until the loads have written past the time range that a drill compares, so that the range no longer changes.
 fn pass_the_range(loads: &[Load]) {
     until("the range to be written", HEALED, || {
         let written = |load: &Load| load.start + (load.acknowledged() - 1) * load.step;
@@ -68,7 +68,7 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
     let check = json!({"age": "1d", "span": "1h"});
     case.under_load(|loads| {
         pass_the_range(loads);
-        // The manual's example, for this database and the range that has samples.
+        // Run the manual's example, adapted to this database and to the range that has samples.
         let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/drills.md"));
         case.kubernetes.control.kubeconfig(&terminal.path("kubeconfig"));
         terminal.fill("-n sarsen", format!("-n {NAMESPACE}"));
@@ -80,7 +80,7 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
         println!("REPORT drill of a node: {run:#}");
         assert_eq!((&run["instances"], &run["hadMajority"]), (&json!(["db-b-1"]), &json!(true)));
         assert!(run["secondsToSafety"].is_u64() && run["copiesMin"].as_u64() >= Some(2), "{run:#}");
-        // There were samples to compare.
+        // A zero digest would mean that the drill compared no samples.
         assert_ne!(run["data"]["before"], "0".repeat(32));
         assert!(case.pods().contains_key("db-b-3") && !case.pods().contains_key("db-b-1"));
 
@@ -96,7 +96,7 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
                 true => Err(case.story()),
             }
         });
-        // An operator that is killed in the middle goes on from there, once its lease has run out.
+        // A restarted operator resumes the drill once the old lease has expired.
         case.restart_operator();
         go_on(loads, 5);
         let run = case.await_passed("zone");

@@ -1,4 +1,5 @@
-//! Pods that Kubernetes ends for good, and machines that are upgraded: the everyday events of a cluster. No manual work is needed, and no write fails.
+//! Routine events: Kubernetes terminates pods, and machines are upgraded. No write may fail, and recovery must be
+//! automatic.
 
 use super::losses::go_on;
 use super::*;
@@ -15,7 +16,7 @@ fn pods_that_are_evicted_for_memory_are_made_anew_with_their_data() {
     let (claims, pods) = (case.claims(), case.uids());
     case.under_load(|loads| {
         go_on(loads, 5);
-        // Two at once: without them, shards have no majority.
+        // Evict two at once, so that some shards lose their majority.
         for name in ["db-a-1", "db-b-1"] {
             case.kubernetes.evict_for_memory(NAMESPACE, name);
         }
@@ -48,7 +49,7 @@ fn all_machines_are_upgraded_zone_by_zone_and_one_never_comes_back() {
         go_on(loads, 5);
         let began = Instant::now();
         for (machine, instance) in &machines {
-            // As a cloud does it: no new pods, those that are there leave when the budget allows it, and the machine goes down in order.
+            // Upgrade as a cloud provider does: cordon, evict when the budget allows it, then shut down gracefully.
             case.kubernetes.cordon(machine, true);
             until(&format!("{instance} to be evicted"), HEALED, || {
                 case.evict(instance).map_err(|code| format!("{code}: {}", message(&case.status(), "Ready")))
@@ -56,7 +57,7 @@ fn all_machines_are_upgraded_zone_by_zone_and_one_never_comes_back() {
             case.kubernetes.shut_down(machine);
             case.kubernetes.await_off(machine);
             if instance == "db-b-1" {
-                // This one has a new disk controller, which does not work.
+                // This machine never comes back.
                 case.await_replaced(instance);
                 continue;
             }
@@ -82,7 +83,8 @@ fn machines_that_shut_down_without_a_drain_come_back_with_their_pods() {
     let before: Vec<String> = case.pods().into_keys().collect();
     case.under_load(|loads| {
         go_on(loads, 5);
-        // Two in two zones, as a power cut of a rack that has batteries: no shard has a majority until they are back.
+        // Two machines in two zones shut down gracefully, like a rack on battery power. Some shards have no majority
+        // until they return.
         let machines = ["db-a-1", "db-c-2"].map(|name| case.machine(name));
         machines.iter().for_each(|machine| case.kubernetes.shut_down(machine));
         machines.iter().for_each(|machine| case.kubernetes.await_off(machine));

@@ -1,4 +1,4 @@
-//! What happens on a good day.
+//! Normal operation: creating, pausing and deleting a database, idling, and namespace settings.
 
 use super::*;
 use tests::namespaces::inside;
@@ -131,7 +131,7 @@ fn a_paused_cluster_is_only_looked_at() {
     case.await_status("the pause", |status| status["phase"] == "Paused");
     case.kubernetes.control.forget_requests();
     case.delete_pod("db-b-2");
-    // When it has seen that, it would have made the pod anew.
+    // By the time it reports the missing pod, an unpaused operator would have recreated it.
     let status = case
         .await_status("the pod to be missed", |status| status["ready"] == "5/6" && case.pods().len() == 5);
     assert_eq!((condition(&status, "Paused"), condition(&status, "Ready")), ("True", "False"), "{status:#}");

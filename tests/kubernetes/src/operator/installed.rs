@@ -1,4 +1,5 @@
-//! The operator as a person installs it: a Deployment in a namespace that takes restricted pods only, with the token of its own account.
+//! The operator as users install it: a Deployment with its own service account, in a namespace that admits only
+//! restricted pods.
 //!
 //! The scenario follows the manual's pages on Kubernetes, from installing to uninstalling.
 
@@ -34,7 +35,7 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     };
     let operator = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");
     std::os::unix::fs::symlink(operator, terminal.path("operator")).expect("a link can be made");
-    // In place of `kubectl port-forward`.
+    // Stands in for `kubectl port-forward`.
     let service = Service::start(&kubernetes, ("sarsen.dev/cluster", "metrics"), 7420);
     terminal.route("127.0.0.1:7420", &service.address());
     let printed = terminal.run(page.through("sarsen query"));
@@ -43,7 +44,7 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     let hurry = json!({"spec": {"failurePolicy": {"nodeGoneGrace": "1s"}}});
     done(&format!("-n sarsen patch sarsen metrics --type=merge -p {hurry}"));
 
-    // The new one is ready before the old one goes, and acts when that has given up the lease.
+    // The new operator pod is ready before the old pod stops, and takes over when the lease is released.
     let leader = || done("-n sarsen get lease sarsen-operator -o jsonpath={.spec.holderIdentity}");
     let first = leader();
     done("-n sarsen set image deployment/sarsen-operator operator=sarsen-operator:next");
@@ -57,7 +58,7 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     };
     let second = another(&first);
 
-    // One that hangs gives up nothing: its lease runs out.
+    // A frozen leader cannot release its lease, so the lease must expire.
     kubernetes.freeze("sarsen", &second, true);
     another(&second);
 

@@ -1,4 +1,4 @@
-//! What a person sees with nothing but kubectl and the sample.
+//! The kubectl output that a user sees after applying the sample manifest.
 
 use super::*;
 use crate::kubectl::kubectl;
@@ -8,7 +8,7 @@ use tests::namespaces::inside;
 const SAMPLE: &str = include_str!("../../../../operator/deploy/sample.yaml");
 
 impl Case {
-    /// What kubectl prints, without what is another in every run.
+    /// Runs kubectl, and masks the parts of its output that vary between runs.
     fn kubectl(&self, line: &str, input: &str) -> (bool, String) {
         let (is_content, text) = kubectl(&self.dir.path().join("kubeconfig"), line, input);
         (is_content, steady(&text))
@@ -29,7 +29,7 @@ fn steady(text: &str) -> String {
         (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME"),
         (r"(Resource Version|Placement Epoch): +\d+", "$1:  N"),
         (r"\b(\d+m)?\d+s\b", "AGE"),
-        // A column is as wide as what was in it.
+        // The column width depends on the masked value.
         (r"AGE {2,}", "AGE   "),
     ] {
         text = Regex::new(pattern).expect("a pattern").replace_all(&text, with).into_owned();
@@ -45,7 +45,7 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
         return;
     }
     let case = Case::start();
-    // The operator of this test looks after one namespace only.
+    // This test's operator watches only one namespace.
     let sample = SAMPLE.replace("namespace: sarsen", "namespace: default");
     case.done("apply -f -", &sample);
     case.done("wait --for=condition=SpecValid=False sarsencluster/metrics --timeout=60s", "");
@@ -60,7 +60,7 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
         text => Err(text),
     });
 
-    // Nothing has been made of it yet, and the topology of a group cannot be changed.
+    // Delete and recreate, since a group's topology is immutable. Nothing has been created for this cluster yet.
     case.done("delete -f - --timeout=30s", &sample);
     let mut corrected = sample.replace("sarsen:0.1.0", "sarsen:1");
     for zone in ["a", "b", "c"] {
@@ -74,13 +74,13 @@ fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well(
     insta::assert_snapshot!("ready_described", status_part(&case.done("describe sarsencluster metrics", "")));
     insta::assert_snapshot!("namespaces", case.done("get sarsennamespaces", ""));
     insta::assert_snapshot!("objects", case.done("get pods,pdb -l sarsen.dev/cluster=metrics", ""));
-    // Which columns there are of claims depends on the version of Kubernetes.
+    // The default columns for claims depend on the Kubernetes version.
     let columns = "NAME:.metadata.name,STATUS:.status.phase,CAPACITY:.status.capacity.storage,CLASS:.spec.storageClassName";
     let claims = case.done(&format!("get pvc -l sarsen.dev/cluster=metrics -o custom-columns={columns}"), "");
     insta::assert_snapshot!("claims", claims);
 }
 
-/// What a description says of the status: the rest is what was applied, and Events come when they come.
+/// Returns the status section of `kubectl describe`. The rest repeats the spec or lists Events, whose timing varies.
 fn status_part(text: &str) -> &str {
     let from = text.find("Status:\n").expect("there is a status");
     let to = text.find("Events:").expect("there are Events, or none");

@@ -1,10 +1,11 @@
-//! What happens on a bad day. Each ends with every shard on three equal copies, nothing acknowledged lost, and no manual work.
+//! Failures of machines, disks and zones. Each test must end, without manual work, with three equal replicas of every
+//! shard and no acknowledged write lost.
 
 use super::*;
 use crate::nodes::Disk;
 use tests::namespaces::inside;
 
-/// Waits until every load has gone on for a while.
+/// Waits until every load has had `more` further writes acknowledged.
 pub fn go_on(loads: &[Load], more: i64) {
     let before: Vec<i64> = loads.iter().map(Load::acknowledged).collect();
     until("writes to go on", HEALED, || {
@@ -14,7 +15,8 @@ pub fn go_on(loads: &[Load], more: i64) {
 }
 
 impl Case {
-    /// Waits until an instance has another in its place, that has everything, and is itself gone with its claim.
+    /// Waits until an instance is fully replaced and its pod and claim are gone. Returns the time until the replacement
+    /// was complete.
     pub fn await_replaced(&self, old: &str) -> Duration {
         let began = Instant::now();
         self.await_status(&format!("{old} to be replaced"), |status| {
@@ -30,14 +32,14 @@ impl Case {
         took
     }
 
-    /// The machine of an instance is gone with its disk, and so is its Node object.
+    /// Destroys an instance's machine and disk, and deletes its Node object.
     pub fn destroy(&self, instance: &str) {
         let machine = self.machine(instance);
         self.kubernetes.lose(&machine, Disk::Gone);
         self.kubernetes.delete_node_object(&machine);
     }
 
-    /// Members by group, as their pods say.
+    /// Returns the sorted pod names.
     fn members(&self) -> Vec<String> {
         self.pods().into_keys().collect()
     }
@@ -74,7 +76,7 @@ fn a_machine_that_is_not_ready_is_replaced_when_the_others_do_not_hear_it_either
     case.await_ready();
     case.under_load(|loads| {
         go_on(loads, 5);
-        // A kubelet that is silent is no loss while its processes work.
+        // A silent kubelet must not cause a replacement while the database process still works.
         let quiet = case.machine("db-c-1");
         case.kubernetes.cut_kubelet(&quiet);
         case.await_status("the pod not to be ready", |status| status["ready"] == "5/6");
@@ -86,7 +88,7 @@ fn a_machine_that_is_not_ready_is_replaced_when_the_others_do_not_hear_it_either
         let machine = case.machine("db-a-2");
         case.kubernetes.lose(&machine, Disk::Kept);
         case.report("machine silent, processes too", case.await_replaced("db-a-2"));
-        // It comes back with the disk of an instance that is gone for ever.
+        // The machine returns with the disk of an instance that has been removed.
         case.kubernetes.restore(&machine);
         go_on(loads, 5);
     });
@@ -105,13 +107,13 @@ fn a_zombie_acknowledges_nothing_after_its_place_is_taken() {
         go_on(loads, 5);
         let machine = case.machine("db-b-2");
         let address = case.kubernetes.address(NAMESPACE, "db-b-2").expect("the pod has an address");
-        // Stopped in the middle of whatever it does, on a machine that Kubernetes has given up.
+        // Freeze the process on a machine that Kubernetes considers gone.
         case.kubernetes.freeze(NAMESPACE, "db-b-2", true);
         case.kubernetes.cut_kubelet(&machine);
         case.kubernetes.delete_node_object(&machine);
         case.report("zombie replaced", case.await_replaced("db-b-2"));
         assert!(!case.kubernetes.pids(NAMESPACE, "db-b-2").is_empty(), "the process is to live");
-        // It wakes up, and takes itself for a member.
+        // The process resumes and still believes that it is a member.
         case.kubernetes.freeze(NAMESPACE, "db-b-2", false);
         let zombie = Client::at(&format!("{address}:7420"));
         let body = tests::wire::v1::request(&loads[0].samples(loads[0].acknowledged() - 1)).snappy();
@@ -206,7 +208,7 @@ fn a_newcomer_that_is_lost_while_it_gets_its_copies_is_replaced_too() {
         go_on(loads, 50);
         case.destroy("db-a-1");
         let began = Instant::now();
-        // Slow enough that there is a middle.
+        // Throttle the transfer so that the test can act while it runs.
         case.kubernetes.slow(NAMESPACE, "db-a-2", 256);
         case.await_status("the newcomer to get copies", |status| {
             let list = status["replacements"].as_array();
@@ -235,7 +237,7 @@ fn an_operator_that_is_killed_again_and_again_goes_on_where_it_was() {
         case.destroy("db-b-1");
         let began = Instant::now();
         let mut steps = Vec::new();
-        // Each state that can be seen is the last thing that an operator does.
+        // Kill the operator after every observable state change.
         while steps.len() < 20 && began.elapsed() < HEALED {
             let step = case.status()["replacements"][0]["step"].as_str().unwrap_or("none").to_owned();
             let claims: Vec<String> = case.claims().into_keys().collect();
@@ -273,7 +275,7 @@ fn a_zone_without_power_is_waited_for_heals_in_the_others_and_is_welcome_back() 
         case.await_status("the outage to be told", |status| {
             condition(status, "ReplacementBlocked") == "True"
         });
-        // In two zones there are no three domains, but three nodes: each shard has three copies again.
+        // Two zones still have at least three nodes, so each shard gets three replicas again.
         case.await_status("copies to be made in the other zones", |_| {
             let status = |client: &Client| {
                 client.get("/api/v1/status/cluster").ok().map(|answer| answer.json()["data"].clone())

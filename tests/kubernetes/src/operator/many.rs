@@ -1,7 +1,7 @@
-//! What an operator costs that looks after many databases, none of which needs anything.
+//! The operator's resource usage with many idle databases.
 //!
-//! The control plane and the operator are real. One process answers for all nodes of all databases, and plays their kubelets and volumes: 1,200 of
-//! them would be more than a machine can do.
+//! The control plane and the operator are real. One process fakes all database nodes, kubelets and volumes, because one
+//! machine cannot run 1,200 real nodes.
 
 use super::*;
 use crate::control::Patience;
@@ -19,9 +19,9 @@ use tests::namespaces::{inside, prepare, run};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// How many databases of six nodes there are; another number is `CLUSTERS=200`.
+/// Default number of six-node databases. Override it with, for example, `CLUSTERS=200`.
 const CLUSTERS: usize = 50;
-/// How long all may take to be ready.
+/// Timeout for all databases to become ready.
 const BOUND: Duration = Duration::from_secs(1_800);
 /// Interval at which the operator reconciles an idle database.
 const IDLE: Duration = Duration::from_secs(10);
@@ -29,21 +29,21 @@ const IDLE: Duration = Duration::from_secs(10);
 const ROUNDS: u64 = 3;
 /// Maximum number of requests to the nodes of a database in one reconcile.
 const NODE_REQUESTS_MAX: u64 = 10;
-/// The most memory that the operator may use, in bytes: so much, and so much more for each database.
+/// Maximum memory of the operator in bytes: a base amount, and an amount per database.
 const MEMORY_MAX: (u64, u64) = (60_000_000, 800_000);
-/// Where the nodes of all databases are, of which all are here.
+/// First address of the local network from which the fake nodes get their addresses.
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
-/// Objects that are changed at a time.
+/// Maximum number of concurrent object updates.
 const AT_A_TIME: usize = 8;
 
-/// A node of a database, as it answers.
+/// A fake database node.
 #[derive(Clone)]
 struct Member {
     instance: String,
     cluster: String,
 }
 
-/// All nodes by their address, and the databases that were created.
+/// The fake nodes by IP address, and the created databases with their leases.
 #[derive(Default)]
 struct Fleet {
     members: Mutex<BTreeMap<IpAddr, Member>>,
@@ -52,7 +52,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// An address for a pod; the same one if it has one.
+    /// Returns a pod's IP address, allocating it on first use.
     fn address(&self, pod: &Pod) -> IpAddr {
         let mut members = self.members.lock();
         let instance = pod.name_any();
@@ -66,7 +66,7 @@ impl Fleet {
         ip
     }
 
-    /// What a node says: the status, and the data.
+    /// Returns the HTTP status and data with which the node at `ip` answers a request.
     fn answer(&self, ip: IpAddr, method: &str, path: &str, body: &Value) -> (u16, Value) {
         self.request_count.fetch_add(1, Ordering::Relaxed);
         let Some(Member { cluster, .. }) = self.members.lock().get(&ip).cloned() else {
@@ -123,7 +123,7 @@ impl Fleet {
         })
     }
 
-    /// Each shard has a copy in each group.
+    /// Returns a placement in which each shard has one replica in each group.
     fn placement(&self, cluster: &str) -> Value {
         let instances = self.instances(cluster);
         let copy = |name: &String| json!({"node": id(name), "state": "available"});
@@ -135,13 +135,13 @@ impl Fleet {
     }
 }
 
-/// Of 32 digits, from a name.
+/// Derives an id of 32 hex digits from a name.
 fn id(name: &str) -> String {
     name.bytes().rev().take(16).map(|byte| format!("{byte:02x}")).collect::<String>()
         + &"0".repeat(32usize.saturating_sub(2 * name.len()))
 }
 
-/// Answers for all nodes.
+/// Serves the HTTP API of all fake nodes.
 async fn serve(fleet: Arc<Fleet>) {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 7420)).await.expect("the port is free");
     while let Ok((stream, _)) = listener.accept().await {
@@ -168,7 +168,7 @@ async fn serve(fleet: Arc<Fleet>) {
     }
 }
 
-/// Gives each claim a volume.
+/// Provisions a volume for each claim.
 async fn provide(client: kube::Client) {
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), NAMESPACE);
     let volumes: Api<PersistentVolume> = Api::all(client);
@@ -188,13 +188,13 @@ async fn provide(client: kube::Client) {
             },
         });
         let volume = serde_json::from_value(volume).expect("a volume");
-        // It may be there already.
+        // The volume may already exist.
         let _ = volumes.create(&PostParams::default(), &volume).await;
     };
     touched.for_each_concurrent(AT_A_TIME, provide).await;
 }
 
-/// Says of each pod that it runs, and that it is ready when its gate is open.
+/// Marks each scheduled pod as running, and as ready once its readiness gate is open.
 async fn run_pods(client: kube::Client, fleet: Arc<Fleet>) {
     let pods: Api<Pod> = Api::namespaced(client, NAMESPACE);
     let touched = watcher(pods.clone(), watcher::Config::default()).default_backoff().applied_objects();
@@ -219,7 +219,7 @@ async fn run_pods(client: kube::Client, fleet: Arc<Fleet>) {
             "containerStatuses": [{"name": "sarsen", "image": "sarsen:1", "imageID": "", "ready": true, "started": true, "restartCount": 0,
                 "state": {"running": {"startedAt": "2026-01-01T00:00:00Z"}}}],
         });
-        // What has changed meanwhile comes again.
+        // Ignore errors: the watch delivers the pod again if it has changed meanwhile.
         let _ = pods
             .patch_status(
                 &pod.name_any(),
@@ -231,7 +231,7 @@ async fn run_pods(client: kube::Client, fleet: Arc<Fleet>) {
     touched.for_each_concurrent(AT_A_TIME, report).await;
 }
 
-/// Machines without end, and where volumes come from.
+/// Creates Nodes with practically unlimited capacity, and the storage class.
 async fn furnish(client: &kube::Client) -> Result<(), kube::Error> {
     let nodes: Api<Node> = Api::all(client.clone());
     for name in ["a1", "a2", "b1", "b2", "c1", "c2"] {
@@ -263,7 +263,7 @@ fn many_databases_at_rest_cost_next_to_nothing() {
         std::env::var("CLUSTERS").map_or(CLUSTERS, |text| text.parse().expect("CLUSTERS is a number"));
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     prepare();
-    // Of an address on the loopback with a network, all of the network is here.
+    // Adding a subnet to the loopback interface makes all its addresses local.
     run(&format!("ip addr add {ADDRESS}/16 dev lo"));
     let patience = Patience { node: Duration::from_secs(86_400), toleration: HEALED, volume: HEALED };
     let control = ControlPlane::start(&dir.path().join("control"), ADDRESS, patience);
@@ -343,7 +343,7 @@ fn many_databases_at_rest_cost_next_to_nothing() {
     );
     // A busy machine only delays reconciles, so these bounds hold at any load.
     assert!(reconciles <= wanted * (elapsed.as_secs() / IDLE.as_secs() + 1), "too many reconciles");
-    // The window may cut through one more reconcile of each database.
+    // The measurement window may include part of one more reconcile of each database.
     assert!(node_requests <= (reconciles + wanted) * NODE_REQUESTS_MAX, "too many requests to nodes");
     requests.retain(|request| request.resource != "leases.coordination.k8s.io" && request.verb != "watch");
     assert_eq!(requests, [], "an idle operator only renews its lease and its watches");

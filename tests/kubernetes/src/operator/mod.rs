@@ -1,4 +1,5 @@
-//! The operator with a control plane, machines and real databases: whatever is lost, the copies are made anew, nothing acknowledged is lost, and no manual work is needed.
+//! End-to-end tests of the operator with a real control plane, simulated machines and real databases. After a failure,
+//! replicas must be rebuilt without manual work and without losing acknowledged writes.
 
 mod creation;
 mod drains;
@@ -44,14 +45,14 @@ use tests::random::{Random, now_ms};
 use tests::until::until;
 use tsbench::Tsbench;
 
-/// How long a database may take to be as it should be. Two cores carry everything.
+/// Timeout for a database to reach an expected state. Generous, because everything may share two cores.
 const HEALED: Duration = Duration::from_secs(300);
-/// How long a writer tries again.
+/// Maximum time for which a client retries a request.
 const PATIENCE: Duration = Duration::from_secs(60);
 const NAME: &str = "db";
 const NAMESPACE: &str = "default";
 
-/// Machines, an operator, and one database.
+/// A test fixture with machines, an operator and one database.
 struct Case {
     operator: Mutex<Option<Process>>,
     service: Service,
@@ -61,7 +62,7 @@ struct Case {
 }
 
 impl Case {
-    /// A database of two nodes in each of three zones, of which every machine is in use but one in each zone.
+    /// Creates a database with two nodes in each of three zones. Each zone has one spare machine.
     fn start() -> Case {
         Case::with(spec())
     }
@@ -72,7 +73,7 @@ impl Case {
         case
     }
 
-    /// An operator that has nothing to do yet.
+    /// Starts the machines and the operator, without a database.
     fn on(parameters: Parameters) -> Case {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
         tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
@@ -86,7 +87,7 @@ impl Case {
         case
     }
 
-    /// Applies what the operator prints to be applied, but for its Deployment.
+    /// Applies the operator's manifests, except its Deployment.
     fn install(&self) {
         let client = self.kubernetes.client();
         self.kubernetes.must(async move { install(&client).await });
@@ -98,7 +99,7 @@ impl Case {
         *self.operator.lock() = Some(start_operator(&self.kubernetes.control, &token, self.dir.path()).0);
     }
 
-    /// Kills the operator and starts another.
+    /// Kills the operator and starts a new process.
     fn restart_operator(&self) {
         if let Some(mut process) = self.operator.lock().take() {
             process.kill();
@@ -123,7 +124,7 @@ impl Case {
         self.kubernetes.must(async move { api.create(&PostParams::default(), &object).await });
     }
 
-    /// Changes the specification.
+    /// Applies a merge patch to the cluster's spec.
     fn change(&self, spec: Value) {
         let api = self.clusters();
         let patch = json!({ "spec": spec });
@@ -131,7 +132,7 @@ impl Case {
             .must(async move { api.patch(NAME, &PatchParams::default(), &Patch::Merge(&patch)).await });
     }
 
-    /// The status of the cluster object.
+    /// Returns the status of the `SarsenCluster`, or null if there is none.
     fn status(&self) -> Value {
         let api = self.clusters();
         let object = self.kubernetes.must(async move { api.get_opt(NAME).await });
@@ -152,14 +153,14 @@ impl Case {
         list.items.into_iter().map(|claim| (claim.labels()["sarsen.dev/instance"].clone(), claim)).collect()
     }
 
-    /// The machine that an instance is on.
+    /// Returns the machine that runs an instance's pod.
     fn machine(&self, instance: &str) -> String {
         let pods = self.pods();
         let pod = pods.get(instance).unwrap_or_else(|| panic!("no pod {instance}: {:?}", pods.keys()));
         pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).expect("the pod is on a machine")
     }
 
-    /// Everything that tells why something is not as it should be.
+    /// Returns diagnostics for a failure message: the status, the pods, and the end of the operator's log.
     fn story(&self) -> String {
         let log = self.operator.lock().as_ref().map(Process::output).unwrap_or_default();
         let tail: Vec<&str> = log.lines().rev().take(40).collect();
@@ -180,7 +181,7 @@ impl Case {
         format!("{:#}\n{}\n{}", self.status(), pods.join("\n"), tail.join("\n"))
     }
 
-    /// Waits until the cluster object says so.
+    /// Waits until the cluster's status satisfies `so`.
     fn await_status(&self, what: &str, so: impl Fn(&Value) -> bool) -> Value {
         let began = Instant::now();
         loop {
@@ -193,17 +194,17 @@ impl Case {
         }
     }
 
-    /// Waits until all is well, and every shard has three equal copies, and says how long that took.
+    /// Waits until the cluster is ready and every shard has three replicas. Returns the time waited.
     fn await_ready(&self) -> Duration {
         let began = Instant::now();
-        // What was said before the disturbance was noticed is no answer.
+        // Also ask the database, since the `Ready` condition may predate the failure.
         self.await_status("to be ready", |status| {
             condition(status, "Ready") == "True" && self.is_whole().is_ok()
         });
         began.elapsed()
     }
 
-    /// Whether the database itself says that all is well: every copy there, none moving, none on a node that is away.
+    /// Checks that every ready node reports the cluster as safe, with three live replicas of each shard and no moves.
     fn is_whole(&self) -> Result<(), String> {
         for client in self.clients() {
             let answer = client.get("/api/v1/status/cluster")?;
@@ -221,7 +222,7 @@ impl Case {
         Ok(())
     }
 
-    /// Clients of all pods that are ready.
+    /// Returns a client for each ready pod.
     fn clients(&self) -> Vec<Client> {
         let ready = |pod: &&Pod| {
             let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -232,14 +233,15 @@ impl Case {
         ips.map(|ip| Client::at(&format!("{ip}:7420"))).collect()
     }
 
-    /// Writes and reads through the service while `disturb` runs; then everything that was acknowledged is on every node, and all copies are equal.
+    /// Writes and reads through the Service while `disturb` runs. Then checks that all replicas are equal and that
+    /// every node returns all acknowledged samples.
     fn under_load(&self, disturb: impl FnOnce(&[Load])) {
         let mut random = Random::announced("operator");
         let start = now_ms() / 60_000 * 60_000 - 86_400_000;
         let pace = Duration::from_millis(200);
         let loads: Vec<Load> =
             (0..3).map(|n| Load::new(&format!("w{n}"), 50, start, 1_000).every(pace)).collect();
-        // A pod that goes takes its network along, and an answer may never come: time for another try must be left.
+        // A deleted pod loses its network, so a request may hang. Time out early enough to retry.
         let clients = [Client::within(&self.service.address(), PATIENCE / 4)];
         let fleet = Tsbench::from_environment(start, random.number());
         let (stop, seed) = (AtomicBool::new(false), random.number());
@@ -287,7 +289,7 @@ impl Case {
         }
     }
 
-    /// Waits until every shard has three copies with the same digest.
+    /// Waits until every shard has three replicas with the same digest.
     fn await_equal(&self, start: i64, end: i64) {
         until("three equal copies of every shard", HEALED, || {
             let mut copies: BTreeMap<String, Vec<Value>> = BTreeMap::new();
@@ -310,7 +312,7 @@ impl Case {
         });
     }
 
-    /// Says how long something took, for the report.
+    /// Prints a measured duration as a `REPORT` line.
     fn report(&self, what: &str, took: Duration) {
         println!(
             "REPORT {what}: {:.1} s (test began {:.0} s ago)",
@@ -325,12 +327,12 @@ impl Case {
         list.items.into_iter().filter(|event| event.involved_object.name.as_deref() == Some(NAME))
     }
 
-    /// The reasons of all Events about the cluster.
+    /// Returns the reasons of all Events about the cluster.
     fn events(&self) -> Vec<String> {
         self.own_events().filter_map(|event| event.reason).collect()
     }
 
-    /// What all Events about the cluster say that have this reason.
+    /// Returns the messages of the cluster's Events with the given reason.
     fn notes(&self, reason: &str) -> Vec<String> {
         let ours = self.own_events().filter(|event| event.reason.as_deref() == Some(reason));
         ours.filter_map(|event| event.message).collect()
@@ -341,7 +343,7 @@ impl Case {
         self.kubernetes.must(async move { api.delete(name, &DeleteParams::default()).await });
     }
 
-    /// Changes the specification, if the API server takes it; otherwise what it says.
+    /// Patches the cluster's spec, and returns the API server's error if it rejects the change.
     fn try_change(&self, spec: Value) -> Result<(), String> {
         let api = self.clusters();
         let patch = json!({ "spec": spec });
@@ -355,12 +357,12 @@ impl Case {
         }
     }
 
-    /// The uid of every pod.
+    /// Returns the UID of each pod by name.
     fn uids(&self) -> BTreeMap<String, String> {
         self.pods().into_iter().map(|(name, pod)| (name, pod.uid().unwrap_or_default())).collect()
     }
 
-    /// What the operator has asked to be changed since the audit began, other than its lease.
+    /// Returns the operator's write requests since the last `forget_requests`, except lease updates.
     fn writes(&self) -> Vec<Request> {
         let mut requests = self.kubernetes.control.requests();
         requests.retain(|request| {
@@ -371,7 +373,7 @@ impl Case {
         requests
     }
 
-    /// The pods that the operator has deleted since the audit began, in this order.
+    /// Returns the pods that the operator has deleted since the last `forget_requests`, in order.
     fn deleted_pods(&self) -> Vec<String> {
         let deletes = self
             .writes()
@@ -381,7 +383,7 @@ impl Case {
     }
 }
 
-/// What a person applies, but for the Deployment: the kinds, and the operator's rights.
+/// Applies the operator's manifests (CRDs and RBAC), except its Deployment.
 async fn install(client: &kube::Client) -> Result<(), kube::Error> {
     let output = Command::new(operator_binary())
         .args(["manifests", "--namespace", NAMESPACE, "--cluster-scoped"])
@@ -404,7 +406,7 @@ async fn install(client: &kube::Client) -> Result<(), kube::Error> {
     Ok(())
 }
 
-/// A token for the identity that an installed operator has.
+/// Requests a token for the operator's service account.
 async fn token(client: &kube::Client) -> Result<String, kube::Error> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), NAMESPACE);
     let request = TokenRequest::default();
@@ -412,7 +414,7 @@ async fn token(client: &kube::Client) -> Result<String, kube::Error> {
     Ok(answer.status.and_then(|status| status.token).expect("a token that was asked for"))
 }
 
-/// Starts an operator with the permissions of its installation. Returns it with a client of its metrics.
+/// Starts an operator with the permissions of its installation. Returns the process and a client for its metrics.
 fn start_operator(control: &ControlPlane, token: &str, dir: &Path) -> (Process, Client) {
     let kubeconfig = dir.join("operator.kubeconfig");
     control.kubeconfig_of(&kubeconfig, token);
@@ -426,7 +428,7 @@ fn start_operator(control: &ControlPlane, token: &str, dir: &Path) -> (Process, 
     (process, client)
 }
 
-/// The message of a condition.
+/// Returns the message of a status condition.
 fn message(status: &Value, kind: &str) -> String {
     let conditions = status["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     let known = conditions.iter().find(|known| known["type"] == kind);
@@ -442,13 +444,13 @@ fn condition<'a>(status: &'a Value, kind: &str) -> &'a str {
         .unwrap_or("")
 }
 
-/// One machine more in each zone than is in use.
+/// Returns three zones of three machines each, which is one more than `spec` uses.
 fn three_zones() -> Parameters {
     let zones = ["a", "b", "c"].map(|zone| (zone.to_string(), 3)).to_vec();
     Parameters { zones, ..Parameters::default() }
 }
 
-/// Two nodes in each of three zones, and an operator in a hurry.
+/// Returns a spec with two nodes in each of three zones, and short grace periods.
 fn spec() -> Value {
     let group = |zone: &str| json!({"name": zone, "nodes": 2, "topology": {"values": [zone]}});
     json!({

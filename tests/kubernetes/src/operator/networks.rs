@@ -1,11 +1,12 @@
-//! Volumes of a network: of a machine that is lost they are not, so the same instance goes on elsewhere with what it has, and nothing is replaced.
+//! Network volumes survive the loss of a machine, so an instance moves to another machine with its data instead of
+//! being replaced.
 
 use super::losses::go_on;
 use super::*;
 use crate::nodes::{CLASS_NETWORK, Disk};
 use tests::namespaces::inside;
 
-/// A database whose volumes any machine of the zone can use.
+/// Starts a database on network volumes, which any machine in the zone can mount.
 fn case() -> Case {
     let mut spec = spec();
     spec["storage"]["storageClassName"] = json!(CLASS_NETWORK);
@@ -15,12 +16,12 @@ fn case() -> Case {
 }
 
 impl Case {
-    /// The uid of every claim.
+    /// Returns the UID of each claim by instance name.
     fn claim_uids(&self) -> BTreeMap<String, String> {
         self.claims().into_iter().map(|(name, claim)| (name, claim.uid().unwrap_or_default())).collect()
     }
 
-    /// Waits until an instance is on another machine than this one of its zone, and all is well.
+    /// Waits until an instance has moved off machine `from` and the cluster is healthy. Checks that it kept its zone.
     fn await_moved(&self, instance: &str, from: &str) -> Duration {
         let began = Instant::now();
         self.await_status(&format!("{instance} to be on another machine than {from}"), |status| {
@@ -50,7 +51,7 @@ fn a_silent_machine_gives_up_its_pod_which_goes_on_elsewhere_with_its_volume() {
         case.kubernetes.lose(&machine, Disk::Kept);
         case.report("machine silent, volume of the network", case.await_moved("db-b-1", &machine));
         go_on(loads, 5);
-        // It comes back, and finds nothing of its own.
+        // The machine returns after its pod has moved away.
         case.kubernetes.restore(&machine);
         go_on(loads, 5);
     });

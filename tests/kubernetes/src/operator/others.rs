@@ -1,4 +1,4 @@
-//! What people and other programs do to the objects of a database, on purpose or not, is put right.
+//! The operator reverts changes that users or other programs make to a database's Kubernetes objects.
 
 use super::*;
 use k8s_openapi::api::core::v1::Service as KubernetesService;
@@ -17,7 +17,7 @@ fn what_others_change_is_put_right_and_orphans_are_taken_back() {
     case.await_ready();
     let (client, merge) = (case.kubernetes.client(), PatchParams::default());
 
-    // With this budget, a drain of all machines would take all pods at once.
+    // This budget would let a drain of all machines evict all pods at once.
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), NAMESPACE);
     let none = json!({"spec": {"minAvailable": 0}});
     case.kubernetes.must(budgets.patch(NAME, &merge, &Patch::Merge(none)));
@@ -27,7 +27,7 @@ fn what_others_change_is_put_right_and_orphans_are_taken_back() {
         other => Err(format!("{other:?}")),
     });
 
-    // Without its label, the Service is found by its owner.
+    // Without its label, the Service is still found through its owner reference.
     let services: Api<KubernetesService> = Api::namespaced(client, NAMESPACE);
     let unlabelled = json!({"metadata": {"labels": {"sarsen.dev/cluster": null}}});
     case.kubernetes.must(services.patch(NAME, &merge, &Patch::Merge(unlabelled)));
@@ -36,7 +36,8 @@ fn what_others_change_is_put_right_and_orphans_are_taken_back() {
         service.labels().contains_key("sarsen.dev/cluster").then_some(()).ok_or_else(|| case.story())
     });
 
-    // The object is made anew around pods that go on. They are its own again, and go with it.
+    // Recreate the cluster object while its orphaned pods keep running. It must adopt them, so that they are deleted
+    // with it.
     let (before, clusters) = (case.uids(), case.clusters());
     let orphan =
         DeleteParams { propagation_policy: Some(PropagationPolicy::Orphan), ..DeleteParams::default() };

@@ -1,4 +1,4 @@
-//! `kubectl sarsen`, as a person uses it: a look, a replacement, and the end of a database whose operator is gone.
+//! The `kubectl sarsen` plugin: showing status, replacing an instance, and deleting a database whose operator is gone.
 
 use super::*;
 use std::process::Stdio;
@@ -6,7 +6,7 @@ use tests::namespaces::inside;
 use tests::process::plugin_binary;
 
 impl Case {
-    /// What the plugin prints, or why it failed.
+    /// Runs the plugin. Returns its stdout on success and its stderr on failure.
     fn plugin(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new(plugin_binary());
         command
@@ -37,7 +37,7 @@ fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_
     if !inside() {
         return;
     }
-    // Only a cluster whose claims are to go with it waits for its operator.
+    // Only a cluster with `deletePolicy: Delete` has a finalizer.
     let mut spec = spec();
     spec["storage"]["deletePolicy"] = json!("Delete");
     let case = Case::with(spec);
@@ -75,7 +75,7 @@ fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_
     }
     let clusters = case.clusters();
     case.kubernetes.must(async move { clusters.delete(NAME, &DeleteParams::default()).await });
-    // Its lease has to run out first.
+    // The operator's lease must expire first.
     until("the finalizer to be taken off", HEALED, || case.plugin("remove-finalizer db --yes"));
     let clusters = case.clusters();
     assert!(
@@ -84,7 +84,7 @@ fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_
     );
     assert!(case.claims().contains_key("db-a-3"), "the data stays");
 
-    // Settings that were to be deleted with their object wait for the operator, too, even if their cluster is gone.
+    // A `SarsenNamespace` with `deletionPolicy: Delete` also has a finalizer, even if its cluster is gone.
     let settings = json!({
         "apiVersion": "sarsen.dev/v1alpha1", "kind": "SarsenNamespace", "spec": {"cluster": "gone", "deletionPolicy": "Delete"},
         "metadata": {"name": "left", "finalizers": ["sarsen.dev/namespace"]},

@@ -1,4 +1,4 @@
-//! What the API server refuses holds up only what depends on it, and is told with its reason.
+//! A request that the API server rejects blocks only the work that depends on it, and the operator reports the reason.
 
 use super::*;
 use k8s_openapi::api::core::v1::ResourceQuota;
@@ -6,7 +6,7 @@ use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 use tests::namespaces::inside;
 
 impl Case {
-    /// A quota of the namespace, in place of the one that there may be.
+    /// Creates or replaces the namespace's ResourceQuota.
     fn quota(&self, hard: Value) {
         let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}});
         let api: Api<ResourceQuota> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
@@ -14,7 +14,7 @@ impl Case {
         self.kubernetes.must(async move { api.patch("q", &params, &Patch::Apply(&quota)).await });
     }
 
-    /// A pod is evicted and comes back, whatever else the operator waits with.
+    /// Evicts a pod and waits until it is recreated, which must happen even while other work is blocked.
     fn await_repair(&self, name: &str) {
         let before = self.uids();
         self.kubernetes.evict_for_memory(NAMESPACE, name);
@@ -43,11 +43,11 @@ fn what_is_refused_holds_up_nothing_else() {
         losses::go_on(loads, 5);
         let before = case.uids();
 
-        // A pod that would be refused is tried before the one goes that works.
+        // The operator tries the new pod in a dry run before it deletes the working pod.
         case.change(json!({"podTemplate": {"priorityClassName": "urgent"}}));
         case.await_refusal("no PriorityClass with name urgent was found");
         assert_eq!(case.uids(), before, "no pod was taken down");
-        // Another cause has an Event with its own text.
+        // A different cause gets its own Event.
         case.change(json!({"podTemplate": {"priorityClassName": "vital"}}));
         case.await_refusal("no PriorityClass with name vital was found");
         for name in ["urgent", "vital"] {
@@ -61,7 +61,7 @@ fn what_is_refused_holds_up_nothing_else() {
         case.await_ready();
         assert_eq!(case.uids(), before);
 
-        // A quota that is full. The next name is kept for when it is not.
+        // The quota is exhausted. The next instance name must still be available once the quota is raised.
         case.quota(json!({"persistentvolumeclaims": "6"}));
         case.change(json!({"groups": [spec()["groups"][0], spec()["groups"][1], {"name": "c", "nodes": 3, "topology": {"values": ["c"]}}]}));
         case.await_refusal(
@@ -89,13 +89,13 @@ fn an_operator_that_loses_its_sight_works_on_and_says_so() {
     let binding = format!("sarsen-operator-{NAMESPACE}");
     case.kubernetes.must(async move { bindings.delete(&binding, &DeleteParams::default()).await });
     case.await_status("the blindness to be told", |status| condition(status, "MachinesVisible") == "False");
-    // Whether volumes can grow is not known any more: the API server says that they cannot.
+    // The operator can no longer see whether volumes can expand, so it tries and the API server refuses.
     case.change(json!({"storage": {"size": "2Gi"}}));
     case.await_refusal("only dynamically provisioned pvc can be resized");
     case.await_repair("db-b-1");
     case.install();
     case.await_status("the sight to come back", |status| condition(status, "MachinesVisible") == "True");
-    // It is seen that the class cannot expand, and there is another way.
+    // The operator now sees that the storage class cannot expand, and replaces the volumes instead.
     case.await_status("a larger volume to take the place of one", |status| {
         condition(status, "RequestRefused") == "False"
             && status["replacements"][0]["reason"] == "StorageGrowth"

@@ -1,4 +1,5 @@
-//! A new image and new settings reach every pod, group by group, and a mistake in them reaches one.
+//! Rolling updates: a new image or configuration reaches every pod, group by group, and a bad update stops at the first
+//! pod.
 
 use super::watching::Away;
 use super::*;
@@ -12,7 +13,7 @@ impl Case {
         pod.and_then(|pod| pod.spec?.containers.first()?.image.clone()).unwrap_or_default()
     }
 
-    /// The ConfigMaps with settings.
+    /// Returns the ConfigMaps that hold the database's configuration.
     fn configs(&self) -> Vec<ConfigMap> {
         let api: Api<ConfigMap> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let ours = ListParams::default().labels(&format!("sarsen.dev/cluster={NAME}"));
@@ -21,7 +22,7 @@ impl Case {
         list
     }
 
-    /// Waits until all pods are others than these, and the operator says that they are ready.
+    /// Waits until every pod in `pods` (name to UID) has been recreated and the cluster reports `Ready`.
     pub fn await_new_pods(&self, what: &str, pods: &BTreeMap<String, String>) {
         self.await_status(what, |status| {
             let now = self.uids();
@@ -31,7 +32,7 @@ impl Case {
         });
     }
 
-    /// The same, and all is well.
+    /// Like `await_new_pods`, but also waits until the database is healthy. Returns the time waited.
     fn await_changed(&self, what: &str, pods: &BTreeMap<String, String>) -> Duration {
         let began = Instant::now();
         self.await_new_pods(what, pods);
@@ -40,7 +41,7 @@ impl Case {
     }
 }
 
-/// Each pod once, and those of a group one after the other.
+/// The expected restart order: each pod once, group by group.
 const ORDER: [&str; 6] = ["db-a-1", "db-a-2", "db-b-1", "db-b-2", "db-c-1", "db-c-2"];
 
 #[test]
@@ -95,7 +96,7 @@ fn an_image_that_does_not_exist_stops_at_the_first_pod_and_a_better_one_goes_on(
     case.under_load(|_| {
         case.kubernetes.control.forget_requests();
         case.change(json!({"image": "sarsen:3"}));
-        // On a busy machine the pod is only known to be late at first.
+        // On a busy machine, the rollout may first pause for the progress deadline, before the image error is known.
         let status = case.await_status("the rollout to be stopped for its image", |status| {
             condition(status, "RolloutPaused") == "True" && message(status, "RolloutPaused").contains("image")
         });

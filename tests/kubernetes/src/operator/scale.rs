@@ -1,4 +1,4 @@
-//! More nodes and fewer, more groups and fewer.
+//! Scaling: adding and removing nodes and groups.
 
 use super::*;
 use tests::namespaces::inside;
@@ -8,7 +8,7 @@ fn group(name: &str, zone: &str, nodes: u32) -> Value {
 }
 
 impl Case {
-    /// Waits until exactly these instances are members, and all is well.
+    /// Waits until exactly the given instances exist and the cluster is healthy.
     fn await_instances(&self, wanted: &[&str]) -> Duration {
         let began = Instant::now();
         self.await_status(&format!("{wanted:?}"), |status| {
@@ -19,7 +19,7 @@ impl Case {
         began.elapsed()
     }
 
-    /// How many shards each node has copies of, as one of them says.
+    /// Returns the shard count of each node that holds shards, according to the first ready node.
     fn copies(&self) -> BTreeMap<String, u64> {
         let answer = self.clients()[0].get("/api/v1/status/cluster").expect("a ready node answers").json();
         let nodes = answer["data"]["nodes"].as_array().cloned().unwrap_or_default();
@@ -47,7 +47,7 @@ fn a_group_grows_and_shrinks_under_load_and_the_claim_of_who_left_stays() {
         let took =
             case.await_instances(&["db-a-1", "db-a-2", "db-a-3", "db-b-1", "db-b-2", "db-c-1", "db-c-2"]);
         case.report("a third node in one group under load", took);
-        // It is one of them at once, and gets its share.
+        // The new node is a member at once, but its shards arrive later.
         until("the third node to have its share", HEALED, || {
             let copies = case.copies();
             let of_a: Vec<u64> = copies
@@ -118,14 +118,14 @@ fn a_fourth_group_comes_and_goes_with_its_claims_if_one_says_so() {
             true => Err("it is there".into()),
             false => Ok(()),
         });
-        // As long as the status counts a leaving instance, it is refused.
+        // The removal is rejected while the status still counts a leaving instance.
         until("the empty group to be removed", HEALED, || case.try_change(json!({"groups": three})));
         case.await_status("three groups", |status| {
             status["groups"].as_array().is_some_and(|groups| groups.len() == 3)
         });
         case.await_ready();
     });
-    // A group of this name begins where the last one ended: no name is ever used twice.
+    // A recreated group continues the old numbering, so that no instance name is reused.
     case.change(fourth(1));
     let seven: Vec<&str> = six.iter().copied().chain(["db-d-2"]).collect();
     case.await_instances(&seven);

@@ -1,4 +1,4 @@
-//! A running database gets TLS and tokens, and all its secrets are changed, without a lost write.
+//! Enables TLS and tokens on a running database, and rotates all its secrets without losing a write.
 
 use super::*;
 use k8s_openapi::api::core::v1::Secret;
@@ -13,7 +13,7 @@ impl Case {
         String::from_utf8(secret.data.expect("a Secret has data")[key].0.clone()).expect("text")
     }
 
-    /// Sets keys of a Secret, and lets the kubelets bring them to the pods.
+    /// Sets keys of a Secret, and makes the kubelets update the pods' mounted copies.
     fn set_secret(&self, name: &str, data: Value) {
         let api: Api<Secret> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let secret =
@@ -73,7 +73,7 @@ fn a_database_is_protected_and_its_secrets_are_changed_under_load() {
     let plain = Client::within(&case.service.address(), PATIENCE / 4);
     assert_eq!(plain.get("/drain").expect("an answer").status, 401);
 
-    // From here on the load has TLS and a token. It trusts the next authority already.
+    // From here on, the load uses TLS and a token. It already trusts the next certificate authority.
     let next = Authority::new("next");
     let trusted = case.secret("db-tls", "ca.crt") + &next.pem;
     let with = |token: &str| plain.secured(&trusted, None, Some(&format!("Bearer {token}")));

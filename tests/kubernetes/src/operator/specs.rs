@@ -1,4 +1,4 @@
-//! A specification that cannot work is refused, or told to be wrong with what would be right; the database goes on as it is.
+//! An invalid spec is rejected or reported with a suggested fix, and the running database is unaffected.
 
 use super::*;
 use tests::namespaces::inside;
@@ -15,7 +15,7 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
     let groups = spec()["groups"].as_array().expect("a list").clone();
     let with = |group: Value| json!({"groups": ([groups.clone(), vec![group]].concat())});
 
-    // What the API server refuses, with what to do.
+    // Errors that the API server rejects. Each message suggests a fix.
     for (change, said) in [
         (json!({"groups": [groups[0], groups[1]]}), "set its nodes to 0 first"),
         (
@@ -33,7 +33,7 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
         assert!(refusal.starts_with("422: ") && refusal.contains(said), "{change}: {refusal}");
     }
 
-    // What only the operator can know. The image would be another one, too: nothing of it is done.
+    // Errors that only the operator can detect. Each change also sets a new image, which must not be rolled out.
     let fast = json!({"name": "d", "nodes": 1, "topology": {"values": ["a"]}, "storage": {"size": "1Gi", "storageClassName": "fast"}});
     let many = json!({"name": "d", "nodes": 4, "topology": {"values": ["a"]}});
     let astray =
@@ -47,7 +47,7 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
     });
     let too_large = too_large.join("; ");
     let listen = json!({"config": {"http_listen": "0.0.0.0:1"}});
-    // A group is emptied before it is removed.
+    // A group must be scaled to zero before it is removed.
     let none = |mut group: Value| {
         group["nodes"] = json!(0);
         vec![with(group), json!({"groups": groups})]
@@ -65,7 +65,7 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
         ),
         (
             with(astray(1, "aa")),
-            // Where nothing was made yet, what was mistyped can be corrected.
+            // A mistyped topology can be corrected while the group has no instances.
             vec![with(astray(0, "a")), json!({"groups": groups})],
             "group d: no machine has topology.kubernetes.io/zone=aa; there are a, b, c: correct topology.values, or add machines",
         ),

@@ -1,7 +1,7 @@
-//! The load of `tsbench`, a generator that lies beside the project rather than in it: a fleet of machines and pods as one scrapes them.
+//! An optional load from `tsbench`, an external generator that simulates scrapes of a fleet of machines and pods.
 //!
-//! It is used where the variable `TSBENCH` names its program. What it sends is a function of its seed, and it prints what it would send: so every sample
-//! can be compared.
+//! The load runs if the variable `TSBENCH` has the program's path. Its samples are determined by a seed and can be
+//! printed, so every sample can be verified.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -11,28 +11,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tests::client::{Client, LabelSet};
 
-/// Active series.
+/// Number of active series.
 const SERIES: &str = "2000";
-/// Samples a second.
+/// Samples per second.
 const RATE: &str = "2000";
 /// Seconds between two scrapes of a target.
 const INTERVAL_S: i64 = 15;
 
-/// Samples of a metric: milliseconds, and the bits of the value, by series.
+/// The samples of one metric by series, as (timestamp in milliseconds, value bits).
 type Samples = BTreeMap<LabelSet, Vec<(i64, u64)>>;
 
-/// One fleet, scraped again and again.
+/// A simulated fleet that is scraped repeatedly.
 pub struct Tsbench {
     program: PathBuf,
     seed: String,
-    /// Seconds.
+    /// Unix time of the first scrape, in seconds.
     start: i64,
-    /// Scrapes of the whole fleet that were acknowledged, from the first on.
+    /// Number of fully acknowledged scrapes.
     scrapes: AtomicU64,
 }
 
 impl Tsbench {
-    /// A fleet whose first scrape is at `start_ms`, if there is the program.
+    /// Returns a fleet whose first scrape is at `start_ms`, or `None` if `TSBENCH` is not set.
     pub fn from_environment(start_ms: i64, seed: u64) -> Option<Tsbench> {
         let program = PathBuf::from(std::env::var_os("TSBENCH")?);
         assert!(program.is_file(), "TSBENCH is to be the path of the program tsbench: {}", program.display());
@@ -44,7 +44,7 @@ impl Tsbench {
         })
     }
 
-    /// Samples that were acknowledged.
+    /// Returns the number of acknowledged samples.
     pub fn acknowledged(&self) -> u64 {
         self.scrapes.load(Ordering::SeqCst) * series()
     }
@@ -56,7 +56,7 @@ impl Tsbench {
         process.output().map_err(|error| format!("{}: {error}", self.program.display()))
     }
 
-    /// Writes to `address` until `stop`. A scrape that is not acknowledged whole within `patience` is a failure.
+    /// Writes to `address` until `stop` is set. Fails if a scrape is not fully acknowledged within `patience`.
     pub fn write(&self, address: &str, patience: Duration, stop: &AtomicBool) -> Result<(), String> {
         let url = format!("http://{address}/api/v1/write");
         while !stop.load(Ordering::Relaxed) {
@@ -82,12 +82,12 @@ impl Tsbench {
         Ok(())
     }
 
-    /// Compares everything that one node answers with everything that was acknowledged. What was sent and not acknowledged may be there as well.
+    /// Checks that a node returns every acknowledged sample and no sample that was never sent.
     pub fn check(&self, client: &Client) -> Result<(), String> {
         let scrapes = self.scrapes.load(Ordering::SeqCst);
         let output = self.run("gen", &["--print", "--steps", &(scrapes + 1).to_string()])?;
         let text = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
-        // The last scrape may have begun.
+        // The scrape after the last acknowledged scrape may be partly written.
         let last = (self.start + INTERVAL_S * scrapes as i64) * 1000;
         let mut sent: BTreeMap<&str, Samples> = BTreeMap::new();
         for line in text.lines().filter(|line| !line.starts_with('{')) {
@@ -137,7 +137,7 @@ fn series() -> u64 {
     SERIES.parse().expect("a number")
 }
 
-/// A line as `tsbench` prints it, which has no escapes: `name{label="value",…} value time`.
+/// Parses a line of `tsbench` output, which has no escapes: `name{label="value",…} value time`.
 fn parse(line: &str) -> Option<(&str, LabelSet, (i64, u64))> {
     let (name, rest) = line.split_once('{')?;
     let (labels, sample) = rest.rsplit_once("\"} ")?;

@@ -1,4 +1,4 @@
-//! Which pods are away, told by the API server one change after the other, so that nothing is missed between two looks.
+//! Tracks unavailable pods with a watch, which sees the brief states that polling would miss.
 
 use super::*;
 use futures_util::StreamExt;
@@ -8,22 +8,22 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-/// A change of a pod, and which pods are away since.
+/// A pod event, and the set of unavailable pods after it.
 struct Change {
     pod: String,
     uid: String,
-    /// It has been deleted, and may yet be there.
+    /// Whether the pod is terminating or deleted.
     is_going: bool,
     away: BTreeSet<String>,
-    /// For people.
+    /// Description for diagnostics.
     what: String,
 }
 
-/// Pods that were away: those that are not ready, or are about to go, or are not there.
+/// The history of unavailable pods: not ready, terminating or missing.
 pub struct Away(Arc<Mutex<Vec<Change>>>);
 
 impl Away {
-    /// From now on, when all pods are ready.
+    /// Starts recording. All pods must be ready at this point.
     pub fn watch(case: &Case) -> Away {
         let api: Api<Pod> = Api::namespaced(case.kubernetes.client(), NAMESPACE);
         let ours = format!("sarsen.dev/cluster={NAME}");
@@ -74,7 +74,7 @@ impl Away {
         Away(seen)
     }
 
-    /// Each time that a pod began to go: it, and which other pods were away then.
+    /// Returns each pod deletion in order, with the other pods that were unavailable when it began.
     pub fn gone(&self) -> Vec<(String, BTreeSet<String>)> {
         let (mut gone, mut last) = (Vec::new(), BTreeMap::new());
         for change in self.0.lock().expect("nobody panicked with it").iter() {
@@ -89,7 +89,7 @@ impl Away {
         gone
     }
 
-    /// All of it as text, for diagnosis.
+    /// Formats the history for diagnostics.
     pub fn story(&self) -> String {
         let seen = self.0.lock().expect("nobody panicked with it");
         seen.iter().map(|change| format!("{:?} after {}\n", change.away, change.what)).collect()
