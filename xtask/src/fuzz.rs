@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: coverage-guided fuzzing of everything that reads bytes from outside.
+//! `cargo xtask fuzz`: coverage-guided fuzzing of all decoders of untrusted input.
 
 use crate::process::{must, which};
 use crate::workspace;
@@ -38,7 +38,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         println!("fuzzing {target} for {} s", options.seconds);
         let mut command = std::process::Command::new("cargo");
         command.current_dir(workspace::root());
-        // Sanitizers and coverage need nightly. An inherited choice of toolchain would win over `+nightly`.
+        // Sanitizers and coverage need nightly. An inherited toolchain setting would override `+nightly`.
         command
             .env_remove("RUSTUP_TOOLCHAIN")
             .env_remove("CARGO")

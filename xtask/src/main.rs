@@ -1,4 +1,4 @@
-//! The developer's commands: `cargo xtask <command>`, one for each thing that is done to this repository.
+//! Development commands for this repository, run as `cargo xtask <command>`.
 
 mod bench;
 mod deny;

@@ -1,4 +1,4 @@
-//! `cargo xtask manifests`: the files in `operator/deploy` that are printed.
+//! `cargo xtask manifests`: regenerates the generated files in `operator/deploy`.
 
 use crate::{process, workspace};
 use anyhow::Result;

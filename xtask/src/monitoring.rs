@@ -1,6 +1,6 @@
 //! `cargo xtask monitoring`: writes the Grafana dashboards and alert rules in `docs/monitoring`.
 //!
-//! `server/tests/it/monitoring.rs` runs the written files against real nodes.
+//! `server/tests/it/monitoring.rs` tests the generated files against real nodes.
 
 mod alerts;
 mod dashboards;

@@ -1,8 +1,8 @@
-//! The programs that Sarsen is tested with: Debian's Prometheus, its node exporter, VictoriaMetrics' agent, and faketime, which sets clocks;
-//! Chromium, for the web page; Kubernetes' own, for the operator; and LLVM's, for tuning the simulator.
+//! Provides the external programs that tests and tools need: Debian's Prometheus, node exporter, vmagent and faketime;
+//! Chromium for the web page; Kubernetes for the operator; and LLVM tools for tuning the simulator.
 //!
-//! What is not on the `PATH` is fetched and unpacked below the target directory: Debian packages, and for Kubernetes and LLVM
-//! those of conda-forge. Nothing is installed: no root is needed, no service is started, and `cargo clean` takes it all away again.
+//! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
+//! Kubernetes and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it all.
 
 use crate::process::{must, output, which};
 use crate::workspace;
@@ -13,9 +13,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Debian packages and the program in them that is used.
+/// A required program and the Debian packages that provide it.
 struct Peer {
-    /// Separated by spaces.
+    /// Space-separated package names.
     packages: &'static str,
     program: &'static str,
 }
@@ -27,7 +27,7 @@ const PEERS: [Peer; 4] = [
     Peer { packages: "faketime libfaketime", program: "faketime" },
 ];
 
-/// Makes sure that all peers can be started, and returns `path` with their directory added.
+/// Fetches missing `PEERS`, checks that all of them start, and returns `path` with their directory added.
 pub fn ensure(path: &OsStr) -> Result<OsString> {
     let home = workspace::target_dir()?.join("peers");
     let bin = home.join("root/usr/bin");
@@ -46,7 +46,7 @@ pub fn ensure(path: &OsStr) -> Result<OsString> {
     Ok(path)
 }
 
-/// Starts the unpacked Chromium with the libraries and fonts that were unpacked beside it.
+/// Wrapper script that starts the unpacked Chromium with its unpacked libraries and fonts.
 const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
 home=$(dirname "$0")
 lib="lib/$(uname -m)-linux-gnu"
@@ -61,7 +61,8 @@ const CHROMIUM_FONTS: &str = r#"<fontconfig>
 </fontconfig>
 "#;
 
-/// A Chromium: the one in `CHROMIUM`, the one on the `PATH`, or Debian's with the libraries that this machine lacks. `None` on other systems.
+/// Returns the path of Chromium: from `CHROMIUM`, from the `PATH`, or fetched from Debian with any missing libraries.
+/// Returns `None` if it is not installed and this system is not Debian.
 pub fn chromium() -> Result<Option<PathBuf>> {
     let installed = std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| which("chromium"));
     if installed.is_some() || !is_debian() {
@@ -69,7 +70,7 @@ pub fn chromium() -> Result<Option<PathBuf>> {
     }
     let home = workspace::target_dir()?.join("peers/chromium");
     let script = home.join("chromium");
-    // A target directory from another machine may lack libraries that were installed there.
+    // Run it to check: a target directory from another machine may lack libraries that were installed there.
     if output(Command::new(&script).arg("--version")).is_err() {
         fetch(
             &WITH_DEPENDENCIES,
@@ -85,19 +86,19 @@ pub fn chromium() -> Result<Option<PathBuf>> {
     Ok(Some(script))
 }
 
-/// Has `apt-get` download packages and those of their dependencies that this machine lacks.
+/// `apt-get` arguments that download packages together with their missing dependencies.
 const WITH_DEPENDENCIES: [&str; 4] = ["install", "--download-only", "--reinstall", "--no-install-recommends"];
 
-/// Whether this machine runs Debian itself.
+/// Returns whether this machine runs Debian rather than a derivative or another system.
 pub fn is_debian() -> bool {
     fs::read_to_string("/etc/os-release").is_ok_and(|system| system.lines().any(|line| line == "ID=debian"))
 }
 
-/// The folder in which the packaging tools are unpacked.
+/// The directory in which the packaging tools are unpacked.
 pub struct Unpacked(PathBuf);
 
 impl Unpacked {
-    /// Starts the program at this path below it, with the files that were unpacked beside it.
+    /// Returns a command for `program`, a path in this directory, set up to use the unpacked libraries and data.
     pub fn command(&self, program: &str) -> Command {
         let (root, lib) = (self.0.display(), format!("lib/{}-linux-gnu", std::env::consts::ARCH));
         let mut command = Command::new(self.0.join(program));
@@ -107,7 +108,8 @@ impl Unpacked {
     }
 }
 
-/// buildah, which builds images without an engine, and debootstrap, which makes an empty Debian to test in.
+/// Fetches buildah, which builds images without a container engine, and debootstrap, which creates a minimal Debian
+/// for tests.
 pub fn packaging() -> Result<Unpacked> {
     let home = workspace::target_dir()?.join("peers/packaging");
     let tools = Unpacked(home.join("root"));
@@ -118,13 +120,13 @@ pub fn packaging() -> Result<Unpacked> {
     Ok(tools)
 }
 
-/// What the operator is tested on.
+/// The programs that the operator's tests need.
 const KUBERNETES: [&str; 5] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"];
-/// The packages of conda-forge that have these.
+/// The conda-forge packages that provide the `KUBERNETES` programs.
 const KUBERNETES_PACKAGES: [&str; 3] = ["etcd", "kubernetes-server", "kubernetes-client"];
 
-/// Returns `path` with the programs of Kubernetes added.
+/// Returns `path` with the Kubernetes programs added, fetching them if necessary.
 pub fn kubernetes(path: &OsStr) -> Result<OsString> {
     if KUBERNETES.iter().all(|program| which(program).is_some()) && has_kubectl() {
         return Ok(path.into());
@@ -143,7 +145,7 @@ pub fn kubernetes(path: &OsStr) -> Result<OsString> {
             .with_context(|| format!("the operator's tests need {names}, and fetching them failed"))?;
         anyhow::ensure!(is_there(), "conda-forge's {names} lack one of {}", KUBERNETES.join(", "));
     }
-    // First, for what is on the PATH may be too old.
+    // Prepend the directory, since the versions on the `PATH` may be too old.
     let dirs = [dir.join("bin")].into_iter().chain(std::env::split_paths(path));
     std::env::join_paths(dirs).context("joining the PATH")
 }
@@ -167,7 +169,7 @@ pub fn nextest() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// `llvm-profdata` in the version of the compiler's LLVM: rustup's if it is installed, or conda-forge's.
+/// Returns the path of an `llvm-profdata` that matches the compiler's LLVM: rustup's if installed, or conda-forge's.
 pub fn llvm_profdata() -> Result<PathBuf> {
     let libraries = output(Command::new("rustc").args(["--print", "target-libdir"]))?;
     let installed = Path::new(libraries.trim()).with_file_name("bin/llvm-profdata");
@@ -185,7 +187,7 @@ pub fn llvm_profdata() -> Result<PathBuf> {
     Ok(fetched)
 }
 
-/// Unpacks packages of conda-forge into `dir`.
+/// Installs conda-forge packages into `dir`.
 fn fetch_from_conda(packages: &[&str], dir: &Path) -> Result<()> {
     println!("fetching {} (packages of conda-forge, unpacked below {})", packages.join(" "), dir.display());
     let downloads = dir.with_file_name("micromamba");
@@ -195,7 +197,7 @@ fn fetch_from_conda(packages: &[&str], dir: &Path) -> Result<()> {
     fs::remove_dir_all(&downloads).with_context(|| format!("removing {}", downloads.display()))
 }
 
-/// Whether there is a kubectl that is new enough: 1.25 was the first that lets the server check fields.
+/// Returns whether kubectl 1.25 or newer is installed. That version introduced server-side field validation.
 fn has_kubectl() -> bool {
     output(Command::new("kubectl").args(["version", "--client", "--output=json"]))
         .is_ok_and(|version| is_new(&version))
@@ -208,7 +210,7 @@ fn is_new(version: &str) -> bool {
     (numbers.next(), numbers.next()) >= (Some(1), Some(25))
 }
 
-/// Fetches Debian packages with a package list of our own and unpacks them. `how` is the command of `apt-get` that downloads.
+/// Downloads and unpacks Debian packages, using a private package list. `how` is the `apt-get` download command.
 fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
     for tool in ["apt-get", "dpkg-deb"] {
         if which(tool).is_none() {
@@ -226,11 +228,11 @@ fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
         for option in [
             format!("Dir::State::Lists={}", lists.display()),
             format!("Dir::Cache={}", cache.display()),
-            // Root would hand the download to the user `_apt`, who may not write below the target directory.
+            // As root, apt would download as the user `_apt`, which cannot write to the target directory.
             "APT::Sandbox::User=root".into(),
-            // Hooks of the system's configuration clean its cache, which is not ours to clean.
+            // The system's hooks would clean the system's package cache, which must stay untouched.
             "APT::Update::Post-Invoke::=true".into(),
-            // Nothing of the system is changed, and only root could take its lock.
+            // The system is not modified, and only root could take its lock.
             "Debug::NoLocking=true".into(),
             "Acquire::Retries=3".into(),
         ] {
@@ -250,7 +252,7 @@ fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether the program starts at all; a library may be missing where it was only unpacked.
+/// Checks that a program starts. An unpacked program may lack a shared library.
 fn works(program: &str, path: &OsString) -> Result<()> {
     output(Command::new("env").env("PATH", path).args([program, "--version"])).map(drop)
 }

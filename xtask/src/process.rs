@@ -4,14 +4,14 @@ use anyhow::{Context, Result};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Output};
 
-/// Runs a command that must succeed, its output going where ours goes.
+/// Runs a command with inherited output, and fails unless it succeeds.
 pub fn must(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("starting {command:?}"))?;
     anyhow::ensure!(status.success(), "{command:?} ended with {status}");
     Ok(())
 }
 
-/// Runs a command that must succeed, and gives its standard output.
+/// Runs a command that must succeed, and returns its standard output.
 pub fn output(command: &mut Command) -> Result<String> {
     let Output { status, stdout, stderr } =
         command.output().with_context(|| format!("starting {command:?}"))?;
@@ -20,13 +20,13 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(stdout.into_owned())
 }
 
-/// Runs a command whose exit code becomes ours.
+/// Runs a command and returns its exit code.
 pub fn forward(command: &mut Command) -> Result<ExitCode> {
     let status = command.status().with_context(|| format!("starting {command:?}"))?;
     Ok(ExitCode::from(status.code().map_or(1, |code| code.clamp(0, 255) as u8)))
 }
 
-/// Where a program is found on the `PATH`.
+/// Searches the `PATH` for a program.
 pub fn which(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.is_file())
 }

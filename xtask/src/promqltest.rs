@@ -1,4 +1,4 @@
-//! `cargo xtask promqltest`: Prometheus's test scripts against the engine.
+//! `cargo xtask promqltest`: runs Prometheus's test scripts against the query engine.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result};
@@ -22,7 +22,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         command.arg("--verbose");
     }
     for file in &options.files {
-        // cargo runs at the root; the paths are the caller's.
+        // cargo runs in the repository root, but the paths are relative to the caller's directory.
         command.arg(std::path::absolute(file).with_context(|| format!("finding {}", file.display()))?);
     }
     process::forward(&mut command)

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: a cluster in simulated time, by seeds (docs/design/simulation.md).
+//! `cargo xtask sim`: runs seeds of the cluster simulator (see `docs/design/simulation.md`).
 
 use crate::process::{forward, must};
 use crate::{peers, workspace};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
-/// Seeds whose profile guides the compiler.
+/// Number of seeds that are run to collect the optimisation profile.
 const TRAINING_SEEDS: &str = "100";
 /// Number of random seeds that `cargo xtask test --full` runs.
 const FRESH_SEEDS: &str = "2000";
@@ -40,7 +40,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = if options.tuned {
         Command::new(build_tuned()?)
     } else {
-        // One seed runs as in the tests, with their assertions.
+        // A single seed runs in the tests' profile, with debug assertions.
         simulator(if options.seed.is_some() { "dev" } else { "sim" })
     };
     match options.seed {
@@ -64,7 +64,7 @@ pub fn run_fresh_seeds() -> Result<()> {
     must(simulator("sim").args(range))
 }
 
-/// `cargo run` of the simulator, ready for its arguments.
+/// Returns a `cargo run` command to which the simulator's arguments can be appended.
 fn simulator(profile: &str) -> Command {
     let mut cargo = workspace::cargo();
     cargo.args(["run", "--profile", profile]).args(SIMULATOR).arg("--");
@@ -88,7 +88,7 @@ fn build_tuned() -> Result<PathBuf> {
     build(&format!("-Cprofile-use={}", profile.display()))
 }
 
-/// Builds the simulator with this flag in place of `RUSTFLAGS`. Naming the target keeps the flag away from build scripts.
+/// Builds the simulator with `flag` instead of `RUSTFLAGS`. An explicit target keeps the flag away from build scripts.
 fn build(flag: &str) -> Result<PathBuf> {
     let host = workspace::compiler("host")?;
     let mut cargo = workspace::cargo();

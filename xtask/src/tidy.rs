@@ -1,6 +1,6 @@
-//! `cargo xtask tidy`: the house rules, as checks that a test runs too.
+//! `cargo xtask tidy`: checks the repository's conventions. A unit test runs the same checks.
 //!
-//! Formatting and everything that the compiler can see are left to rustfmt and clippy.
+//! Formatting and lints are left to rustfmt and clippy.
 
 mod layers;
 mod text;
@@ -11,9 +11,9 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// A file of the repository, read.
+/// A text file of the repository.
 pub struct File {
-    /// Relative to the root, with `/` between folders.
+    /// Path relative to the repository root, with `/` as the separator.
     pub path: String,
     pub text: String,
 }
@@ -31,7 +31,7 @@ pub fn run() -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// What breaks a rule, one sentence each.
+/// Returns one message per rule violation.
 fn problems() -> Result<Vec<String>> {
     let files = files(&workspace::root())?;
     let metadata = workspace::metadata()?;
@@ -43,7 +43,7 @@ fn problems() -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// All text files that are part of the repository, sorted by path.
+/// Returns all text files of the repository, sorted by path.
 fn files(root: &Path) -> Result<Vec<File>> {
     const SKIPPED: [&str; 6] = [".git", "target", "node_modules", "corpus", "artifacts", "sarsen-data"];
     let mut files = vec![];

@@ -1,4 +1,4 @@
-//! `cargo xtask ui`: builds the web page. Also its tests, for `cargo xtask test`.
+//! `cargo xtask ui`: builds the web page. This module also runs the page's tests for `cargo xtask test`.
 
 use crate::process::{forward, must, which};
 use crate::{peers, test, workspace};
@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 /// The name under which the page's tests are listed.
 pub const PACKAGE: &str = "ui";
-/// The oldest Node.js that the page's tools run on.
+/// Minimum Node.js major version for the page's tools.
 const NODE_MAJOR_MIN: u32 = 20;
 
 #[derive(clap::Args)]
@@ -18,7 +18,7 @@ pub struct Options {
     screenshots: bool,
 }
 
-/// Writes `api/schema.json` from the Rust types, and `ui/dist` from that and the sources.
+/// Generates `api/schema.json` from the Rust types, then builds `ui/dist` from the schema and the page's sources.
 pub fn run(options: &Options) -> Result<ExitCode> {
     anyhow::ensure!(has_node(), "building the page needs Node.js {NODE_MAJOR_MIN} or newer, with npm");
     must(workspace::cargo().args(["test", "--quiet", "--package", "api", "--lib"]).env("WRITE_SCHEMA", "1"))?;
@@ -39,7 +39,7 @@ pub fn prepare_tests() -> Result<PathBuf> {
     Ok(chromium)
 }
 
-/// Returns the command that runs the tests with these titles, and reports as `cargo test` does.
+/// Returns a command that runs the tests with the given titles and reports in the format of `cargo test`.
 pub fn tests<'a>(titles: impl Iterator<Item = &'a str>) -> Result<Command> {
     let escape = |c: char| if c.is_ascii_punctuation() { format!("\\{c}") } else { c.into() };
     let patterns: Vec<String> = titles.map(|title| title.chars().map(escape).collect()).collect();

@@ -1,4 +1,4 @@
-//! Where things are.
+//! Paths and metadata of the Cargo workspace.
 
 use crate::process::output;
 use anyhow::{Context, Result};
@@ -6,20 +6,20 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The repository's root.
+/// Returns the repository root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the repository").to_owned()
 }
 
-/// Returns `cargo`, to be started at the root.
+/// Returns a `cargo` command that runs in the repository root.
 pub fn cargo() -> Command {
     at_root(Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())))
 }
 
-/// Sets a command to start at the root.
+/// Makes a command run in the repository root.
 pub fn at_root(mut command: Command) -> Command {
     command.current_dir(root());
-    // What `cargo run` has told this program about itself. Build scripts look at it, so that much would be built anew.
+    // Remove the variables that `cargo run` set for xtask. Build scripts read them, which would trigger rebuilds.
     let own = std::env::vars_os().map(|(name, _)| name);
     for name in own.filter(|name| is_of_package(&name.to_string_lossy())) {
         command.env_remove(name);
@@ -31,7 +31,7 @@ fn is_of_package(variable: &str) -> bool {
     ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| variable.starts_with(start))
 }
 
-/// What `cargo metadata --no-deps` says about the workspace.
+/// Returns the output of `cargo metadata --no-deps`.
 pub fn metadata() -> Result<Value> {
     let json = output(cargo().args(["metadata", "--no-deps", "--format-version", "1"]))?;
     serde_json::from_str(&json).context("reading the answer of cargo metadata")
@@ -44,21 +44,21 @@ pub fn packages() -> Result<Vec<String>> {
     Ok(packages.iter().filter_map(|package| package["name"].as_str().map(str::to_owned)).collect())
 }
 
-/// A line of `rustc -vV`, such as `host`.
+/// Returns a field of `rustc -vV`, such as `host`.
 pub fn compiler(fact: &str) -> Result<String> {
     let facts = output(Command::new("rustc").arg("-vV"))?;
     let value = facts.lines().find_map(|line| line.strip_prefix(fact)?.strip_prefix(": "));
     Ok(value.with_context(|| format!("`rustc -vV` names no {fact}"))?.to_owned())
 }
 
-/// Where cargo puts what it builds.
+/// Returns Cargo's target directory.
 pub fn target_dir() -> Result<PathBuf> {
     let metadata = metadata()?;
     let path = metadata["target_directory"].as_str().context("cargo metadata names no target directory")?;
     Ok(path.into())
 }
 
-/// The release binary of the database, whether it is built or not.
+/// Returns the path of the database's release binary, which may not exist yet.
 pub fn sarsen() -> Result<PathBuf> {
     Ok(target_dir()?.join("release/sarsen"))
 }

@@ -1,4 +1,4 @@
-//! Six hours of samples on disk: their size, and the queries of `tsbench` over them.
+//! Benchmark of six hours of samples on disk: their size, and the latency of `tsbench` queries.
 
 use super::server::{Server, System};
 use super::tsbench::{Fleet, SCRAPE_INTERVAL_S};
@@ -8,13 +8,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// From 2026-01-01, where a block begins.
+/// Starts at 2026-01-01, which is a block boundary.
 const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
 const SCRAPES: u64 = 1_440;
-/// Sarsen merges a shard that has had no new block for ten minutes.
+/// Timeout for compaction. Sarsen compacts a shard after ten minutes without a new block.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Writes the samples to every system, and has it put them on disk.
+/// Writes the samples to every system and flushes them to disk.
 pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
     let store = |&system: &System| {
         let mut server = bench.start("blocks", system)?;
@@ -29,7 +29,7 @@ pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
                 server.call("GET", "/internal/force_flush")?;
                 server.call("GET", "/internal/force_merge")?;
             }
-            // It keeps the last hours in memory, and cannot be told to write them.
+            // Prometheus keeps the last hours in memory and cannot be told to flush them.
             System::Prometheus => {}
         }
         Ok(server)
@@ -65,14 +65,15 @@ fn is_merged(server: &Server) -> Result<bool> {
             .filter(|line| line.starts_with("vm_active_"))
             .all(|line| line.ends_with(" 0")));
     }
-    // A block's name begins with its first millisecond. Merged, each shard has one block of the fleet, which begins with it.
+    // A block's name begins with its start time in milliseconds. After compaction, each shard has one block for the
+    // fleet, starting at the first scrape.
     let names = files(&server.data().join("blocks"))?.into_iter().map(|(name, _)| name);
     let mut starts = names.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
     let later = FLEET.start_s + 1..FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
     Ok(!starts.any(|start_ms| later.contains(&(start_ms / 1_000))))
 }
 
-/// Of samples and index, without logs and caches.
+/// Returns the disk usage per sample, counting samples and index but not logs and caches.
 fn bytes_a_sample(server: &Server) -> Result<f64> {
     let folders: &[&str] = if server.system == System::Sarsen { &["blocks"] } else { &["data", "indexdb"] };
     let mut bytes = 0;
@@ -82,7 +83,7 @@ fn bytes_a_sample(server: &Server) -> Result<f64> {
     Ok(bytes as f64 / (FLEET.series * SCRAPES) as f64)
 }
 
-/// Name and length of every file below a folder. A file that is removed meanwhile is left out.
+/// Returns the name and size of every file under `dir`. Skips files that are deleted during the walk.
 fn files(dir: &Path) -> Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))?.flatten() {

@@ -1,4 +1,4 @@
-//! The cost of writes: the first scrape creates the series, and the others are the steady state.
+//! Benchmark of writes. The first scrape creates the series, and the remaining scrapes measure the steady state.
 
 use super::tsbench::Fleet;
 use super::{Bench, Options, Table};

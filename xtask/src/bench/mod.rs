@@ -1,6 +1,6 @@
-//! `cargo xtask bench`: the same load on Sarsen and its peers, alternating, on fresh folders.
+//! `cargo xtask bench`: runs the same load on Sarsen, VictoriaMetrics and Prometheus in turn, each starting empty.
 //!
-//! The load comes from `tsbench`, a harness of its own, which also reads the server's CPU time and memory.
+//! The load comes from `tsbench`, an external harness that also measures the server's CPU time and memory.
 
 mod blocks;
 mod ingest;
@@ -58,22 +58,22 @@ enum Part {
     Blocks,
 }
 
-/// What all parts of one run share.
+/// State shared by all parts of a benchmark run.
 struct Bench<'a> {
     options: &'a Options,
     tsbench: Tsbench<'a>,
     home: PathBuf,
-    /// The `PATH` with the peers.
+    /// The `PATH` that includes the other systems' binaries.
     path: OsString,
 }
 
 impl Bench<'_> {
-    /// Starts a system on an empty folder.
+    /// Starts a system with an empty data directory.
     fn start(&self, part: &str, system: System) -> Result<Server> {
         Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), self.path.clone())
     }
 
-    /// The systems of all rounds. Every other round is reversed, so that no system always comes first.
+    /// Returns the systems in measurement order. Every other round is reversed, so that no system is always first.
     fn turns(&self) -> impl Iterator<Item = System> {
         (0..self.options.rounds).flat_map(|round| {
             let mut systems = self.options.systems.clone();

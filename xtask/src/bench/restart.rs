@@ -1,4 +1,4 @@
-//! A million series in memory, and the start after `kill -9`.
+//! Benchmark of memory usage with a million series, and of the restart time after `kill -9`.
 
 use super::tsbench::Fleet;
 use super::{Bench, Table};
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 const SERIES: u64 = 1_000_000;
 const SCRAPES: u64 = 3;
-/// One series of each host, at any time of the run.
+/// A query that counts one series per host and finds samples at any point of the run.
 const QUERY: &str = "/api/v1/query?query=count(last_over_time(node_load1%5B1h%5D))";
 
 pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {

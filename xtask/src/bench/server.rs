@@ -1,4 +1,4 @@
-//! One of the measured systems as a process.
+//! Runs a benchmarked system as a child process.
 
 use crate::workspace;
 use anyhow::{Context, Result, bail, ensure};
@@ -20,7 +20,7 @@ pub enum System {
     Prometheus,
 }
 
-/// A server under load. It is killed when this is dropped.
+/// A running server, killed on drop.
 pub struct Server {
     pub system: System,
     dir: PathBuf,
@@ -36,7 +36,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Empties the folder, and returns when the system is ready. Peers are found on `path`.
+    /// Empties `dir`, starts the system and waits until it is ready. `path` is the `PATH` for the other systems.
     pub fn start(system: System, dir: PathBuf, path: OsString) -> Result<Server> {
         if dir.exists() {
             fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
@@ -53,7 +53,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Kills the process, starts it on the same data, and returns when it is ready.
+    /// Kills the process, restarts it on the same data and waits until it is ready.
     pub fn restart(&mut self) -> Result<()> {
         self.kill();
         self.child = self.command.spawn().with_context(|| format!("starting {:?} again", self.system))?;
@@ -61,7 +61,7 @@ impl Server {
     }
 
     fn kill(&mut self) {
-        // Fails only if it is gone already.
+        // Fails only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -73,7 +73,7 @@ impl Server {
         })
     }
 
-    /// Looks after every `pause` whether the server has done `what`. The error has the server's log.
+    /// Polls `is_done` every `pause`, for at most `limit`. On timeout or exit, the error includes the server's log.
     pub fn wait_until(
         &mut self,
         what: &str,
@@ -93,11 +93,11 @@ impl Server {
         Ok(())
     }
 
-    /// The body of the answer to a request without one. Any status but 200 is an error.
+    /// Sends a request without a body and returns the response body. Any status other than 200 is an error.
     pub fn call(&self, method: &str, path: &str) -> Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
         stream.set_read_timeout(Some(READY_WAIT_MAX))?;
-        // Version 1.0 has no chunks, and ends the body by closing.
+        // HTTP/1.0 has no chunked encoding: the body ends when the connection closes.
         stream.write_all(format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
@@ -115,7 +115,7 @@ impl Server {
         self.child.id()
     }
 
-    /// Its data directory.
+    /// Returns the data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -123,7 +123,7 @@ impl Server {
 
 fn command(system: System, dir: &Path, port: u16) -> Result<Command> {
     let (data, address) = (dir.join("data").display().to_string(), format!("127.0.0.1:{port}"));
-    // `env` looks the program up on the child's `PATH` and replaces itself by it, so the child's id is the server's.
+    // `env` searches the child's `PATH` and then execs the program, so the child's PID is the server's.
     let mut command = Command::new("env");
     match system {
         System::Sarsen => command

@@ -1,11 +1,11 @@
-//! The figures of a run: a row for each quantity, a column for each system.
+//! The result table: one row per quantity and one column per system.
 
 use super::server::System;
 use std::fmt;
 
 pub struct Table {
     systems: Vec<System>,
-    /// In the order of their first figure.
+    /// Measurements by quantity, in insertion order.
     rows: Vec<(String, Vec<(System, f64)>)>,
 }
 
@@ -14,7 +14,7 @@ impl Table {
         Table { systems: systems.to_vec(), rows: Vec::new() }
     }
 
-    /// Adds the figure of one round, and prints it as progress.
+    /// Adds the measurement of one round, and prints it as progress.
     pub fn add(&mut self, quantity: &str, system: System, figure: f64) {
         println!("{system:?}: {quantity}: {}", number(figure));
         match self.rows.iter_mut().find(|(known, _)| known == quantity) {
@@ -24,7 +24,7 @@ impl Table {
     }
 }
 
-/// Markdown, with the median of the rounds in each cell.
+/// Formats the table as Markdown, with the median of the rounds in each cell.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: String = self.systems.iter().map(|system| format!(" {system:?} |")).collect();
@@ -45,7 +45,7 @@ fn median(mut figures: Vec<f64>) -> Option<f64> {
     figures.get(figures.len() / 2).copied()
 }
 
-/// Small numbers get decimals, and large ones commas.
+/// Formats small numbers with decimals and large numbers with thousands separators.
 fn number(value: f64) -> String {
     if value < 100.0 {
         return format!("{value:.0$}", if value < 10.0 { 2 } else { 1 });

@@ -1,4 +1,4 @@
-//! Calls of `tsbench`, and the JSON that it prints.
+//! Runs `tsbench` and parses its JSON output.
 
 use super::Options;
 use super::server::Server;
@@ -9,10 +9,10 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-/// The default of `tsbench`.
+/// The default scrape interval of `tsbench`.
 pub const SCRAPE_INTERVAL_S: u64 = 15;
 
-/// The series that are written, and the time of their first scrape.
+/// The number of series to write, and the time of their first scrape.
 #[derive(Clone, Copy)]
 pub struct Fleet {
     pub series: u64,
@@ -20,23 +20,24 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// The last of these scrapes is at the present, as a real sender's is. Older samples are a backfill, which Sarsen flushes at once.
+    /// Returns a fleet whose last scrape is at the current time, like a real sender's. Older samples would be a
+    /// backfill, which Sarsen flushes immediately.
     pub fn until_now(series: u64, scrapes: u64) -> Result<Fleet> {
         Ok(Fleet { series, start_s: UNIX_EPOCH.elapsed()?.as_secs() - scrapes * SCRAPE_INTERVAL_S })
     }
 }
 
-/// What one call of `tsbench` says.
+/// The output of one `tsbench` run.
 pub struct Report(pub Value);
 
 impl Report {
-    /// The number at a JSON pointer.
+    /// Returns the number at a JSON pointer.
     pub fn figure(&self, pointer: &str) -> Result<f64> {
         let figure = self.0.pointer(pointer).and_then(Value::as_f64);
         figure.with_context(|| format!("tsbench gives no {pointer}: {}", self.0))
     }
 
-    /// The server's resident memory after a write.
+    /// Returns the server's resident memory after a write.
     pub fn memory_mib(&self) -> Result<f64> {
         Ok(self.figure("/server_settled/rss_bytes")? / f64::from(1 << 20))
     }
@@ -45,7 +46,7 @@ impl Report {
 pub struct Tsbench<'a>(pub &'a Options);
 
 impl Tsbench<'_> {
-    /// Writes these scrapes. The server's work in the following ten seconds counts.
+    /// Writes a range of scrapes. The measurement includes the server's work in the following ten seconds.
     pub fn write(&self, server: &Server, fleet: Fleet, scrapes: Range<u64>) -> Result<Report> {
         let report = report(
             self.command("write", server, "/api/v1/write")

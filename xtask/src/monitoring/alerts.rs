@@ -3,12 +3,12 @@
 struct Alert {
     name: &'static str,
     severity: &'static str,
-    /// How long `expr` must hold.
+    /// Time for which `expr` must hold before the alert fires.
     minutes: u32,
     expr: &'static str,
-    /// What is wrong, and what to do.
+    /// The problem and its remedy.
     summary: &'static str,
-    /// Series and their values: a constant, or a start and what is added each minute.
+    /// Input series that trigger the alert. Each value is a constant or `start+increment` per minute.
     example: &'static [(&'static str, &'static str)],
 }
 
@@ -169,7 +169,7 @@ const ALERTS: &[Alert] = &[
     },
 ];
 
-/// A rule file of Prometheus.
+/// Returns the Prometheus rule file.
 pub fn rules() -> String {
     let mut text = format!("{HEADER}\ngroups:\n  - name: sarsen\n    rules:");
     for Alert { name, severity, minutes, expr, summary, .. } in ALERTS {
@@ -187,7 +187,7 @@ pub fn rules() -> String {
     text + "\n"
 }
 
-/// A file for `promtool test rules`: on each example its alert fires, and no other.
+/// Returns a file for `promtool test rules` that checks that each example fires its own alert and no other.
 pub fn examples() -> String {
     let mut text = format!("{HEADER}\nrule_files: [alerts.yaml]\ntests:");
     for Alert { name, minutes, example, .. } in ALERTS {

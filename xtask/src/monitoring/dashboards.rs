@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// Stands for `@` in the expressions below.
+/// Label matchers that replace `@` in the expressions below.
 const SCOPE: &str = r#"job="$job", instance=~"$instance""#;
 /// The width of Grafana's grid.
 const COLUMNS: u64 = 24;
@@ -75,13 +75,13 @@ fn datasource() -> Value {
 
 fn stat(title: &str, unit: &str, expr: &str) -> Value {
     let mut panel = panel("stat", title, unit, expr);
-    // Over a range it would show the last value of nodes that are long gone.
+    // A range query would show the last value of nodes that no longer exist.
     panel["targets"][0]["instant"] = true.into();
     panel["options"] = json!({ "colorMode": "none" });
     panel
 }
 
-/// A number that is green at 0 and red above.
+/// Returns a stat panel that is green at 0 and red from 1.
 fn alarm(title: &str, expr: &str) -> Value {
     let mut panel = stat(title, "short", expr);
     let steps = json!([{ "color": "green", "value": null }, { "color": "red", "value": 1 }]);

@@ -1,4 +1,4 @@
-//! `cargo xtask package`: a Debian package, a tarball and container images, all with static programs.
+//! `cargo xtask package`: builds a Debian package, a tarball and container images, all with static binaries.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 3] = ["sarsen", "sarsen-operator", "kubectl-sarsen"];
 const IMAGES: [&str; 2] = ["sarsen", "sarsen-operator"];
 
-/// Each shell, and where it looks for completions below `share`.
+/// Each shell, with the path of its completion file under `share`.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "bash-completion/completions/sarsen"),
     ("zsh", "zsh/vendor-completions/_sarsen"),
@@ -33,7 +33,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         gather_files(&build()?, files)?;
         return Ok(ExitCode::SUCCESS);
     }
-    // Before the long build, so that a missing tool is named at once.
+    // Check the tools before the long build, so that a missing tool is reported at once.
     let tools = peers::packaging()?;
     let out = workspace::target_dir()?.join("package");
     package(&build()?, &tools, &out)?;
@@ -41,11 +41,11 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the static programs, and gives their folder.
+/// Builds the static binaries and returns their directory.
 fn build() -> Result<PathBuf> {
-    // With a named target the flag does not reach procedural macros, which cannot be static.
+    // With an explicit target, `RUSTFLAGS` does not apply to procedural macros, which cannot be linked statically.
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    // One by one, so that the database gets no features that only the operator needs.
+    // Build separately, so that feature unification adds no operator-only features to the database.
     for package in ["sarsen", "operator"] {
         let mut cargo = workspace::cargo();
         cargo.env("RUSTFLAGS", "-C target-feature=+crt-static");
@@ -54,7 +54,7 @@ fn build() -> Result<PathBuf> {
     Ok(workspace::target_dir()?.join(target).join("release"))
 }
 
-/// Makes all packages of the programs in a folder, in place of what `out` has.
+/// Builds all packages from the binaries in `programs`, replacing the contents of `out`.
 fn package(programs: &Path, tools: &peers::Unpacked, out: &Path) -> Result<()> {
     if out.exists() {
         fs::remove_dir_all(out).with_context(|| format!("emptying {}", out.display()))?;
@@ -71,12 +71,12 @@ fn package(programs: &Path, tools: &peers::Unpacked, out: &Path) -> Result<()> {
     fs::remove_dir_all(&work).with_context(|| format!("removing {}", work.display()))
 }
 
-/// Copies a file with this mode, and makes its folders.
+/// Copies a file with the given mode, creating parent directories.
 fn install(mode: &str, from: &Path, to: &Path) -> Result<()> {
     must(Command::new("install").args(["-D", "-m", mode]).args([from, to]))
 }
 
-/// Gathers what the Dockerfile copies. The programs keep their symbols, for backtraces.
+/// Collects the files that the Dockerfile copies. The binaries keep their symbols for backtraces.
 fn gather_files(programs: &Path, files: &Path) -> Result<()> {
     const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
     install("644", &Path::new("/").join(AUTHORITIES), &files.join("root").join(AUTHORITIES))?;
@@ -90,12 +90,12 @@ fn gather_files(programs: &Path, files: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Gathers what belongs below `/usr` or `/usr/local`: the program, its man pages, completions and licence.
+/// Collects the files for `/usr` or `/usr/local`: the binary, man pages, completions and licence.
 fn gather_prefix(sarsen: &Path, prefix: &Path) -> Result<()> {
     let share = prefix.join("share");
     install("755", sarsen, &prefix.join("bin/sarsen"))?;
     install("644", &workspace::root().join("LICENSE"), &share.join("doc/sarsen/copyright"))?;
-    // The packager's environment must not become a default in the help.
+    // Clear the environment, so that the packager's variables do not appear as defaults in the help.
     let generate = |what: &str| {
         let mut command = Command::new(sarsen);
         command.env_clear().args(["generate", what]);
@@ -138,10 +138,10 @@ fn make_deb(root: &Path, out: &Path) -> Result<()> {
     must(Command::new("dpkg-deb").args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).args([root, out]))
 }
 
-/// Builds one target of the Dockerfile into an archive for `docker load`. It needs no engine and pulls nothing.
+/// Builds one Dockerfile target into an archive for `docker load`. Needs no container engine and pulls no images.
 fn make_image(tools: &peers::Unpacked, work: &Path, image: &str, out: &Path) -> Result<()> {
     let (policy, context) = (work.join("policy.json"), work.join("context"));
-    // The policy is about signatures of images that are read, and only the own stages are.
+    // The policy governs signatures of input images, and the only inputs are this build's own stages.
     fs::write(&policy, r#"{"default": [{"type": "insecureAcceptAnything"}]}"#)?;
     let archive = out.join(format!("{image}-{VERSION}-image.tar"));
     let mut buildah = tools.command("usr/bin/buildah");

@@ -1,6 +1,6 @@
-//! Installs and runs each package outside the checkout, by the commands of the manual.
+//! Installs and runs each package outside the checkout, using the commands from the manual.
 //!
-//! The packages are made of the debug programs. With `PACKAGES=target/package` the finished, static ones are tested instead.
+//! The packages are built from debug binaries. Set `PACKAGES=target/package` to test the static release packages.
 
 use super::*;
 use serde_json::Value;
@@ -34,7 +34,7 @@ fn finished() -> Option<PathBuf> {
     std::env::var_os("PACKAGES").map(|folder| workspace::root().join(folder))
 }
 
-/// A process that ends with its owner.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -43,7 +43,7 @@ impl Drop for Running {
     }
 }
 
-/// A root folder with a network of its own, so that the default ports are free.
+/// A root directory with its own network namespace, so that the default ports are free.
 struct Machine {
     root: TempDir,
     network: Running,
@@ -64,7 +64,7 @@ impl Machine {
         self.root.path().join(inside.trim_start_matches('/'))
     }
 
-    /// Takes a program and its arguments, and runs it inside as this user, in this folder.
+    /// Returns a command that runs its arguments inside the machine, as `user` (`uid:gid`) and in `folder`.
     fn enter(&self, user: &str, folder: &str) -> Command {
         let (uid, gid) = user.split_once(':').unwrap();
         let mut command = Command::new("nsenter");
@@ -80,7 +80,7 @@ impl Machine {
             .unwrap()
     }
 
-    /// Starts a server, and waits as systemd does until it says that it is ready.
+    /// Starts a server and waits for its `READY=1` notification, as systemd does.
     fn serve(&self, server: &mut Command) -> Running {
         let path = self.path("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -96,7 +96,7 @@ impl Machine {
     }
 }
 
-/// The commands of a page's first code block after these words.
+/// Returns the commands in the first code block that follows the text `after` in a manual page.
 fn commands(page: &str, after: &str) -> String {
     let page = fs::read_to_string(workspace::root().join(page)).unwrap();
     let block = page.split_once(after).unwrap().1.split("```").nth(1).unwrap();
@@ -107,7 +107,7 @@ fn commands(page: &str, after: &str) -> String {
 #[ignore = "needs root on Debian"]
 fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() {
     let (debian, page) = (Machine::new(), "docs/start/install.md");
-    // The machine's own release has the libraries that the debug programs need.
+    // Use the host's Debian release, which has the libraries that the debug binaries need.
     let release =
         output(Command::new("sh").args(["-c", ". /etc/os-release; printf %s $VERSION_CODENAME"])).unwrap();
     let mut debootstrap = peers::packaging().unwrap().command("usr/sbin/debootstrap");
@@ -115,7 +115,7 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     output(debootstrap.arg(debian.root.path())).unwrap();
     must(Command::new("cp").arg("-rT").args([&Packages::new().dir, debian.root.path()])).unwrap();
 
-    // In a chroot systemctl enables a unit and does not start it.
+    // In a chroot, systemctl enables a unit but does not start it.
     debian.shell(&commands(page, "## Debian"));
     assert_eq!(debian.shell("systemctl is-enabled sarsen"), "enabled\n");
     assert_eq!(debian.shell("systemd-analyze verify --man=no sarsen.service 2>&1"), "");
@@ -125,7 +125,7 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     let complete = "COMP_WORDS=(sarsen clu) COMP_CWORD=1; _sarsen sarsen clu sarsen; echo $COMPREPLY";
     assert_eq!(debian.shell(&format!(". /usr/share/{}; {complete}", COMPLETIONS[0].1)), "cluster\n");
 
-    // The examples in the configuration's comments are valid.
+    // The commented-out examples in the configuration file must be valid.
     debian
         .shell(r"sed -E 's/^# (\w+:)/\1/' /etc/sarsen/sarsen.yaml > all.yaml; sarsen check config all.yaml");
 
@@ -139,16 +139,16 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     debian.shell("dpkg --purge sarsen");
     assert!(!debian.path("/usr/bin/sarsen").exists() && !debian.path("/etc/sarsen").exists());
 
-    // The tarball's program finds the data that the package has left.
+    // The tarball's binary finds the data that the purged package left behind.
     debian.shell(&commands(page, "## Any Linux"));
     let _server =
         debian.serve(debian.enter(&user, "/").args(["sarsen", "server", "--data-dir", "/var/lib/sarsen"]));
     assert!(debian.shell("sarsen query instant 'room_temperature_celsius[1h]'").contains("21.5"));
-    // A static program that loaded this module would end by a signal.
+    // A static binary would crash with a signal if it loaded this NSS module.
     debian.shell("echo 'hosts: myhostname' > /etc/nsswitch.conf; sarsen status --url http://a.localhost:1 || [ $? = 1 ]");
 }
 
-/// Unpacks an image as an engine would, and gives its configuration.
+/// Unpacks an image as a container engine would, and returns the container and the image's configuration.
 fn unpack(packages: &Packages, image: &str) -> (Machine, Value) {
     let (container, archive) = (Machine::new(), tempfile::tempdir().unwrap());
     let untar =
@@ -161,7 +161,7 @@ fn unpack(packages: &Packages, image: &str) -> (Machine, Value) {
     for layer in manifest["Layers"].as_array().unwrap() {
         untar(archive.path().join(layer.as_str().unwrap()), container.root.path());
     }
-    // What every engine adds.
+    // Add the files that every container engine provides.
     let devices = "mkdir -p proc dev; mknod -m 444 dev/random c 1 8; mknod -m 444 dev/urandom c 1 9";
     must(Command::new("sh").args(["-ec", devices]).current_dir(&container.root)).unwrap();
     fs::write(container.path("/etc/hosts"), "127.0.0.1 database\n").unwrap();

@@ -1,4 +1,4 @@
-//! Which crate may import which, and which ones stay pure.
+//! Dependency rules: the layering of crates, and the crates that must stay pure.
 
 use crate::process::output;
 use crate::test::FEATURES_PACKAGE;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The layers, lowest first. A crate may import what is in a lower layer; nothing beside it and nothing above.
+/// The layers, lowest first. A crate may depend only on crates in lower layers.
 const LAYERS: [&[&str]; 6] = [
     &["model", "api"],
     &["disk"],
@@ -20,11 +20,11 @@ const LAYERS: [&[&str]; 6] = [
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
 const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
 
-/// What a pure crate does not depend on, directly or through others.
+/// Crates that a pure crate must not depend on, directly or transitively.
 const IMPURE: [&str; 11] =
     ["tokio", "async-std", "smol", "mio", "socket2", "axum", "hyper", "ureq", "reqwest", "chrono", "time"];
 
-/// The folders of the workspace's crates, from its root.
+/// Returns the directories of the workspace's crates, relative to its root.
 pub fn members(metadata: &Value) -> Vec<String> {
     let folder = |package: &Value| {
         let manifest =
@@ -42,7 +42,7 @@ fn layer(name: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&name))
 }
 
-/// Imports that do not point downwards; those of tests and build scripts count like all others.
+/// Reports dependencies on crates that are not in a lower layer, including dev and build dependencies.
 pub fn directions(metadata: &Value) -> Vec<String> {
     let mut problems = vec![];
     for package in packages(metadata) {
@@ -66,7 +66,7 @@ pub fn directions(metadata: &Value) -> Vec<String> {
     problems
 }
 
-/// Pure crates with something impure below them.
+/// Reports pure crates that depend on an impure crate.
 pub fn purity() -> Result<Vec<String>> {
     let mut problems = vec![];
     for name in PURE {
@@ -92,7 +92,7 @@ pub fn test_features() -> Result<Vec<String>> {
     Ok(missing.map(|line| format!("tests/features/Cargo.toml does not enable {line}")).collect())
 }
 
-/// What a list of packages, one a line with its version, has that a pure crate must not have.
+/// Reports the impure packages in `tree`, the `cargo tree` output for the crate `name`.
 fn impure(name: &str, tree: &str) -> Vec<String> {
     let mut found: Vec<&str> = tree
         .lines()

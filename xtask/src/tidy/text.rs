@@ -1,27 +1,27 @@
-//! Rules that can be seen in the text.
+//! Rules that are checked on the text of source files and documents.
 
 use super::File;
 use std::path::{Component, Path, PathBuf};
 
-/// A file longer than this is two nouns.
+/// Maximum number of lines in a Rust file.
 const LINES_MAX: usize = 1000;
 
-/// Where the cluster meets the runtime and the network. The rest of it decides, and runs in the simulator too.
+/// The parts of `cluster` that may use the async runtime and the network. The rest also runs in the simulator.
 const SHELLS: [&str; 3] = ["cluster/src/transport/", "cluster/src/runtime/", "cluster/src/node/tests.rs"];
 
-/// What `cluster::node` may use of tokio: it needs no runtime and draws no random order.
+/// The tokio features that `cluster::node` may use, because they need no runtime and are deterministic.
 const DETERMINISTIC: [&str; 2] = ["tokio::sync::", "tokio::select! { biased;"];
 
-/// The page of which every sentence is held by a test.
+/// The page on which every guarantee must be backed by a test.
 const GUARANTEES: &str = "docs/design/guarantees.md";
 
-/// What is found there only.
+/// Runtime and network crates, which `cluster` may use only in `SHELLS`.
 const RUNTIME: [&str; 5] = ["tokio", "tokio_stream", "tonic", "hyper", "hyper_util"];
 
 /// Words that make the reader of a comment guess which component is meant.
 const VAGUE: [&str; 6] = ["whoever", "somebody", "nobody", "anybody", "everybody", "whom"];
 
-/// Every rule over every file.
+/// Checks all rules and returns the violations.
 pub fn check(files: &[File], crates: &[String]) -> Vec<String> {
     let mut problems = vec![];
     for file in files {
@@ -32,7 +32,7 @@ pub fn check(files: &[File], crates: &[String]) -> Vec<String> {
             problems.extend(links(file, files));
             problems.extend(named_tests(file, files));
         }
-        // The rules name what they forbid.
+        // The tidy sources contain the forbidden words themselves.
         if !file.path.starts_with("xtask/src/tidy/") {
             problems.extend(unfinished(file));
         }
@@ -48,7 +48,7 @@ fn text_of<'a>(files: &'a [File], path: &str) -> &'a str {
     files.iter().find(|file| file.path == path).map_or("", |file| &file.text)
 }
 
-/// Size, waiting for time, vague comments, and tests that are switched off.
+/// Checks a Rust file for length, sleeps, misplaced runtime use, vague comments and unexplained `#[ignore]`.
 fn rust(file: &File) -> Vec<String> {
     let mut problems = vec![];
     let count = file.text.lines().count();
@@ -87,7 +87,7 @@ fn in_tests(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/")
 }
 
-/// Notes about work that was left undone.
+/// Reports markers of unfinished work.
 fn unfinished(file: &File) -> Vec<String> {
     const WORDS: [&str; 6] = ["TODO", "FIXME", "XXX", "HACK", "todo!(", "unimplemented!("];
     let mut problems = vec![];
@@ -101,7 +101,7 @@ fn unfinished(file: &File) -> Vec<String> {
     problems
 }
 
-/// Whether `word` stands in `line` and is no part of a longer word.
+/// Returns whether `line` contains `word` as a whole word.
 fn has_word(line: &str, word: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
@@ -111,7 +111,7 @@ fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Links to files that are not there.
+/// Reports Markdown links to missing files.
 fn links(file: &File, files: &[File]) -> Vec<String> {
     let folder = Path::new(&file.path).parent().unwrap_or(Path::new(""));
     let mut problems = vec![];
@@ -131,7 +131,7 @@ fn links(file: &File, files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Tests that a page names and that are not in the file it links to: [`name`](path.rs).
+/// Reports links of the form ``[`name`](path.rs)`` whose target has no function `name`.
 fn named_tests(file: &File, files: &[File]) -> Vec<String> {
     let folder = Path::new(&file.path).parent().unwrap_or(Path::new(""));
     let mut problems = vec![];
@@ -139,7 +139,7 @@ fn named_tests(file: &File, files: &[File]) -> Vec<String> {
         let target = file.text[at + 3..].split([')', '#']).next().unwrap_or_default();
         let name = file.text[..at].rsplit("[`").next().unwrap_or_default();
         let path = normal(&folder.join(target));
-        // A link to a file that is not there is told elsewhere.
+        // `links` reports missing files.
         let linked = files.iter().find(|other| target.ends_with(".rs") && Path::new(&other.path) == path);
         if let Some(linked) = linked
             && !linked.text.contains(&format!("fn {name}("))
@@ -150,7 +150,8 @@ fn named_tests(file: &File, files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Promises that have no test. Each is a point of a list and begins with a number of its own, which a row of the table of tests must name.
+/// Reports guarantees without a test. Each guarantee is a list item that starts with a unique number, which must appear
+/// in the table of tests.
 fn promises(page: &str) -> Vec<String> {
     let rows = page.lines().filter(|line| line.contains("`](") && line.ends_with(".rs) |"));
     let mut tested: Vec<&str> =
@@ -163,13 +164,13 @@ fn promises(page: &str) -> Vec<String> {
         if !tested.contains(&number) {
             problems.push(format!("{GUARANTEES}: the promise \"{begin}\" has no row in the table of tests"));
         }
-        // A second promise with this number must not pass on the tests of the first.
+        // Consume the number, so that a duplicate cannot pass on the tests of the first guarantee.
         tested.retain(|other| *other != number);
     }
     problems
 }
 
-/// The path without `.` and `..`.
+/// Resolves `.` and `..` in a path without accessing the file system.
 fn normal(path: &Path) -> PathBuf {
     let mut result = PathBuf::new();
     for component in path.components() {
@@ -182,7 +183,7 @@ fn normal(path: &Path) -> PathBuf {
     result
 }
 
-/// Every page about a format is listed in the index of formats.
+/// Reports format pages that are missing from the index of formats.
 fn formats(files: &[File]) -> Vec<String> {
     const INDEX: &str = "docs/format/README.md";
     let index = text_of(files, INDEX);
@@ -195,7 +196,7 @@ fn formats(files: &[File]) -> Vec<String> {
         .collect()
 }
 
-/// Every crate has a paragraph on the map.
+/// Reports crates without a section in `ARCHITECTURE.md`.
 fn paragraphs(files: &[File], crates: &[String]) -> Vec<String> {
     let map = text_of(files, "ARCHITECTURE.md");
     let has_paragraph = |name: &str| map.lines().any(|line| line.starts_with(&format!("### `{name}`")));
@@ -203,7 +204,7 @@ fn paragraphs(files: &[File], crates: &[String]) -> Vec<String> {
     missing.map(|name| format!("ARCHITECTURE.md has no paragraph about `{name}`")).collect()
 }
 
-/// Every crate takes the workspace's lints.
+/// Reports crates that do not inherit the workspace's lints.
 fn lints(files: &[File], crates: &[String]) -> Vec<String> {
     let takes =
         |name: &str| text_of(files, &format!("{name}/Cargo.toml")).contains("[lints]\nworkspace = true");
