@@ -1,10 +1,10 @@
-//! The parser as a whole: what it takes, what it refuses and in which words, that it is bounded.
+//! Tests of the whole parser: accepted syntax, error messages, and limits on nesting.
 
 use super::*;
 use crate::ast::*;
 use proptest::prelude::*;
 
-/// The tree without positions.
+/// Returns the debug representation of a tree without its spans.
 fn shape(expr: &Expr) -> String {
     let mut text = format!("{expr:?}");
     while let Some(at) = text.find("span: Span {") {
@@ -29,7 +29,7 @@ fn check_round_trip(text: &str) {
     assert_eq!(unordered(&shape(&again)), unordered(&shape(&expr)), "{text}\nprinted as {printed}");
 }
 
-/// A tree's text with the matchers of each selector in one order: they are printed sorted.
+/// Sorts the matchers of each selector in a `shape`, since printing an expression sorts them.
 fn unordered(shape: &str) -> String {
     let mut selectors = shape.split("matchers: [");
     let first = selectors.next().unwrap_or_default().to_string();
@@ -41,7 +41,7 @@ fn unordered(shape: &str) -> String {
     })
 }
 
-/// Every expression of Prometheus's test scripts, and whether it is expected to fail.
+/// Returns the location and text of every expression in Prometheus's test scripts, and whether it should fail.
 fn corpus() -> Vec<(String, String, bool)> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/promqltest");
     let files = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{folder}: {error}"));
@@ -108,9 +108,9 @@ fn every_expression_of_prometheus_parses_and_prints_to_itself() {
     }
 }
 
-/// Input and the whole message, positions included. `parses as …` where there is nothing wrong.
+/// Inputs with their complete error message, including the position, or `parses as …` for valid input.
 const MESSAGES: &[(&str, &str)] = &[
-    // Nothing to parse, or not all of it.
+    // Empty input, incomplete input and unexpected tokens.
     ("", "unknown position: parse error: no expression found in input"),
     ("# just a comment\n\n", "1:1: parse error: no expression found in input"),
     ("1+", "1:3: parse error: unexpected end of input"),
@@ -307,7 +307,7 @@ fn mistakes_are_told_in_prometheus_words_at_prometheus_places() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Input and the same with all parentheses that precedence puts in.
+/// Inputs with an equivalent expression whose parentheses make the precedence explicit.
 const PRECEDENCE: &[(&str, &str)] = &[
     ("-1 ^ 2", "-(1 ^ 2)"),
     ("-a * b", "(-a) * b"),
@@ -415,7 +415,7 @@ fn positions_count_lines_and_bytes_from_one() {
     assert_eq!(Position::of("ab", 99).to_string(), "1:3");
 }
 
-/// Runs `f` where a recursion without bounds would be noticed: on half of the stack that threads get by default.
+/// Runs `f` with half the default thread stack size, to expose unbounded recursion.
 fn with_little_stack<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
     std::thread::Builder::new().stack_size(1 << 20).spawn(f).unwrap().join().unwrap()
 }
@@ -446,7 +446,7 @@ fn chains_are_bounded_in_height_and_cost_bounded_stack() {
             check_round_trip(&chain(HEIGHT_MAX as usize));
             assert!(message(&chain(100_000)).contains("more than 500 operations on top of each other"));
         }
-        // In groups, any number of terms is fine.
+        // Parentheses reduce the tree's height, so grouped chains can have many more terms.
         let group = format!("({})", vec!["a"; 300].join(" + "));
         parse(&vec![group; 100].join(" + ")).unwrap();
         assert!(message(&format!("a{}", "[1m:]".repeat(10_000))).contains("on top of each other"));

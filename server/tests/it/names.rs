@@ -1,4 +1,4 @@
-//! Texts name only flags, keys, variables and commands that exist: following their advice must not end in an error.
+//! Checks that messages and documents name only flags, configuration keys, variables and commands that exist.
 
 use clap::{Command, CommandFactory};
 use server::args::Cli;
@@ -6,7 +6,7 @@ use server::config::{entries, variable};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Flags of other programs that texts name, by the program.
+/// Flags of other programs that the texts mention, by program.
 const OTHERS: [(&str, &[&str]); 11] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr"]),
@@ -50,7 +50,7 @@ const OTHERS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// Variables that no configuration key stands behind.
+/// Environment variables that do not correspond to a configuration key.
 const VARIABLES: [&str; 11] = [
     "SARSEN_PROFILE",
     "SARSEN_BEARER_TOKEN",
@@ -65,13 +65,13 @@ const VARIABLES: [&str; 11] = [
     "SARSEN_TEST_SERIES",
 ];
 
-/// What a dotted name begins with that is meant as a key.
+/// Prefixes that mark a dotted name as a configuration key.
 const GROUPS: [&str; 6] = ["limits", "storage", "query", "cluster", "http", "log"];
 
-/// Words after which a name in backticks is a key.
+/// Words that mark the following quoted name as a configuration key.
 const VERBS: [&str; 6] = ["raise", "lower", "set", "key", "shorten", "setting"];
 
-/// Sources of the programs without their tests, and the pages: name and text.
+/// Returns the path and text of all Markdown pages and non-test source files.
 fn texts() -> Vec<(String, String)> {
     fn visit(path: &Path, out: &mut Vec<(String, String)>) {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -96,7 +96,7 @@ fn texts() -> Vec<(String, String)> {
     out
 }
 
-/// Strings that go on in the next line of a source in one line.
+/// Joins string literals that a trailing backslash continues on the next line.
 fn joined(text: &str) -> String {
     let mut parts = text.split("\\\n");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -107,7 +107,7 @@ fn is_name(c: char) -> bool {
     c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'
 }
 
-/// `join` of `--join`, wherever one stands.
+/// Returns the names of all long flags in `text`, such as `join` for `--join`.
 fn flags(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices("--").filter_map(|(at, _)| {
         let name = text[at + 2..].split(|c| !is_name(c)).next().unwrap_or_default();
@@ -117,20 +117,20 @@ fn flags(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// All flags of a command and of those below it.
+/// Collects the long flags of a command and its subcommands.
 fn own_flags(command: &Command, out: &mut BTreeSet<String>) {
     out.extend(command.get_arguments().filter_map(|arg| arg.get_long()).map(str::to_owned));
     command.get_subcommands().for_each(|command| own_flags(command, out));
 }
 
-/// The program with all that is said of it.
+/// Returns the fully built clap command, including generated and propagated flags.
 fn program() -> Command {
     let mut command = Cli::command();
     command.build();
     command
 }
 
-/// Collects what is wrong, with the file.
+/// Runs `find` on every text, and prefixes each finding with the file's path.
 fn wrong(texts: &[(String, String)], find: impl Fn(&str, &str) -> Vec<String>) -> Vec<String> {
     let found = texts
         .iter()
@@ -143,7 +143,7 @@ fn every_flag_that_a_text_names_exists() {
     let texts = texts();
     let mut known = BTreeSet::new();
     own_flags(&program(), &mut known);
-    // The operator and its plugin are programs of their own; their flags are the fields there.
+    // The operator and its plugin are separate binaries, so derive their flags from their argument structs.
     for path in ["operator/src/args.rs", "operator/src/plugin/args.rs"] {
         let (_, text) = texts.iter().find(|(name, _)| name.ends_with(path)).unwrap();
         let fields = text.split("pub ").filter_map(|field| Some(field.split_once(':')?.0.replace('_', "-")));
@@ -175,7 +175,7 @@ fn every_key_that_a_text_names_exists() {
             let verb =
                 before.trim_end().rsplit(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
             let advised = is_source && VERBS.contains(&verb) && before.ends_with(' ');
-            // `limits.x` stands for any of them.
+            // The bare prefix `limits.` refers to the whole group.
             if is_key && !part.is_empty() && (dotted || advised) && !known.contains(part) && part != "limits."
             {
                 found.push(part.to_owned());
@@ -195,7 +195,7 @@ fn every_variable_that_a_text_names_exists() {
         let names = text.match_indices("SARSEN_").map(|(at, _)| {
             text[at..].split(|c: char| !c.is_ascii_uppercase() && c != '_').next().unwrap_or_default()
         });
-        // The prefix alone is all of them.
+        // The bare prefix refers to all variables.
         names.filter(|name| *name != "SARSEN_" && !known.contains(*name)).map(str::to_owned).collect()
     };
     assert_eq!(wrong(&texts(), unknown), [""; 0]);

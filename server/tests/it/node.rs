@@ -1,4 +1,4 @@
-//! A node under test.
+//! Helpers that run a server process and send requests to it.
 
 use ingest::remote_write::encode::{self, Series};
 use serde_json::Value;
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 pub const SARSEN: &str = env!("CARGO_BIN_EXE_sarsen");
 
-/// Longest wait for anything.
+/// Timeout for every wait and request.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A command with nothing of this process's environment that could change what it does.
+/// Returns a `sarsen` command that inherits no `SARSEN_*` variables.
 pub fn sarsen() -> Command {
     let mut command = Command::new(SARSEN);
     for (name, _) in std::env::vars_os() {
@@ -33,7 +33,7 @@ pub struct Node {
     _own: Option<tempfile::TempDir>,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
@@ -56,12 +56,12 @@ impl Answer {
 }
 
 impl Node {
-    /// A node in a folder of its own that stores nothing by itself.
+    /// Starts a node in a temporary directory, with self-scraping disabled.
     pub fn start() -> Node {
         Node::with(&[("SARSEN_SELF_SCRAPE_INTERVAL", "0")])
     }
 
-    /// The same with more environment.
+    /// Starts a node in a temporary directory, with the given environment variables.
     pub fn with(environment: &[(&str, &str)]) -> Node {
         let own = tempfile::tempdir().unwrap();
         let mut node = Node::on(own.path(), environment);
@@ -69,12 +69,12 @@ impl Node {
         node
     }
 
-    /// A node on an existing folder.
+    /// Starts a node on an existing data directory.
     pub fn on(dir: &Path, environment: &[(&str, &str)]) -> Node {
         let mut command = sarsen();
         command.args(["server", "--cluster-listen", "127.0.0.1:0", "--data-dir"]);
         command.arg(dir).env("SARSEN_HTTP_LISTEN", "127.0.0.1:0");
-        // The test's own disk may be nearly full; that is not what is tested.
+        // Lower the free space limit, since the test machine's disk may be nearly full.
         command.env("SARSEN_LIMITS_DISK_FREE_MIN", "1MiB").envs(environment.iter().copied());
         Node::spawn(command, dir)
     }
@@ -126,7 +126,7 @@ impl Node {
         assert!(status.success());
     }
 
-    /// SIGTERM, and what became of it, with the log.
+    /// Sends SIGTERM, and returns the exit status and the log.
     pub fn stop(mut self) -> (ExitStatus, String) {
         self.signal(15);
         self.wait()
@@ -144,7 +144,7 @@ impl Node {
         (status, self.take_log())
     }
 
-    /// Returns the log of the ended process, and fails the test if it has a panic.
+    /// Returns the log of the exited process, and fails the test if the log contains a panic.
     fn take_log(&mut self) -> String {
         let log = self.stderr.take().map(|reader| reader.join().unwrap()).unwrap_or_default();
         let has_panic = log.contains("a bug: ") || log.contains(" panicked at ");
@@ -190,7 +190,7 @@ pub fn request(base: &str, method: &str, path: &str, headers: &[(&str, &str)], b
     }
 }
 
-/// Waits until `probe` gives something.
+/// Polls `probe` until it returns a value, and panics after `PATIENCE`.
 pub fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {

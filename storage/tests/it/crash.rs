@@ -1,7 +1,7 @@
-//! Every crash point of a workload that writes, flushes and deletes by retention.
+//! Tests every crash point of a workload that writes, flushes and expires samples.
 //!
-//! The value of a sample is a function of its series and timestamp, so that whatever is read can be checked: nothing that
-//! was acknowledged is missing, and nothing is there that was never written.
+//! A sample's value is a function of its series and timestamp, so any recovered state can be checked: it must have
+//! every acknowledged sample, and no sample that was never written.
 
 use crate::world::*;
 use disk::crash::{Crash, Exploration, Survivors};
@@ -22,20 +22,20 @@ fn value(series: u32, t: i64) -> f64 {
     f64::from(series) * 1e6 + t as f64
 }
 
-/// When a write counts as acknowledged: the rule, or a mistake that the exploration has to notice.
+/// When a write counts as acknowledged. `BeforeCommit` is a deliberate bug that the exploration must detect.
 #[derive(Clone, Copy, PartialEq)]
 enum Acknowledge {
     AfterCommit,
     BeforeCommit,
 }
 
-/// What was done, and what may be relied on after how many operations.
+/// The record of a workload. Its positions are counts of file system operations.
 struct History {
     vfs: CrashVfs,
     world: World,
-    /// Operations before each step, with the clock of that step.
+    /// The position before each step, with that step's clock time.
     clock: Vec<(usize, i64)>,
-    /// Operations at the acknowledgement, series, timestamp.
+    /// Acknowledged samples, as (position at the acknowledgement, series, timestamp).
     acknowledged: Vec<(usize, u32, i64)>,
     written: BTreeSet<(u32, i64)>,
     described_after: usize,
@@ -46,17 +46,17 @@ fn world(vfs: &CrashVfs) -> World {
     world.options.shards = SHARDS;
     world.options.retention_ms = Some(RETENTION);
     world.options.future_max_ms = WINDOW;
-    // Small, so that the log turns over by itself as well as by cuts.
+    // Small segments make the log rotate by size, and not only when a flush cuts it.
     world.options.wal.segment_bytes = 3 << 10;
     world.options.wal.preallocate = true;
     world
 }
 
-/// The rows of one step: scrapes, late samples, a histogram; series come and go.
+/// Returns the (series, timestamp) rows of one step: a scrape of the active series, and occasional late samples.
 fn rows(step: i64, now: i64) -> Vec<(u32, i64)> {
     let mut rows = Vec::new();
     for series in 0..SERIES {
-        // Some series fall silent early, some come late, some come and go.
+        // Some series stop early, some start late, and some are intermittent.
         let silent = match series % 6 {
             3 => step > 12,
             4 => step < 25,
@@ -72,7 +72,7 @@ fn rows(step: i64, now: i64) -> Vec<(u32, i64)> {
         rows.push((1, now - 700));
     }
     if step % 9 == 5 {
-        // Of a window that was flushed already.
+        // A late sample for a window that was already flushed.
         rows.push((2, now - WINDOW - 350));
     }
     rows.retain(|row| row.1 > 0);
@@ -124,7 +124,7 @@ fn workload(acknowledge: Acknowledge) -> History {
                 drop(engine);
                 engine = world.open();
             }
-            // As if the process was killed.
+            // Reopen without closing, as if the process was killed.
             37 | 137 | 180 => {
                 drop(engine);
                 engine = world.open();
@@ -146,14 +146,14 @@ impl History {
         self.clock[at.max(1) - 1].1
     }
 
-    /// Compares what a disk holds after a crash with what was promised before it.
+    /// Checks that the disk state after a crash at position `after` has everything acknowledged before it.
     fn check(&self, after: usize, vfs: &CrashVfs, deep: bool) -> Result<(), String> {
         let world = world(vfs);
         world.now.store(self.now_at(after), Relaxed);
         let engine = world.try_open().map_err(|e| format!("it does not open: {e}"))?;
         self.compare(after, &engine, world.now.load(Relaxed))?;
         if deep {
-            // It goes on as if nothing had happened: takes writes, flushes, and comes back once more.
+            // The recovered engine must accept writes, flush, and survive another restart.
             let extra = labels("after", 0);
             write(&engine, &extra, &[(self.now_at(after), 1.0)]);
             self.compare(after, &engine, world.now.load(Relaxed))?;
@@ -176,8 +176,8 @@ impl History {
         Ok(())
     }
 
-    /// Power fails again, at any point of opening, writing and flushing after the first crash. Returns how many states
-    /// that makes.
+    /// Checks a second power failure at every point of opening, writing and flushing after the first crash. Returns the
+    /// number of states checked.
     fn check_second_crash(&self, first: Crash) -> u64 {
         let done = self.check(first.after, &first.vfs, true);
         done.unwrap_or_else(|what| panic!("{what}\n{first}"));
@@ -199,7 +199,7 @@ impl History {
             return Err(format!("a crash is taken for corruption: {suspect:?}"));
         }
         for shard in (0..SHARDS as u16).map(Shard) {
-            // What a block says of itself, and what is remembered, against a scan.
+            // Compare the stored and cached digests with a scan of the samples.
             let told = engine.digest(shard, TimeRange::ALL).map_err(|e| e.to_string())?;
             let scanned = engine.series_digests(shard, TimeRange::ALL).map_err(|e| e.to_string())?;
             if told != scanned.into_iter().map(|series| series.1).sum() {
@@ -229,7 +229,7 @@ impl History {
     }
 }
 
-/// Half-made files.
+/// Returns the incomplete files in the block directories.
 fn leftovers(vfs: &CrashVfs) -> Vec<String> {
     let mut all = Vec::new();
     for shard in 0..SHARDS {
@@ -254,7 +254,7 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
     let journal = history.vfs.journal();
     let seed = std::env::var("SARSEN_CRASH_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1);
     if let Ok(one) = std::env::var("SARSEN_CRASH") {
-        // `<operation> <survivors>`, as a failure prints it.
+        // The format is `<operation> <survivors>`, as printed by a failure.
         let (after, survivors) = one.split_once(' ').expect("<operation> <survivors>");
         let (after, survivors): (usize, Survivors) = (after.parse().unwrap(), survivors.parse().unwrap());
         println!("not synced:\n{}", journal.pending(after));
@@ -263,7 +263,7 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
     }
     let exploration = Exploration { subsets_max: 64, samples: 48, seed };
     let (share, shares) = share();
-    // Writing after the recovery is tried on every sixteenth state.
+    // Every sixteenth state is also tested with writes after the recovery.
     let states = std::sync::Mutex::new(journal.states(&exploration).skip(share).step_by(shares).enumerate());
     let (mut total, mut deep_total) = (0u64, 0u64);
     let workers = std::thread::available_parallelism().map_or(1, |n| n.get().min(8));

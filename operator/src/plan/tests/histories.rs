@@ -1,5 +1,6 @@
-//! Random histories: machines die, hang, are cut off, come back, are replaced; disks are lost; zones go; the specification changes; the operator reads old
-//! things, stops between any two actions, does things twice. The world checks every action; in the end all must be well, and nothing left to do.
+//! Randomized tests of the planner. Machines, disks and zones fail and recover, and the spec changes. The operator
+//! reads stale caches, crashes between actions, and repeats actions. The simulated world checks every action. In the
+//! end, the cluster must be healthy and the plan empty.
 
 use super::super::{Action, Observed, Reason, Subject, plan};
 use super::spec;
@@ -11,19 +12,20 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
-/// Histories a run, unless `HISTORIES` says otherwise.
+/// Default number of histories per run. The variable `HISTORIES` overrides it.
 const HISTORIES: u64 = 250;
-/// Moments in which things go wrong.
+/// Number of ticks during which faults are injected.
 const TROUBLED: usize = 40;
-/// Moments until all must be well again.
+/// Maximum number of ticks for the cluster to recover.
 const CALM_MAX: usize = 600;
 
-/// The operator at work, once. `old` is what its caches may still say.
+/// Runs one reconcile. Unless `careful` is set, it may plan from the stale observation `old`, crash midway, or have
+/// actions refused or repeated.
 fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     let cached = if !careful && dice.one_in(4) { old.clone() } else { world.observe() };
     let mut decided = plan(&cached);
     if decided.needs_certainty() {
-        // As the real one: what takes something away is decided on what is read now.
+        // Like the real operator, base destructive actions on a fresh read.
         decided = plan(&world.observe());
     }
     world.stands(&decided);
@@ -31,7 +33,7 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     deleted_pods(&decided.actions);
     let mut done = BTreeSet::new();
     for (place, action) in decided.actions.iter().enumerate() {
-        // The operator may end between any two actions.
+        // The operator may crash between any two actions.
         if !careful && dice.one_in(12) {
             all_done = false;
             break;
@@ -56,7 +58,7 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     }
 }
 
-/// Something goes wrong, or the user changes their mind.
+/// Injects a random fault or user action.
 fn trouble(world: &mut World, dice: &mut Dice) {
     let names: Vec<String> = world.boxes.keys().cloned().collect();
     let Some(name) = dice.pick(&names).cloned() else { return };
@@ -68,7 +70,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
         0..=2 => world.boxes.get_mut(&name).unwrap().power ^= true,
         3 => world.boxes.get_mut(&name).unwrap().kubelet ^= true,
         4 => world.boxes.get_mut(&name).unwrap().network ^= true,
-        // The Node object is deleted, and the processes live on, or not.
+        // The Node object is deleted. The processes may keep running.
         5 | 6 => {
             let on = world.boxes.get_mut(&name).unwrap();
             on.object = false;
@@ -76,11 +78,11 @@ fn trouble(world: &mut World, dice: &mut Dice) {
             on.power &= dice.one_in(2);
         }
         7 | 8 if world.may_destroy(&name) => destroy(world, &name),
-        // The disk is emptied under a machine that goes on.
+        // The disk is wiped while the machine keeps running.
         9 | 10 if may_lose => {
             for disk in world.disks.values_mut().filter(|disk| disk.machine == name) {
                 disk.data = None;
-                // Or its folder is gone altogether.
+                // In one of the two cases, the volume's directory is deleted too.
                 disk.missing |= what == 10 && disk.network.is_none();
             }
             for pod in world.pods.values_mut().filter(|pod| pod.machine.as_deref() == Some(&name)) {
@@ -88,7 +90,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
             }
             world.zombies.retain(|zombie| zombie.machine != name);
         }
-        // Set up anew under the same name.
+        // The machine is reinstalled under the same name.
         11 if may_lose => {
             world.serial += 1;
             let machine = format!("machine{}", world.serial);
@@ -134,17 +136,17 @@ fn trouble(world: &mut World, dice: &mut Dice) {
                 world.pods.get_mut(&pod).unwrap().containers_ready = false;
             }
         }
-        // Cut off, with everything on it alive.
+        // The machine is partitioned but keeps running.
         22 | 23 => {
             let on = world.boxes.get_mut(&name).unwrap();
             (on.kubelet, on.network) = (false, false);
         }
-        // An administrator has switched it off and says so.
+        // An administrator powers the machine off and marks it out of service.
         24 => {
             let on = world.boxes.get_mut(&name).unwrap();
             (on.power, on.out_of_service) = (false, true);
         }
-        // The kubelet runs out of memory, or is told that the machine goes down.
+        // The kubelet terminates a pod because of memory pressure or a shutdown.
         25 | 26 => {
             if let Some(pod) = world.pods.keys().nth(dice.below(world.pods.len())).cloned() {
                 world.end(&pod);
@@ -156,7 +158,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
             pods.iter().for_each(|pod| world.end(pod));
             world.boxes.get_mut(&name).unwrap().power = false;
         }
-        // All may be well enough for it, or not.
+        // Request a drill, whether or not the cluster is healthy enough for it.
         28 | 29 => world.begin_drill(if what == 28 { Lose::Node } else { Lose::Zone }),
         _ => {}
     }
@@ -169,7 +171,7 @@ fn destroy(world: &mut World, name: &str) {
     }
 }
 
-/// Everything that can be mended by people is, and there is room.
+/// Repairs everything that an administrator could repair, and adds spare machines.
 fn mend(world: &mut World) {
     for on in world.boxes.values_mut() {
         (on.power, on.kubelet, on.network, on.out_of_service) = (true, true, true, false);
@@ -210,7 +212,7 @@ fn history(seed: u64) {
         if moment >= quiet && dice.one_in(rate) {
             trouble(&mut world, &mut dice);
         }
-        // It is at work when things begin to go wrong.
+        // Start a drill before the faults begin, so that they can overlap with it.
         if moment == quiet / 2 && dice.one_in(2) {
             world.begin_drill(if dice.one_in(2) { Lose::Node } else { Lose::Zone });
         }
@@ -218,7 +220,7 @@ fn history(seed: u64) {
             old = world.observe();
         }
         world.tick(&mut dice);
-        // Now and then the operator does not run.
+        // The operator occasionally misses a tick.
         if !dice.one_in(8) {
             operate(&mut world, &mut dice, &old, false);
             world.drill();
@@ -227,7 +229,8 @@ fn history(seed: u64) {
     mend(&mut world);
     for moment in 0..CALM_MAX {
         world.tick(&mut dice);
-        // Without a look at machines and volumes, or when very many are away, a person must say which instances are lost.
+        // If the operator cannot see machines and volumes, or too many are down, an administrator must mark the lost
+        // instances.
         let held =
             plan(&world.observe()).deferrals.iter().any(|deferral| deferral.reason == Reason::TooManyAway);
         if !world.may_look || held {
@@ -244,7 +247,7 @@ fn history(seed: u64) {
     panic!("not well: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
-/// What a person does on seeing that nothing happens.
+/// Marks the instances whose volumes are lost for replacement, as an administrator would.
 fn help(world: &mut World) {
     let lost: Vec<String> = world
         .claims
@@ -263,7 +266,7 @@ fn help(world: &mut World) {
     }
 }
 
-/// When all is well, there is nothing to do, and a little later there is still nothing to do.
+/// Checks that a healthy cluster stays healthy, and that the operator settles on no actions and a stable status.
 fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
     for _ in 0..80 {
         world.now += TICK;
@@ -286,7 +289,7 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
 #[test]
 fn whatever_happens_nothing_is_lost_and_all_is_well_in_the_end() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
-    // Every run is another one.
+    // Use different seeds in each run, unless `SEED` is set.
     let first = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(1) >> 16);
     let count = number("HISTORIES").unwrap_or(if number("SEED").is_some() { 1 } else { HISTORIES });
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
