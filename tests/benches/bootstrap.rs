@@ -1,4 +1,4 @@
-//! How fast a copy is filled with files of another node, over loopback and through all of both nodes, beside `cp` of the same files.
+//! Measures end-to-end bootstrap throughput between two nodes over loopback, and compares it with `cp`.
 //!
 //! `cargo bench -p tests --bench bootstrap -- [MiB]`
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
@@ -18,7 +18,7 @@ const SHARDS: u32 = 16;
 const WINDOWS: i64 = 6;
 const WINDOW_MS: i64 = 7_200_000;
 const ROWS: usize = 480;
-/// The clocks stand still before the samples, so that repair takes them for rows that are still under way and leaves them alone.
+/// The frozen clock time. It precedes all samples, so that repair considers them in flight and skips them.
 const NOW: i64 = 1_700_000_000_000 / WINDOW_MS * WINDOW_MS;
 
 fn random(seed: u128) -> impl Fn() -> u128 + Send + Sync + 'static {
@@ -47,7 +47,7 @@ fn open(dir: &Path, directory: Directory) -> Arc<Engine> {
     Engine::open(Arc::new(RealVfs), options, Arc::new(|| Timestamp(NOW)), &|_| ()).expect("an engine")
 }
 
-/// Writes blocks of about so many bytes in all, as a flush does.
+/// Writes blocks with a total size of about `bytes`, in the same layout as a flush.
 fn populate(dir: &Path, engine: &Engine, bytes: u64) {
     let each = bytes / u64::from(SHARDS) / WINDOWS as u64;
     let (mut seed, mut samples) = (7u64, Samples::default());
@@ -87,7 +87,7 @@ fn cp(from: &Path, to: &Path) -> Duration {
     began.elapsed()
 }
 
-/// As the blocks of a copy are: each file, one after the other.
+/// Fsyncs every file under `folder` sequentially, as bootstrap does with copied blocks.
 fn fsync_all(folder: &Path) {
     let files = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     let (folders, files): (Vec<_>, Vec<_>) = files.partition(|path| path.is_dir());
@@ -97,13 +97,13 @@ fn fsync_all(folder: &Path) {
     folders.iter().for_each(|folder| fsync_all(folder));
 }
 
-/// What was written before must not be waited for in what is measured next.
+/// Flushes dirty pages, so that earlier writes do not affect the next measurement.
 fn settle() {
     assert!(process::Command::new("sync").status().expect("sync").success());
 }
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`. In that case, run a small smoke test.
     let full = std::env::args().any(|argument| argument == "--bench");
     let mib = std::env::args().skip(1).find_map(|argument| argument.parse().ok());
     let bytes = mib.unwrap_or(if full { 500 } else { 4 }) << 20;
@@ -141,7 +141,7 @@ async fn measure(place: &Path, source: &Path, target: &Path, bytes: u64) {
     let second = boot(options(target, 2, Some(address))).await;
     let empty = open(target, second.directory());
     let second = second.serve(empty.clone()).await.expect("it serves");
-    // The leader begins all moves at once.
+    // The leader starts all moves at once, so begin timing when the first one runs.
     let mut often = tokio::time::interval(Duration::from_millis(5));
     while second.filling().running == 0 {
         often.tick().await;

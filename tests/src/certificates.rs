@@ -1,27 +1,24 @@
-//! A certificate authority for tests, with its files.
+//! A certificate authority for tests, and helpers that write PEM files.
 
 use crate::random::now;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Signs certificates.
+/// A self-signed certificate authority.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
-    /// Its own certificate, in PEM.
+    /// The authority's own certificate, in PEM.
     pub pem: String,
 }
 
-/// A certificate and its key, in PEM.
+/// A certificate and its private key, in PEM.
 pub struct Issued {
-    /// The certificate.
     pub certificate: String,
-    /// The key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one.
     pub fn new(name: &str) -> Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -31,7 +28,8 @@ impl Authority {
         Authority { pem: issuer.pem(), issuer }
     }
 
-    /// A certificate for names and addresses, separated by spaces, that ends in so many days, or has ended.
+    /// Issues a certificate for the space-separated host names and addresses in `name`. It expires in `days` days;
+    /// a negative value yields an expired certificate.
     pub fn issue(&self, name: &str, days: i64) -> Issued {
         let mut params =
             CertificateParams::new(name.split(' ').map(String::from).collect::<Vec<_>>()).expect("a name");
@@ -45,7 +43,7 @@ impl Authority {
 }
 
 impl Issued {
-    /// Saves it as `NAME.crt` and `NAME.key`, and gives these paths.
+    /// Writes `NAME.crt` and `NAME.key` to `dir` and returns their paths.
     pub fn save(&self, dir: &Path, name: &str) -> [String; 2] {
         [
             save(dir.join(format!("{name}.crt")), &self.certificate),
@@ -54,7 +52,7 @@ impl Issued {
     }
 }
 
-/// Writes a file and its folder, and gives the path as text.
+/// Writes a file, creating its parent directories, and returns the path as a string.
 pub fn save(path: PathBuf, text: &str) -> String {
     fs::create_dir_all(path.parent().expect("a folder")).expect("a folder can be made");
     fs::write(&path, text).expect("a file can be written");

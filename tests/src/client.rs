@@ -1,4 +1,4 @@
-//! A client of the HTTP API, for Sarsen and for the programs that it is compared with.
+//! An HTTP API client for Sarsen and for the servers that tests compare it with.
 
 use crate::certificates::Issued;
 use crate::until::until;
@@ -13,29 +13,27 @@ use ureq::middleware::MiddlewareNext;
 use ureq::tls::{ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, ResponseExt};
 
-/// A client of one server. Status 500 reports a bug, so it fails the test even where the caller would retry.
+/// A client for one server. Status 500 indicates a bug, so it fails the test even if the caller would retry.
 #[derive(Clone)]
 pub struct Client {
     agent: Agent,
     base: String,
 }
 
-/// An answer, whatever its status.
+/// An HTTP response with any status.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// HTTP status.
     pub status: u16,
-    /// Headers, names in lower case.
+    /// Headers, keyed by lowercase name.
     pub headers: BTreeMap<String, String>,
-    /// The body, as text.
     pub body: String,
 }
 
-/// A request whose answer has not been read yet.
+/// A sent request whose response has not been read yet.
 pub struct Sent(TcpStream);
 
 impl Sent {
-    /// Waits for the answer. Gives its status and everything behind its first line.
+    /// Waits for the response. Returns the status and the raw text after the status line.
     pub fn answer(mut self) -> Result<(u16, String), String> {
         let mut answer = vec![];
         self.0.read_to_end(&mut answer).map_err(|error| format!("the answer broke off: {error}"))?;
@@ -47,21 +45,19 @@ impl Sent {
 }
 
 impl Response {
-    /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(&name.to_ascii_lowercase()).map(String::as_str)
     }
 
-    /// The body as JSON.
+    /// Parses the body as JSON. Panics if it is invalid.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("no JSON ({error}): {}", self.body))
     }
 }
 
-/// A label set as the API prints it.
 pub type LabelSet = BTreeMap<String, String>;
 
-/// What a query answered: every series with its points (seconds and value). A scalar is a series without labels.
+/// A query result: the points (seconds, value) of each series. A scalar is a series without labels.
 pub type Matrix = BTreeMap<LabelSet, Vec<(f64, f64)>>;
 
 fn config(timeout: Option<Duration>) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
@@ -69,27 +65,28 @@ fn config(timeout: Option<Duration>) -> ureq::config::ConfigBuilder<ureq::typest
 }
 
 impl Client {
-    /// A client of the server at this port of 127.0.0.1.
+    /// Creates a client for `port` on 127.0.0.1.
     pub fn new(port: u16) -> Client {
         Client::at(&format!("127.0.0.1:{port}"))
     }
 
-    /// The server that it talks to.
+    /// Returns the server's base URL.
     pub fn url(&self) -> &str {
         &self.base
     }
 
-    /// A client of the server at `host:port`.
+    /// Creates a client for the server at `host:port`.
     pub fn at(address: &str) -> Client {
         Client::within(address, Duration::from_secs(60))
     }
 
-    /// One that gives a request up after this time.
+    /// Like [`Client::at`], with a custom request timeout.
     pub fn within(address: &str, timeout: Duration) -> Client {
         Client { agent: config(Some(timeout)).build().new_agent(), base: format!("http://{address}") }
     }
 
-    /// A client of the same server that speaks TLS and trusts these authorities, in PEM.
+    /// Returns a TLS client for the same server that trusts the PEM certificates in `trusted`. It presents the client
+    /// certificate `own` and the `Authorization` header, if given.
     pub fn secured(&self, trusted: &str, own: Option<&Issued>, authorization: Option<&str>) -> Client {
         let certificates = |pem: &str| -> Vec<_> {
             let certificate = |item| if let Ok(PemItem::Certificate(one)) = item { Some(one) } else { None };
@@ -116,7 +113,7 @@ impl Client {
         Client { agent: config.build().new_agent(), base: self.base.replace("http:", "https:") }
     }
 
-    /// Waits until a condition of the node is so, or is not, and gives its sentence.
+    /// Waits until the node's condition `word` is present (`is_so`) or absent. Returns its message, if present.
     pub fn await_condition(&self, word: &str, is_so: bool) -> String {
         until(&format!("{word} to be {is_so}"), crate::process::BOUND, || {
             let all = self.get("/-/ready")?.json()["conditions"].take();
@@ -126,22 +123,22 @@ impl Client {
         })
     }
 
-    /// The server's URL.
+    /// Returns the server's base URL.
     pub fn base(&self) -> &str {
         &self.base
     }
 
-    /// GET of a path with its query string; `Err` when there was no answer.
+    /// Sends a GET request; `path` may include a query string. Returns `Err` if no response arrives.
     pub fn get(&self, path: &str) -> Result<Response, String> {
         answer(self.agent.get(format!("{}{path}", self.base)).call())
     }
 
-    /// Whether GET of a path answers 200.
+    /// Returns whether a GET request for `path` gets status 200.
     pub fn is_ok(&self, path: &str) -> bool {
         self.get(path).is_ok_and(|response| response.status == 200)
     }
 
-    /// A request with any method and headers.
+    /// Sends a request with the given method and headers.
     pub fn send(
         &self,
         method: &str,
@@ -157,7 +154,7 @@ impl Client {
         answer(self.agent.run(request))
     }
 
-    /// POST of a body whose answer is no text.
+    /// Sends a POST request and returns the status and the binary response body.
     pub fn post_bytes(&self, path: &str, body: &[u8]) -> Result<(u16, Vec<u8>), String> {
         let answer = self.agent.post(format!("{}{path}", self.base)).send(body);
         let mut answer = answer.map_err(|error| error.to_string())?;
@@ -165,8 +162,8 @@ impl Client {
         Ok((answer.status().as_u16(), body.map_err(|error| error.to_string())?))
     }
 
-    /// POST of a body to a server that may answer before it has read all of it, from a sender that looks for an
-    /// answer only when it has sent everything. Gives the answer's status and everything behind its first line.
+    /// Sends a POST request and writes the whole body before reading, even if the server responds early. Returns the
+    /// status and the raw text after the status line.
     pub fn send_until_answered(
         &self,
         path: &str,
@@ -176,7 +173,7 @@ impl Client {
         self.begin("POST", path, &format!("{headers}\r\n"), body)?.answer()
     }
 
-    /// Writes a whole request and does not wait for its answer. Each of `headers` ends with CRLF.
+    /// Writes a complete request without waiting for the response. Each line of `headers` must end with CRLF.
     pub fn begin(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Result<Sent, String> {
         let address = self.base.trim_start_matches("http://");
         let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
@@ -187,7 +184,7 @@ impl Client {
             .expect("a time is no zero");
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {}\r\n", body.len());
-        // As plain senders do: everything is written before anything is read, and a write that fails is a failure.
+        // Behave like a simple client: write everything before reading, and treat a failed write as an error.
         let head = format!("{head}Connection: close\r\n{headers}\r\n");
         stream
             .write_all(head.as_bytes())
@@ -196,13 +193,13 @@ impl Client {
         Ok(Sent(stream))
     }
 
-    /// Writes what is in memory to blocks. The node counts as about to stop until it is started again.
+    /// Flushes the head to blocks. The node then counts as shutting down until it is restarted.
     pub fn drain(&self) {
         let drained = self.get("/drain").expect("an answer");
         assert_eq!(drained.status, 200, "{drained:?}");
     }
 
-    /// Another retention for all data.
+    /// Sets the retention of the default namespace.
     pub fn retain(&self, retention: &str) {
         let body = format!("{{\"default\":{{\"retention\":\"{retention}\"}}}}");
         let (path, kind) = ("/api/v1/admin/namespaces?dry_run=false", ("Content-Type", "application/json"));
@@ -210,12 +207,12 @@ impl Client {
         assert_eq!(answer.status, 200, "{answer:?}");
     }
 
-    /// POST of a form.
+    /// Sends a form in a POST request.
     pub fn form(&self, path: &str, fields: &[(&str, &str)]) -> Result<Response, String> {
         answer(self.agent.post(format!("{}{path}", self.base)).send_form(fields.iter().copied()))
     }
 
-    /// The `data` of an API call that must succeed; `Err` says what came instead.
+    /// Posts a form and returns the `data` field of a successful response. `Err` describes any other outcome.
     pub fn data(&self, path: &str, fields: &[(&str, &str)]) -> Result<Value, String> {
         let response = self.form(path, fields)?;
         let mut json: Value = serde_json::from_str(&response.body)
@@ -226,18 +223,18 @@ impl Client {
         Ok(json["data"].take())
     }
 
-    /// An instant query at a time in seconds.
+    /// Runs an instant query at `time`, in seconds.
     pub fn instant(&self, query: &str, time: f64) -> Result<Matrix, String> {
         matrix(&self.data("/api/v1/query", &[("query", query), ("time", &seconds(time))])?)
     }
 
-    /// The same with more parameters in the URL.
+    /// Like [`Client::instant`], with extra URL parameters.
     pub fn instant_with(&self, query: &str, time: f64, parameters: &str) -> Result<Matrix, String> {
         let path = format!("/api/v1/query?{parameters}");
         matrix(&self.data(&path, &[("query", query), ("time", &seconds(time))])?)
     }
 
-    /// A range query; times and step in seconds.
+    /// Runs a range query. The times and the step are in seconds.
     pub fn range(&self, query: &str, start: f64, end: f64, step: f64) -> Result<Matrix, String> {
         let (start, end, step) = (seconds(start), seconds(end), step.to_string());
         let fields = [("query", query), ("start", &*start), ("end", &*end), ("step", &*step)];
@@ -245,7 +242,7 @@ impl Client {
     }
 }
 
-/// Seconds with the API's resolution of a millisecond.
+/// Formats seconds with the API's millisecond resolution.
 fn seconds(time: f64) -> String {
     format!("{time:.3}")
 }
@@ -262,7 +259,7 @@ fn answer(result: Result<HttpResponse<ureq::Body>, ureq::Error>) -> Result<Respo
     let body =
         response.body_mut().with_config().limit(1 << 30).read_to_vec().map_err(|error| error.to_string())?;
     let (status, body) = (response.status().as_u16(), String::from_utf8_lossy(&body).into_owned());
-    // As in Prometheus, a reload answers 500 to an invalid configuration.
+    // As in Prometheus, a reload returns 500 for an invalid configuration.
     let uri = response.get_uri();
     assert!(status != 500 || uri.path() == "/-/reload", "{uri} answered 500: {body}");
     Ok(Response { status, headers, body })
@@ -300,7 +297,7 @@ fn point(value: &Value) -> Option<(f64, f64)> {
     Some((value.get(0)?.as_f64()?, number(value.get(1)?.as_str()?)?))
 }
 
-/// A value as the API prints it.
+/// Parses a sample value in the API's format.
 fn number(text: &str) -> Option<f64> {
     match text {
         "+Inf" => Some(f64::INFINITY),

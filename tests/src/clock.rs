@@ -1,19 +1,19 @@
-//! A clock of its own for a process: Debian's libfaketime shows it any time, and lets that be set while it runs.
+//! A fake wall clock for child processes, based on Debian's libfaketime. It can be changed while a process runs.
 //!
-//! The monotonic clock stays the machine's, as it does when an administrator sets the time.
+//! The monotonic clock is unaffected, as it is when an administrator sets the system time.
 
 use disk::{RealVfs, Vfs};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The clock of one process, or of several.
+/// A fake wall clock that one or more processes read from a file.
 #[derive(Clone, Debug)]
 pub struct Clock {
     file: PathBuf,
 }
 
 impl Clock {
-    /// A clock that is right, kept in `dir`.
+    /// Creates a clock that shows the real time and keeps its file in `dir`.
     pub fn in_folder(dir: &Path) -> Clock {
         fs::create_dir_all(dir).expect("a folder can be made");
         let clock = Clock { file: dir.join("clock") };
@@ -21,15 +21,15 @@ impl Clock {
         clock
     }
 
-    /// From now on it is so many days ahead of the machine's.
+    /// Sets the offset from the real time, in days.
     pub fn set_days(&self, days: i64) {
         let new = self.file.with_extension("new");
         fs::write(&new, format!("{days:+}d\n")).expect("the clock can be written");
-        // The process may read it at any moment.
+        // Replace the file atomically, because the process may read it at any time.
         RealVfs.rename(&new, &self.file).expect("the clock can be replaced");
     }
 
-    /// What a process needs in its environment to go by it.
+    /// Returns the environment variables that make a process use this clock.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let text = |path: &Path| path.to_str().expect("a path of text").to_owned();
         vec![
@@ -41,7 +41,7 @@ impl Clock {
     }
 }
 
-/// Beside the program `faketime`, wherever that was installed or unpacked.
+/// Finds libfaketime relative to the `faketime` program in `PATH`.
 fn library() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let programs = std::env::split_paths(&path).filter(|dir| dir.join("faketime").is_file());

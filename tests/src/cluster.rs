@@ -1,4 +1,4 @@
-//! Several nodes on loopback that are one database.
+//! A test cluster of node processes on loopback.
 
 use crate::client::Client;
 use crate::process::{BOUND, Process, binary, free_port};
@@ -10,47 +10,45 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Nodes of one cluster, by number from 0. Number 0 made it, the others joined.
+/// The nodes of one cluster. Node 0 created the cluster and the others joined it.
 pub struct Cluster {
-    /// The nodes.
     pub nodes: Vec<Member>,
-    /// What they share.
+    /// The cluster's join token.
     pub token: String,
 }
 
-/// One node, whether it runs or not. Its folder and ports stay the same.
+/// A running or stopped node. Its directory and ports stay the same across restarts.
 pub struct Member {
-    /// Has `data`, and the log of the process in `log`.
+    /// Directory that contains the data directory `data` and the process's log file `log`.
     pub dir: PathBuf,
-    /// Talks to it.
     pub client: Client,
-    /// `host:port` for other nodes.
+    /// The `host:port` at which other nodes reach this node.
     pub address: String,
-    /// Its process, if it runs.
+    /// The process, or `None` while the node is stopped.
     pub process: Option<Process>,
     launch: Launch,
 }
 
-/// How a node is started.
+/// The command line and environment of a node.
 #[derive(Clone, Debug, Default)]
 struct Launch {
-    /// What stands in front of the binary: `ip netns exec a`.
+    /// Wrapper command that precedes the binary, such as `ip netns exec a`.
     prefix: Vec<String>,
-    /// Another program than this build.
+    /// Binary to run instead of this build.
     program: Option<PathBuf>,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
 }
 
-/// What is common to the nodes of a cluster under test.
+/// Settings shared by all nodes of a test cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Environment variables for every node, over those that tests always set.
+    /// Environment variables for every node. They override the defaults that tests always set.
     pub environment: Vec<(&'static str, String)>,
 }
 
 impl Member {
-    /// A node in `dir` that joins `join`, or makes a cluster of its own where that is empty.
+    /// Configures a node in `dir` without starting it. It joins `join`, or creates a cluster if `join` is empty.
     pub fn new(dir: &Path, settings: &Settings, join: &[String], token: Option<&str>) -> Member {
         let (http, port) = (free_port(), free_port());
         let (listen, address) = (format!("127.0.0.1:{http}"), format!("127.0.0.1:{port}"));
@@ -70,7 +68,7 @@ impl Member {
         Member { dir: dir.into(), client: Client::at(&listen), address, process: None, launch }
     }
 
-    /// A node that is started through `prefix`, listens at `listen` for clients and at `address` for other nodes.
+    /// Like [`Member::new`], with the wrapper command `prefix`, the HTTP address `listen` and the peer `address`.
     pub fn within(
         prefix: &[&str],
         dir: &Path,
@@ -86,25 +84,25 @@ impl Member {
         Member { client: Client::at(listen), address: address.into(), ..member }
     }
 
-    /// More arguments for the next start.
+    /// Adds command-line arguments for later starts.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Member {
         self.launch.arguments.extend(arguments.iter().map(ToString::to_string));
         self
     }
 
-    /// An environment variable for the next starts.
+    /// Sets an environment variable for later starts.
     pub fn set(&mut self, name: &str, value: &str) -> &mut Member {
         self.launch.environment.push((name.into(), value.into()));
         self
     }
 
-    /// The program for the next starts; `None` is this build.
+    /// Sets the binary for later starts. `None` selects this build.
     pub fn run(&mut self, program: Option<PathBuf>) -> &mut Member {
         self.launch.program = program;
         self
     }
 
-    /// Starts it without waiting for anything.
+    /// Starts the process without waiting for it to become ready.
     pub fn spawn(&mut self) {
         fs::create_dir_all(&self.dir).expect("a node's folder can be made");
         let words = self.launch.prefix.iter().map(String::as_str);
@@ -117,55 +115,53 @@ impl Member {
         self.process = Some(Process::start("sarsen", &mut command, &self.dir.join("log")));
     }
 
-    /// Waits until it is ready.
     pub fn await_ready(&mut self) {
         let client = self.client.clone();
         self.process.as_mut().expect("the node runs").await_ready(|| client.is_ok("/-/ready"));
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the process and waits until it is ready.
     pub fn start(&mut self) {
         self.spawn();
         self.await_ready();
     }
 
-    /// Sends its process a signal.
     pub fn signal(&self, signal: libc::c_int) {
         self.process.as_ref().expect("the node runs").signal(signal);
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL, if it is running.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// SIGKILL, and everything on its disk is gone.
+    /// Simulates the loss of the node: kills the process and deletes its data directory.
     pub fn lose(&mut self) {
         self.kill();
         fs::remove_dir_all(self.dir.join("data")).expect("a data directory can be removed");
     }
 
-    /// SIGTERM; panics unless it ends well.
+    /// Stops the process with SIGTERM. Panics unless it exits successfully.
     pub fn terminate(&mut self) {
         let mut process = self.process.take().expect("the node runs");
         assert!(process.terminate().success(), "{}", process.output());
     }
 
-    /// Starts a node that must refuse to run with this exit code, and gives what it says.
+    /// Starts the node, asserts that it fails with exit code `code`, and returns its output.
     pub fn refused(&mut self, code: i32) -> String {
         self.spawn();
         let mut process = self.process.take().expect("just started");
         let status = process.await_end();
         let output = process.output();
         assert_eq!(status.code(), Some(code), "it should have been refused:\n{output}");
-        // The last line must suffice for a user who sees no other.
+        // The error must be on the last line, because some users see only that line.
         assert!(output.lines().last().is_some_and(|line| line.starts_with("error: ")), "{output}");
         output
     }
 
-    /// `/api/v1/status/cluster`, as this node sees it.
+    /// Returns this node's response to `/api/v1/status/cluster`.
     pub fn status(&self) -> Result<Value, String> {
         let answer = self.client.get("/api/v1/status/cluster")?;
         if answer.status != 200 {
@@ -174,7 +170,7 @@ impl Member {
         Ok(answer.json()["data"].clone())
     }
 
-    /// Waits until this node says that the data is `safety`: `safe`, `degraded` or `unavailable`.
+    /// Waits until this node reports the given `safety`: `safe`, `degraded` or `unavailable`.
     pub fn await_safety(&self, safety: &str) -> Value {
         until(&format!("{} to be {safety}", self.address), BOUND, || {
             let status = self.status()?;
@@ -182,7 +178,7 @@ impl Member {
         })
     }
 
-    /// The digest of each shard of which this node has a copy, over a range of milliseconds.
+    /// Returns the digest of each shard that this node holds, for the time range `min` to `max` in milliseconds.
     pub fn digests(&self, min: i64, max: i64) -> Result<Value, String> {
         let path = format!("/api/v1/status/digests?start={}&end={}", min as f64 / 1e3, max as f64 / 1e3);
         let answer = self.client.get(&path)?;
@@ -196,7 +192,7 @@ impl Member {
 impl Launch {
     fn common(&mut self, settings: &Settings, token: Option<&str>) {
         let mut set = |name: &str, value: &str| self.environment.push((name.into(), value.into()));
-        // Own metrics would make nodes differ at the newest end all the time; the disk of the test may be nearly full.
+        // Self-scraping would keep the replicas' newest data different. The test machine's disk may be nearly full.
         set("SARSEN_SELF_SCRAPE_INTERVAL", "0");
         set("SARSEN_LIMITS_DISK_FREE_MIN", "1MiB");
         if let Some(token) = token {
@@ -209,12 +205,12 @@ impl Launch {
 }
 
 impl Cluster {
-    /// Starts `count` nodes in folders below `dir` and waits until every shard has its copies.
+    /// Starts `count` nodes in subdirectories of `dir` and waits until every shard is fully replicated.
     pub fn start(dir: &Path, count: usize) -> Cluster {
         Cluster::start_with(dir, count, &Settings::default())
     }
 
-    /// The same with settings.
+    /// Like [`Cluster::start`], with custom settings.
     pub fn start_with(dir: &Path, count: usize, settings: &Settings) -> Cluster {
         let mut settings = settings.clone();
         settings.environment.push(("SARSEN_REPLICATION_FACTOR", count.min(3).to_string()));
@@ -236,7 +232,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node in each of these zones, with three copies of every shard, and waits until they are there.
+    /// Starts one node per entry of `zones` and waits until every shard has three replicas.
     pub fn start_in(dir: &Path, zones: &[&str], settings: &Settings) -> Cluster {
         let mut cluster = Cluster { nodes: Vec::new(), token: String::new() };
         for zone in zones {
@@ -247,7 +243,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one more node, the first one too, in a zone; only the first is waited for.
+    /// Starts a new node in `zone`. Waits for readiness only if it is the first node, which creates the cluster.
     pub fn add(&mut self, dir: &Path, zone: &str, settings: &Settings) -> &mut Member {
         let number = self.nodes.len();
         let home = dir.join(format!("node{number}"));
@@ -270,13 +266,12 @@ impl Cluster {
         self.nodes.last_mut().expect("just pushed")
     }
 
-    /// The nodes that run.
     pub fn running(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|node| node.process.is_some())
     }
 
-    /// Waits until every shard has three copies on nodes that run, nothing moves, and all copies have the same digests over a range; says how long
-    /// that took.
+    /// Waits until every shard has three running replicas with equal digests for the time range, and no shard is
+    /// moving. Returns the time waited.
     pub fn await_healed(&self, min: i64, max: i64, bound: Duration) -> Duration {
         let start = std::time::Instant::now();
         until("three equal copies of every shard", bound, || {
@@ -307,7 +302,6 @@ impl Cluster {
         start.elapsed()
     }
 
-    /// The clients of all nodes.
     pub fn clients(&self) -> Vec<Client> {
         self.nodes.iter().map(|node| node.client.clone()).collect()
     }
@@ -320,7 +314,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the control plane has so many voters and a leader, and gives the leader's address.
+    /// Waits until the control plane has `count` voters and a leader. Returns the leader's address.
     pub fn await_voters(&self, count: usize) -> String {
         until(&format!("a leader of {count} voters"), BOUND, || {
             let status = self.nodes[0].status()?;
@@ -333,7 +327,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes have the same digests over a range, and says how long that took.
+    /// Waits until all nodes have equal digests for the time range. Returns the time waited.
     pub fn await_equal_digests(&self, min: i64, max: i64, bound: Duration) -> Duration {
         let start = std::time::Instant::now();
         until("equal digests", bound, || {
@@ -348,7 +342,7 @@ impl Cluster {
     }
 }
 
-/// The shards whose digests differ, shortly.
+/// Returns a message that lists the shards whose digests differ.
 fn differences(digests: &[Value]) -> String {
     let shards = digests[0].as_object().map_or(0, serde_json::Map::len);
     let differing: Vec<&String> = digests[0]

@@ -1,23 +1,23 @@
-//! Random regular expressions in Go's syntax, and strings that they may match.
+//! Generates random regular expressions in Go's syntax, and strings to match them against.
 
 use crate::random::Random;
 
-/// What strings and literals are made of: letters with two and three cases, marks that mean something in expressions, bytes of
-/// one to three a character. A Prometheus before 3.0 lets dot match no newline, so there is none.
+/// The alphabet of strings and literals: letters with two or three case variants, regex metacharacters, and UTF-8
+/// characters of one to three bytes. Newline is excluded because `.` does not match it before Prometheus 3.0.
 const CHARACTERS: [char; 32] = [
     'a', 'a', 'a', 'b', 'b', 'A', 'B', 'k', 'K', '\u{212a}', 's', 'ſ', 'é', 'É', 'λ', 'Λ', '1', '2', '_',
     ' ', '.', '-', ',', '{', '}', '[', ']', '&', '^', '$', '\\', '|',
 ];
 
-/// A string of a few characters.
+/// Returns a random string of up to five characters.
 pub fn string(random: &mut Random) -> String {
     (0..random.below(6)).map(|_| *random.pick(&CHARACTERS)).collect()
 }
 
-/// An expression. Some are wrong.
+/// Returns a random regular expression, which is sometimes invalid.
 pub fn expression(random: &mut Random) -> String {
     let mut text = alternatives(random, 3);
-    // Prometheus 2 puts its anchors around an expression before it is read: nothing may swallow the one at the end.
+    // Insert a stray metacharacter. Prometheus 2 adds anchors before parsing, so nothing may consume the final anchor.
     if random.percent(15) && !text.is_empty() && !text.contains("\\Q") {
         let marks = ["(", ")", "[", "]", "{", "}", "*", "+", "?", "|", "\\", ",", ":", "(?", "[[:", "\\x{"];
         let places: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();

@@ -1,9 +1,9 @@
-//! Folders of a node, beside a process that may use them.
+//! File helpers for data directories, which a running node may be using.
 
 use std::fs;
 use std::path::Path;
 
-/// Copies a folder with all that is in it, file by file.
+/// Copies a directory recursively, one file at a time.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder can be made");
     for entry in fs::read_dir(from).expect("a folder can be listed").flatten() {

@@ -17,7 +17,7 @@ pub mod peers;
 pub mod process;
 pub mod promql;
 pub mod proxy;
-// Shared as a file, because depending on the simulator would pull in the engine and the cluster.
+// Included by path, because depending on the simulator crate would pull in the engine and the cluster.
 #[path = "../sim/src/random.rs"]
 pub mod random;
 pub mod until;

@@ -1,8 +1,8 @@
-//! Load whose values are a function of series and time, so that every read can be checked.
+//! A workload whose values are a function of series and time, so that every read can be verified.
 //!
-//! A writer sends one request after the other, each with one sample of each of its series, to any of the nodes, and sends it again
-//! until it is acknowledged, as a sender does. A reader asks any of the nodes and compares: what was acknowledged before it
-//! asked must be there, and what is there must have been sent.
+//! A writer sends requests sequentially to random nodes, each with one sample per series, and retries each request
+//! until it is acknowledged. A reader queries random nodes and checks that the result contains every sample that was
+//! acknowledged before the query, and only samples that were sent.
 
 use crate::client::Client;
 use crate::random::{Random, mix};
@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Timeout for a client's retries. It is longer than the detection of a dead node.
+/// Timeout for a client's retries. It exceeds the time needed to detect a dead node.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Writes and reads all loads through `clients` while `disturb` runs, and panics if a request fails.
@@ -40,30 +40,29 @@ pub fn under_load(loads: &[Load], clients: &[Client], seed: u64, disturb: impl F
     });
 }
 
-/// One writer's samples. Request number k carries those at `start + k * step`.
+/// The workload of one writer. Request `k` contains the samples at `start + k * step`.
 pub struct Load {
-    /// Distinguishes it from others.
+    /// Value of the `writer` label, which distinguishes this load from others.
     pub name: String,
-    /// Series in each request.
+    /// Number of series in each request.
     pub series: u64,
-    /// Milliseconds.
+    /// Timestamp of the first sample, in milliseconds.
     pub start: i64,
-    /// Milliseconds between two samples of a series.
+    /// Interval between the samples of a series, in milliseconds.
     pub step: i64,
-    /// From the beginning of one request to that of the next, and of one read to the next; none for one after the other.
+    /// Interval between the starts of consecutive writes, and of consecutive reads. Zero means no delay.
     pub pace: Duration,
     sent: AtomicI64,
     acknowledged: AtomicI64,
-    /// Requests that were sent more than once.
+    /// Number of write retries.
     pub repeated: AtomicU64,
-    /// Reads that were compared.
+    /// Number of reads that were verified.
     pub checked: AtomicU64,
-    /// How long each request took until it was acknowledged, tries and all.
+    /// Latency of each acknowledged write, including retries.
     took: Mutex<Vec<Duration>>,
 }
 
 impl Load {
-    /// Nothing is sent yet.
     pub fn new(name: &str, series: u64, start: i64, step: i64) -> Load {
         Load {
             name: name.into(),
@@ -79,24 +78,24 @@ impl Load {
         }
     }
 
-    /// The same at a steady rate.
+    /// Limits the load to one write and one read per `pace`.
     pub fn every(self, pace: Duration) -> Load {
         Load { pace, ..self }
     }
 
-    /// The time within which 99 of 100 of the requests were acknowledged since this was last asked.
+    /// Returns the 99th percentile of write latency since the previous call.
     pub fn p99(&self) -> Duration {
         let mut took = std::mem::take(&mut *self.took.lock().expect("nobody panicked with it"));
         took.sort_unstable();
         took.get(took.len() * 99 / 100).copied().unwrap_or_default()
     }
 
-    /// Requests that were acknowledged, from the first on.
+    /// Returns the number of acknowledged requests. They are consecutive, starting from request 0.
     pub fn acknowledged(&self) -> i64 {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// The last moment that was sent.
+    /// Returns the timestamp of the last request sent.
     pub fn end(&self) -> i64 {
         self.time(self.sent.load(Ordering::SeqCst) - 1)
     }
@@ -105,13 +104,13 @@ impl Load {
         self.start + request * self.step
     }
 
-    /// What a series has at a time. An integer, so that it survives every textual form.
+    /// Returns the value of a series at a time. It is an integer, so that it round-trips through any text format.
     fn value(&self, series: u64, time: i64) -> f64 {
         let name = self.name.bytes().fold(0u64, |hash, byte| mix(hash ^ u64::from(byte)));
         (mix(mix(name ^ series) ^ time as u64) >> 20) as f64
     }
 
-    /// Writes until `stop`. A request that no node acknowledges within `patience` is a failure.
+    /// Writes until `stop` is set. Fails if no node acknowledges a request within `patience`.
     pub fn write(
         &self,
         clients: &[Client],
@@ -157,7 +156,7 @@ impl Load {
         Ok(())
     }
 
-    /// The series of one request.
+    /// Returns the series and samples of one request.
     pub fn samples(&self, request: i64) -> Vec<Series> {
         let time = self.time(request);
         (0..self.series)
@@ -169,7 +168,8 @@ impl Load {
             .collect()
     }
 
-    /// Reads the newest requests again and again until `stop`. A read that no node answers within `patience` is a failure, and so is a wrong answer.
+    /// Repeatedly verifies the newest samples until `stop` is set. Fails on a wrong result, or if no node answers a
+    /// read within `patience`.
     pub fn read(
         &self,
         clients: &[Client],
@@ -208,7 +208,7 @@ impl Load {
         Ok(())
     }
 
-    /// Compares everything that one node answers with everything that was sent.
+    /// Verifies all of this load's samples through one node.
     pub fn check(&self, client: &Client) -> Result<(), String> {
         let acknowledged = self.acknowledged();
         let mut from = 0;
@@ -220,12 +220,12 @@ impl Load {
         Ok(())
     }
 
-    /// The samples from request `from` on.
+    /// Queries the samples of request `from` and all later requests.
     fn ask(&self, client: &Client, from: i64, parameters: &str) -> Result<Vec<(u64, i64, f64)>, String> {
         self.range(client, from.max(0), self.sent.load(Ordering::SeqCst), parameters)
     }
 
-    /// The samples of the requests `from..to`.
+    /// Queries the samples of the requests `from..to`.
     fn range(
         &self,
         client: &Client,
@@ -247,7 +247,7 @@ impl Load {
         Ok(found)
     }
 
-    /// Whether what was found is what was sent, and all that was acknowledged of the requests `from..to`.
+    /// Checks that every sample in `found` was sent, and that no sample of the requests `from..to` is missing.
     fn compare(&self, found: &[(u64, i64, f64)], from: i64, to: i64) -> Result<(), String> {
         let sent = self.sent.load(Ordering::SeqCst);
         let mut counts = vec![0i64; self.series as usize];

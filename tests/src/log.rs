@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Messages with which a node and Rust's default hook report a panic.
+/// Substrings that identify a panic message from a node or from Rust's default panic hook.
 const PANICS: [&str; 2] = ["a bug: something that must not happen did", " panicked at "];
 
 /// An open log. It stays readable after its directory is removed, as when a test wipes a disk.

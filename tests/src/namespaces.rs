@@ -1,6 +1,6 @@
 //! Runs a test in its own network and mount namespaces.
 //!
-//! The test starts itself again inside new namespaces. Everything that it creates there ends with that process.
+//! The test re-executes itself in new namespaces. Its mounts and network devices disappear when that process exits.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 /// Environment variable that is set in the inner process.
 const INSIDE: &str = "SARSEN_TEST_NETWORK";
 
-/// Returns `true` inside the namespaces. Outside, runs the current test inside, and returns `false` once it has passed.
+/// Returns `true` inside the namespaces. Outside them, reruns the current test inside and returns `false` if it passes.
 ///
 /// # Panics
-/// If the inner test fails or does not run, as without root. Mark the test `#[ignore = "needs root"]`.
+/// If the inner test fails or cannot run, for example without root. Mark the test `#[ignore = "needs root"]`.
 pub fn inside() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
@@ -40,14 +40,14 @@ pub fn inside() -> bool {
     false
 }
 
-/// Runs a command of words without spaces. Panics with what it says when it fails.
+/// Runs a command, split at whitespace without quoting. Panics with its stderr if it fails.
 pub fn run(command: &str) {
     if let Err(failure) = attempt(command) {
         panic!("{failure}");
     }
 }
 
-/// The same, and the caller decides what a failure means.
+/// Like [`run`], but returns a failure as `Err`.
 pub fn attempt(command: &str) -> Result<(), String> {
     let mut words = command.split_whitespace();
     let output = Command::new(words.next().expect("a command")).args(words).stdin(Stdio::null()).output();
@@ -61,7 +61,7 @@ pub fn attempt(command: &str) -> Result<(), String> {
     }
 }
 
-/// Loopback, and a place for names of network namespaces that no other process sees.
+/// Brings up loopback and mounts a private `/run/netns`, so that namespace names are invisible to other tests.
 pub fn prepare() {
     run("ip link set lo up");
     run("mkdir -p /run/netns");

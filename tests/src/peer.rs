@@ -1,12 +1,13 @@
-//! A caller at the port for other nodes that may say anything: HTTP/2 and gRPC by hand (RFC 9113 and 7541), only as much as it takes to call and to
-//! see that the call is over.
+//! A fake peer that can send arbitrary headers and messages to a node's cluster port.
+//!
+//! It implements just enough HTTP/2 (RFC 9113 and 7541) and gRPC to make a call and detect its end.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 const BOUND: Duration = Duration::from_secs(10);
-/// Of a frame of HTTP/2, before the receiver has said that it takes more.
+/// Maximum payload of an HTTP/2 frame, unless the receiver's settings allow more.
 const FRAME_BYTES_MAX: usize = 16_384;
 
 const DATA: u8 = 0;
@@ -17,24 +18,24 @@ const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// What a node says of itself when it calls another.
+/// The handshake headers that a node sends when it calls a peer.
 #[derive(Clone, Debug)]
 pub struct Hello {
-    /// Version of the protocol.
+    /// Protocol version.
     pub protocol: String,
-    /// The cluster.
+    /// Cluster id.
     pub cluster: String,
-    /// The calling node.
+    /// Id of the calling node.
     pub from: String,
-    /// The called node.
+    /// Id of the called node.
     pub to: String,
-    /// What the nodes share.
+    /// Join token.
     pub token: String,
 }
 
 impl Hello {
-    /// Opens a stream of frames at `address`, sends `message` as one of them, which says that it has `announced` bytes, and waits until the
-    /// other side has ended the stream.
+    /// Opens a `Frames` stream to `address`, sends `message` with a declared length of `announced` bytes, and waits
+    /// until the server ends the stream.
     pub fn send(&self, address: &str, message: &[u8], announced: usize) -> io::Result<()> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(BOUND))?;
@@ -42,14 +43,14 @@ impl Hello {
         let mut out = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         frame(&mut out, SETTINGS, 0, 0, &[]);
         frame(&mut out, HEADERS, END_HEADERS, 1, &self.headers(address));
-        // A message of gRPC: not compressed, its length, its bytes.
+        // gRPC framing: compression flag (0), length, payload.
         let mut body = vec![0];
         body.extend_from_slice(&u32::try_from(announced).expect("a length").to_be_bytes());
         body.extend_from_slice(message);
         for part in body.chunks(FRAME_BYTES_MAX) {
             frame(&mut out, DATA, 0, 1, part);
         }
-        // It may hang up in the middle of it.
+        // The server may close the connection during the write.
         let _ = stream.write_all(&out);
         await_end(&mut stream)
     }
@@ -73,7 +74,7 @@ impl Hello {
             ("sarsen-boot", "1"),
             ("authorization", &token),
         ] {
-            // A literal that is not remembered, with a new name, neither in Huffman's code.
+            // HPACK: a literal header field without indexing, with a new name and no Huffman coding.
             block.push(0);
             for text in [name, value] {
                 assert!(text.len() < 127, "a length of one byte");
@@ -92,7 +93,7 @@ fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// Reads until the stream or the connection is over.
+/// Reads frames until the stream ends or the connection closes.
 fn await_end(stream: &mut TcpStream) -> io::Result<()> {
     loop {
         let mut head = [0; 9];
@@ -101,7 +102,7 @@ fn await_end(stream: &mut TcpStream) -> io::Result<()> {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                 return Err(error);
             }
-            // Hung up.
+            // The server closed the connection.
             Err(_) => return Ok(()),
         }
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);

@@ -1,4 +1,4 @@
-//! Prometheus, its node exporter and VictoriaMetrics' agent, as Debian packages them.
+//! Starts Debian's builds of Prometheus, the node exporter, vmagent and VictoriaMetrics.
 
 use crate::client::Client;
 use crate::process::{Process, free_port};
@@ -6,13 +6,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// A running peer.
+/// A running third-party server.
 pub struct Peer {
-    /// Its process.
     pub process: Process,
-    /// Talks to it.
     pub client: Client,
-    /// Where it listens.
+    /// The HTTP port.
     pub port: u16,
 }
 
@@ -25,10 +23,10 @@ impl Peer {
     }
 }
 
-/// A job to scrape every second: its name and the port of its target.
+/// A scrape job: its name and its target's port. Jobs are scraped every second.
 pub type Job<'a> = (&'a str, u16);
 
-/// A node exporter, which shows the metrics of this machine.
+/// Starts a node exporter, which exposes this machine's metrics.
 pub fn node_exporter(dir: &Path) -> Peer {
     let port = free_port();
     let mut command = Command::new("prometheus-node-exporter");
@@ -36,12 +34,12 @@ pub fn node_exporter(dir: &Path) -> Peer {
     Peer::start("prometheus-node-exporter", &mut command, port, dir, "/metrics")
 }
 
-/// A Prometheus at `port` that scrapes the jobs and writes to `remote_write`. It takes remote write itself, too.
+/// Starts a Prometheus on `port` that scrapes `jobs` and writes to `remote_write`. It also accepts remote write.
 pub fn prometheus(dir: &Path, port: u16, jobs: &[Job], remote_write: &str) -> Peer {
     prometheus_to(dir, port, jobs, &[remote_write])
 }
 
-/// The same, writing everything to several places.
+/// Like [`prometheus`], with any number of remote-write URLs.
 pub fn prometheus_to(dir: &Path, port: u16, jobs: &[Job], remote_write: &[&str]) -> Peer {
     let mut config = scrape_config(jobs) + "remote_write:\n";
     for url in remote_write {
@@ -53,7 +51,7 @@ pub fn prometheus_to(dir: &Path, port: u16, jobs: &[Job], remote_write: &[&str])
     prometheus_with(dir, port, &config, &[])
 }
 
-/// A Prometheus at `port` with a configuration and arguments. It keeps everything in `dir`.
+/// Starts a Prometheus on `port` with the given configuration and extra arguments. Its files are in `dir`.
 pub fn prometheus_with(dir: &Path, port: u16, config: &str, arguments: &[&str]) -> Peer {
     fs::create_dir_all(dir).expect("a folder can be made");
     let path = dir.join("prometheus.yml");
@@ -68,7 +66,7 @@ pub fn prometheus_with(dir: &Path, port: u16, config: &str, arguments: &[&str]) 
     Peer::start("prometheus", &mut command, port, dir, "/-/ready")
 }
 
-/// A Prometheus that scrapes nothing and takes remote write, native histograms too.
+/// Starts a Prometheus that scrapes nothing and accepts remote write, including native histograms.
 pub fn prometheus_of_histograms(dir: &Path) -> Peer {
     let port = free_port();
     let path = dir.join("prometheus.yml");
@@ -86,7 +84,7 @@ pub fn prometheus_of_histograms(dir: &Path) -> Peer {
     Peer::start("prometheus", &mut command, port, dir, "/-/ready")
 }
 
-/// A vmagent that scrapes the jobs and writes to `remote_write`, every metric's name with `vm:` in front.
+/// Starts a vmagent that scrapes `jobs` and writes to `remote_write`, prefixing every metric name with `vm:`.
 pub fn vmagent(dir: &Path, jobs: &[Job], remote_write: &str, arguments: &[&str]) -> Peer {
     let port = free_port();
     let path = dir.join("vmagent.yml");
@@ -106,7 +104,7 @@ pub fn vmagent(dir: &Path, jobs: &[Job], remote_write: &str, arguments: &[&str])
     Peer::start("vmagent", &mut command, port, dir, "/health")
 }
 
-/// A configuration that scrapes the jobs.
+/// Returns a Prometheus configuration that scrapes `jobs`.
 pub fn scrape_config(jobs: &[Job]) -> String {
     let mut config = "global: {scrape_interval: 1s, scrape_timeout: 1s}\nscrape_configs:\n".to_owned();
     for (name, port) in jobs {
@@ -115,7 +113,7 @@ pub fn scrape_config(jobs: &[Job]) -> String {
     config
 }
 
-/// A VictoriaMetrics that keeps everything.
+/// Starts a VictoriaMetrics server with a retention of 100 years.
 pub fn victoria_metrics(dir: &Path) -> Peer {
     let port = free_port();
     let mut command = Command::new("victoria-metrics");

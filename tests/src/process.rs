@@ -1,4 +1,4 @@
-//! Real processes on loopback.
+//! Starts and controls the child processes of tests.
 
 use crate::client::Client;
 use crate::log::Log;
@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// The unit in which the kernel tells processor time: `CLK_TCK`, which is 100 on every machine that Linux still runs on.
+/// The unit of CPU time in `/proc`. `CLK_TCK` is 100 on all current Linux platforms.
 const CPU_TICK: Duration = Duration::from_millis(10);
 
-/// How long a process may take to become ready or to end. Generous: the machine may be busy with other tests.
+/// Timeout for a process to become ready or exit. It is generous because other tests may load the machine.
 pub const BOUND: Duration = Duration::from_secs(120);
 
-/// Returns a port that nothing listens on, and that no other running test has been given.
+/// Returns an unused port that is reserved against other running tests.
 ///
-/// It lies below the range that the kernel gives to outgoing connections, so that no client takes it before the
-/// server that it is meant for has bound it, nor between a server's end and its restart.
+/// The port is below the kernel's ephemeral range, so that no outgoing connection takes it before the server binds
+/// it or while the server restarts.
 pub fn free_port() -> u16 {
     let mut random = Random::new(now().as_nanos() as u64 ^ u64::from(std::process::id()) << 32);
     until("a free port", BOUND, || {
@@ -31,7 +31,8 @@ pub fn free_port() -> u16 {
     })
 }
 
-/// Reserves a port until this process ends. The lock is an abstract socket, whose names are per network namespace, as ports are.
+/// Reserves a port until this process exits. The lock is an abstract socket, because abstract names and ports are
+/// both scoped to a network namespace.
 fn reserve(port: u16) -> io::Result<()> {
     let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("sarsen-test-port-{port}"))?)?;
     TcpListener::bind(("127.0.0.1", port))?;
@@ -47,13 +48,13 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command`, its output appended to the file `log`.
+    /// Starts `command` and appends its stdout and stderr to the file `log`.
     pub fn start(name: &str, command: &mut Command, log: &Path) -> Process {
         let errors = OpenOptions::new().create(true).append(true).open(log).expect("the log can be written");
         Process::start_with_errors(name, command, log, errors.into())
     }
 
-    /// The same with a standard error of the caller's choice.
+    /// Like [`Process::start`], but redirects stderr to `errors`.
     pub fn start_with_errors(name: &str, command: &mut Command, log: &Path, errors: Stdio) -> Process {
         let output = OpenOptions::new().create(true).append(true).open(log).expect("the log can be written");
         let child = command
@@ -65,17 +66,16 @@ impl Process {
         Process { name: name.into(), child, log: Log::open(log).expect("the log can be read") }
     }
 
-    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has printed.
+    /// Returns the contents of the process's log file.
     pub fn output(&self) -> String {
         self.log.text()
     }
 
-    /// Waits until `ready` says so. Panics with the process's output when it ends before, or takes too long.
+    /// Waits until `ready` returns true. Panics with the process's output if it exits first or the wait times out.
     pub fn await_ready(&mut self, mut ready: impl FnMut() -> bool) {
         until(&format!("{} to be ready", self.name), BOUND, || {
             if let Some(status) = self.child.try_wait().expect("a child can be waited for") {
@@ -85,7 +85,7 @@ impl Process {
         });
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the process exits.
     pub fn await_end(&mut self) -> ExitStatus {
         until(&format!("{} to end", self.name), BOUND, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
@@ -94,19 +94,18 @@ impl Process {
         })
     }
 
-    /// SIGKILL: the process does nothing any more, not even clean up.
+    /// Sends SIGKILL and waits until the process exits.
     pub fn kill(&mut self) {
         self.child.kill().expect("a child can be killed");
         self.child.wait().expect("a child can be waited for");
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits until the process exits.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(libc::SIGTERM);
         self.await_end()
     }
 
-    /// Sends it a signal.
     pub fn signal(&self, signal: libc::c_int) {
         #[expect(
             unsafe_code,
@@ -116,21 +115,22 @@ impl Process {
         assert_eq!(result, 0, "a child can be signalled");
     }
 
-    /// Memory in use (resident), in bytes.
+    /// Returns the resident memory in bytes.
     pub fn memory(&self) -> u64 {
         self.status_kib("VmRSS:") * 1024
     }
 
-    /// The most memory that was ever in use, in bytes.
+    /// Returns the peak resident memory in bytes.
     pub fn memory_peak(&self) -> u64 {
         self.status_kib("VmHWM:") * 1024
     }
 
-    /// The processor time that it has used, of itself and in the kernel, to 10 ms.
+    /// Returns the user and system CPU time used so far, with a resolution of 10 ms.
     pub fn cpu(&self) -> Duration {
         let path = format!("/proc/{}/stat", self.pid());
         let stat = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-        // After the name, which may have spaces in it: utime and stime are fields 14 and 15 of proc_pid_stat(5), and the name is field 2.
+        // In proc_pid_stat(5), utime and stime are fields 14 and 15. Count from the end of field 2, the process name,
+        // because it may contain spaces.
         let fields = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().skip(11).take(2));
         let ticks =
             fields.into_iter().flatten().map(|ticks| ticks.parse::<u32>().expect("a number of ticks"));
@@ -149,7 +149,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if let Ok(None) = self.child.try_wait() {
-            // Both fail only if the child is gone already.
+            // Both calls fail only if the child has already exited.
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -157,24 +157,24 @@ impl Drop for Process {
     }
 }
 
-/// The database: `$SARSEN_BIN`, or beside this test.
+/// Returns the path of `sarsen`: `$SARSEN_BIN` if set, otherwise the binary in this test's target directory.
 pub fn binary() -> PathBuf {
     program("sarsen", "SARSEN_BIN")
 }
 
-/// The operator: `$SARSEN_OPERATOR_BIN`, or beside this test.
+/// Returns the path of the operator: `$SARSEN_OPERATOR_BIN` if set, otherwise the binary in the target directory.
 pub fn operator_binary() -> PathBuf {
     program("sarsen-operator", "SARSEN_OPERATOR_BIN")
 }
 
-/// `kubectl sarsen`: `$KUBECTL_SARSEN_BIN`, or beside this test.
+/// Returns the path of the kubectl plugin: `$KUBECTL_SARSEN_BIN` if set, otherwise the binary in the target directory.
 pub fn plugin_binary() -> PathBuf {
     program("kubectl-sarsen", "KUBECTL_SARSEN_BIN")
 }
 
 fn program(name: &str, variable: &str) -> PathBuf {
     let from_environment = std::env::var_os(variable).map(PathBuf::from);
-    // Programs lie in target/debug, and test binaries in its folder deps.
+    // Binaries are in target/debug, and test binaries are in target/debug/deps.
     let beside = || {
         let own = std::env::current_exe().ok()?;
         let places = own.ancestors().skip(1).take(2).map(|folder| folder.join(name));
@@ -188,38 +188,36 @@ fn program(name: &str, variable: &str) -> PathBuf {
     }
 }
 
-/// A database node.
+/// A running single-node database.
 pub struct Sarsen {
-    /// Its process.
     pub process: Process,
-    /// Talks to it.
     pub client: Client,
-    /// Where it listens.
+    /// The HTTP port.
     pub port: u16,
 }
 
 impl Sarsen {
-    /// Starts a node on `dir`, which keeps its data in `dir/data` and its log in `dir/log`, and waits until it is ready.
+    /// Starts a node with its data in `dir/data` and its log in `dir/log`, and waits until it is ready.
     pub fn start(dir: &Path) -> Sarsen {
         Sarsen::start_at(dir, free_port())
     }
 
-    /// The same at a port of the caller's choice.
+    /// Like [`Sarsen::start`], on the given HTTP port.
     pub fn start_at(dir: &Path, port: u16) -> Sarsen {
         Sarsen::start_with(dir, port, &[])
     }
 
-    /// The same with more arguments.
+    /// Like [`Sarsen::start_at`], with extra command-line arguments.
     pub fn start_with(dir: &Path, port: u16, arguments: &[&str]) -> Sarsen {
         Sarsen::spawn(dir, port, arguments).ready()
     }
 
-    /// The same, and the node stores nothing of its own.
+    /// Like [`Sarsen::start_at`], with self-scraping disabled.
     pub fn start_silent(dir: &Path, port: u16) -> Sarsen {
         Sarsen::launch(dir, port, &[], &[("SARSEN_SELF_SCRAPE_INTERVAL", "0")]).ready()
     }
 
-    /// Waits until it is ready.
+    /// Waits until the node is ready.
     pub fn ready(self) -> Sarsen {
         let mut sarsen = self;
         let client = sarsen.client.clone();
@@ -227,7 +225,7 @@ impl Sarsen {
         sarsen
     }
 
-    /// Starts a node without waiting for anything.
+    /// Starts a node without waiting for it to become ready.
     pub fn spawn(dir: &Path, port: u16, arguments: &[&str]) -> Sarsen {
         Sarsen::launch(dir, port, arguments, &[])
     }
@@ -239,13 +237,13 @@ impl Sarsen {
         Sarsen::of(process, port)
     }
 
-    /// A node that the caller has started, with the arguments of [`node`].
+    /// Wraps a process that the caller started with the arguments from [`node`].
     pub fn of(process: Process, port: u16) -> Sarsen {
         Sarsen { process, client: Client::new(port), port }
     }
 }
 
-/// Adds the arguments of a node on `dir/data` that is a cluster of its own, whose other nodes would find it nowhere.
+/// Adds the arguments for a single-node cluster with its data in `dir/data`. The kernel picks the cluster port.
 pub fn node<'a>(command: &'a mut Command, dir: &Path, port: u16) -> &'a mut Command {
     command.arg("server").arg("--data-dir").arg(dir.join("data"));
     command.args(["--http-listen", &format!("127.0.0.1:{port}"), "--cluster-listen", "127.0.0.1:0"])

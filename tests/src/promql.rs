@@ -1,23 +1,22 @@
-//! Random PromQL, as far as a Prometheus 2.42 knows it and means the same.
+//! Generates random PromQL expressions that Prometheus 2.42 supports with the same semantics as Sarsen.
 //!
-//! It leaves out what Prometheus 3 changed: quantiles of native histograms, windows that a sample stands just at the edge of (the caller
-//! chooses its times so), and the order of rows.
+//! It avoids behaviour that changed in Prometheus 3: quantiles of native histograms, the order of results, and samples
+//! exactly on a window boundary (the caller must choose query times that avoid those).
 
 use crate::random::Random;
 use std::fmt;
 
-/// What an expression gives.
+/// The result type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A number.
     Scalar,
-    /// Series of floats.
+    /// A vector of floats.
     Floats,
-    /// Series of native histograms.
+    /// A vector of native histograms.
     Histograms,
 }
 
-/// An expression with a `?` for each part.
+/// An expression tree. `pattern` has one `?` placeholder for each subexpression in `parts`.
 #[derive(Clone, Debug)]
 pub struct Query {
     kind: Kind,
@@ -25,7 +24,8 @@ pub struct Query {
     parts: Vec<Query>,
 }
 
-/// Counters, gauges and native histograms with the labels `job` and `instance`, and a classic histogram.
+/// The metrics that expressions select: a counter, a gauge, a native histogram and a classic histogram. All have the
+/// labels `job` and `instance`.
 pub const METRICS: [&str; 4] = ["requests_total", "temperature", "latency", "latency_bucket"];
 
 impl Query {
@@ -33,7 +33,7 @@ impl Query {
         Query { kind, pattern: pattern.into(), parts }
     }
 
-    /// An expression of so many levels.
+    /// Returns a random expression nested up to `depth` levels.
     pub fn random(random: &mut Random, depth: u32) -> Query {
         match random.below(12) {
             0 => histograms(random, depth),
@@ -41,7 +41,7 @@ impl Query {
         }
     }
 
-    /// Simpler expressions that may show the same mistake: with a part in place of the whole, or a simpler part.
+    /// Returns candidates for shrinking a failing expression. Each replaces a node with one of its subexpressions.
     pub fn simpler(&self) -> Vec<Query> {
         let mut all: Vec<Query> = self.parts.iter().filter(|part| part.kind == self.kind).cloned().collect();
         for (index, part) in self.parts.iter().enumerate() {
@@ -80,7 +80,7 @@ fn offset(random: &mut Random) -> &'static str {
     one_of(random, &["", "", "", "", " offset 2m", " offset 10m"])
 }
 
-/// A selector of floats; the range in brackets, if there is one, stands before the offset.
+/// Returns a random selector of float series. `range` is empty or a duration in brackets.
 fn selector(random: &mut Random, range: &str) -> String {
     let metric = one_of(random, &["requests_total", "requests_total", "temperature", "temperature"]);
     format!("{metric}{}{range}{}", matchers(random), offset(random))
@@ -112,7 +112,7 @@ fn scalar(random: &mut Random, depth: u32) -> Query {
     }
 }
 
-/// Whether a difference in the last digit of an argument can become any difference of the result.
+/// Returns whether the function or operator is discontinuous, so that a rounding error can change its result greatly.
 fn jumps(function: &str) -> bool {
     ["ceil", "floor", "round", "sgn", "minute", "%", "== bool", "!="].contains(&function)
 }
@@ -159,7 +159,7 @@ fn floats(random: &mut Random, depth: u32) -> Query {
             }
         }
         8 => {
-            // Not `rate`, which would reach back to zero across gaps: Prometheus 2.42 goes another way there.
+            // `rate` is excluded because Prometheus 2.42 extrapolates it to zero differently across gaps.
             let function = one_of(
                 random,
                 &["max_over_time", "avg_over_time", "count_over_time", "delta", "last_over_time"],

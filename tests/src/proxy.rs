@@ -1,4 +1,4 @@
-//! A proxy as they stand before databases: it adds a path of its own, doubles slashes, and lets bodies wait.
+//! A reverse proxy with common quirks: it adds a path prefix, doubles slashes, and stalls some request bodies.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// One request of so many is paused.
+/// One in this many requests is paused.
 const PAUSED: usize = 20;
 
-/// Longer than a database waits for a body that does not come.
+/// Maximum pause. It exceeds the database's timeout for a stalled request body.
 const PAUSE: Duration = Duration::from_secs(12);
 
-/// Requests that were passed on, and those of them whose body was paused.
+/// Request counters of the proxy.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// All.
+    /// Number of forwarded requests.
     pub requests: AtomicUsize,
-    /// Paused in the middle of the body.
+    /// Number of requests that were paused in the middle of the body.
     pub paused: AtomicUsize,
 }
 
-/// Passes requests on to `address`, below `prefix`, until the process ends. The port, and what it counts.
+/// Forwards requests to `address` under the path `prefix` until the process exits. Returns the port and the counters.
 pub fn start(address: &str, prefix: &'static str) -> io::Result<(u16, &'static Seen)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
@@ -29,7 +29,7 @@ pub fn start(address: &str, prefix: &'static str) -> io::Result<(u16, &'static S
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let address = address.clone();
-            // A connection that breaks is for its client to open again.
+            // Errors are ignored, because the client reconnects.
             thread::spawn(move || pass_on(&client, &address, prefix, seen));
         }
     });
@@ -43,19 +43,19 @@ fn pass_on(client: &TcpStream, address: &str, prefix: &str, seen: &Seen) -> io::
         head[0] = path.replace("/v1/", "/v1//");
         let mut body = vec![0; length];
         requests.read_exact(&mut body)?;
-        // One connection for each: an early answer leaves the rest of a body behind.
+        // Use a new connection per request, because an early response leaves part of the body unread.
         let mut server = TcpStream::connect(address)?;
         let (first, rest) = body.split_at(length / 2);
         server.write_all(format!("{}Connection: close\r\n\r\n", head.concat()).as_bytes())?;
         server.write_all(first)?;
         if seen.requests.fetch_add(1, Ordering::Relaxed) % PAUSED == PAUSED / 2 {
             seen.paused.fetch_add(1, Ordering::Relaxed);
-            // The rest comes when the server has given up, or after the pause.
+            // Send the rest of the body once the server has timed out or the pause has elapsed.
             server.set_read_timeout(Some(PAUSE))?;
             let _ = server.peek(&mut [0]);
             server.set_read_timeout(None)?;
         }
-        // The answer may have come already.
+        // The write may fail if the server has already responded.
         let _ = server.write_all(rest);
         let mut answers = BufReader::new(&server);
         let Some((head, length)) = read_head(&mut answers)? else { return Ok(()) };
@@ -68,7 +68,7 @@ fn pass_on(client: &TcpStream, address: &str, prefix: &str, seen: &Seen) -> io::
     Ok(())
 }
 
-/// The lines of a head, without the empty one at its end, and the length of the body.
+/// Reads an HTTP head. Returns its lines without the final empty line, and the content length.
 fn read_head(from: &mut impl BufRead) -> io::Result<Option<(Vec<String>, usize)>> {
     let (mut lines, mut length) = (Vec::new(), 0);
     loop {

@@ -1,13 +1,12 @@
-//! Remote-write requests, encoded by hand from the specifications.
+//! A remote-write encoder, written from the specifications.
 //!
-//! Written for tests: anything can be expressed, also what no sender should send.
+//! It validates nothing, so that tests can build invalid requests.
 
 /// A protobuf message under construction.
 #[derive(Clone, Debug, Default)]
 pub struct Message(pub Vec<u8>);
 
 impl Message {
-    /// An empty message.
     pub fn new() -> Message {
         Message::default()
     }
@@ -24,26 +23,26 @@ impl Message {
         self.varint(u64::from(field << 3 | wire_type));
     }
 
-    /// A field of a varint type: `uint64`, `int64` (as its two's complement), `enum`.
+    /// Appends a varint field: `uint64`, `int64` (two's complement) or `enum`.
     pub fn int(mut self, field: u32, value: i64) -> Message {
         self.tag(field, 0);
         self.varint(value as u64);
         self
     }
 
-    /// A field of type `sint32` or `sint64`.
+    /// Appends a `sint32` or `sint64` field.
     pub fn sint(self, field: u32, value: i64) -> Message {
         self.int(field, (value << 1) ^ (value >> 63))
     }
 
-    /// A field of type `double`.
+    /// Appends a `double` field.
     pub fn double(mut self, field: u32, value: f64) -> Message {
         self.tag(field, 1);
         self.0.extend(value.to_bits().to_le_bytes());
         self
     }
 
-    /// A field of type `string`, `bytes` or message, or a packed repeated field.
+    /// Appends a length-delimited field: `string`, `bytes`, a message or a packed repeated field.
     pub fn bytes(mut self, field: u32, value: impl AsRef<[u8]>) -> Message {
         self.tag(field, 2);
         self.varint(value.as_ref().len() as u64);
@@ -51,25 +50,25 @@ impl Message {
         self
     }
 
-    /// A packed repeated field of varints.
+    /// Appends a packed repeated field of varints.
     pub fn packed(self, field: u32, values: impl IntoIterator<Item = u64>) -> Message {
         let mut content = Message::new();
         values.into_iter().for_each(|value| content.varint(value));
         self.bytes(field, content)
     }
 
-    /// A packed repeated `sint64` field.
+    /// Appends a packed repeated `sint64` field.
     pub fn packed_sint(self, field: u32, values: &[i64]) -> Message {
         self.packed(field, values.iter().map(|value| ((value << 1) ^ (value >> 63)) as u64))
     }
 
-    /// A packed repeated `double` field.
+    /// Appends a packed repeated `double` field.
     pub fn packed_double(self, field: u32, values: &[f64]) -> Message {
         let content: Vec<u8> = values.iter().flat_map(|value| value.to_bits().to_le_bytes()).collect();
         self.bytes(field, content)
     }
 
-    /// Many messages in one repeated field.
+    /// Appends a repeated field of messages.
     pub fn each(mut self, field: u32, messages: impl IntoIterator<Item = Message>) -> Message {
         for message in messages {
             self = self.bytes(field, message);
@@ -77,7 +76,7 @@ impl Message {
         self
     }
 
-    /// The message compressed as remote write wants it.
+    /// Returns the message compressed as a remote-write body.
     pub fn snappy(&self) -> Vec<u8> {
         compress(&self.0)
     }
@@ -89,44 +88,41 @@ impl AsRef<[u8]> for Message {
     }
 }
 
-/// Snappy's block format.
+/// Compresses `bytes` in Snappy's block format.
 pub fn compress(bytes: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(bytes).expect("tests stay below snappy's limit of 4 GiB")
 }
 
-/// One series of a request: labels in the order given, then anything else.
+/// One series of a request. Its labels are encoded in the given order.
 #[derive(Clone, Debug, Default)]
 pub struct Series {
-    /// Names and values; bytes, so that they may be no UTF-8.
+    /// Label names and values. They are bytes so that tests can send invalid UTF-8.
     pub labels: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Milliseconds and values.
+    /// Pairs of timestamp (milliseconds) and value.
     pub samples: Vec<(i64, f64)>,
-    /// Native histograms, as [`histogram`] makes them.
+    /// Native histograms, encoded by [`histogram`].
     pub histograms: Vec<Message>,
-    /// Exemplars of version 2, encoded.
+    /// Encoded exemplars. Only version 2 requests include them.
     pub exemplars: Vec<Message>,
 }
 
 impl Series {
-    /// A series with these labels and no samples.
     pub fn new<N: AsRef<[u8]>, V: AsRef<[u8]>>(labels: &[(N, V)]) -> Series {
         let labels =
             labels.iter().map(|(name, value)| (name.as_ref().to_vec(), value.as_ref().to_vec())).collect();
         Series { labels, ..Series::default() }
     }
 
-    /// A series with this metric name and one more label.
+    /// Creates a series with a metric name and one other label.
     pub fn named(metric: &str, label: &str, value: &str) -> Series {
         Series::new(&[("__name__", metric), (label, value)])
     }
 
-    /// With one more sample.
     pub fn sample(mut self, timestamp: i64, value: f64) -> Series {
         self.samples.push((timestamp, value));
         self
     }
 
-    /// With one more native histogram.
     pub fn histogram(mut self, histogram: Message) -> Series {
         self.histograms.push(histogram);
         self
@@ -137,7 +133,6 @@ impl Series {
 pub mod v1 {
     use super::{Message, Series};
 
-    /// A request with these series.
     pub fn request(series: &[Series]) -> Message {
         Message::new().each(1, series.iter().map(time_series))
     }
@@ -151,7 +146,7 @@ pub mod v1 {
         Message::new().each(1, labels).each(2, samples).each(4, series.histograms.iter().cloned())
     }
 
-    /// A request that only describes a metric family; `kind` is a number of `MetricType`.
+    /// Builds a request with only the metadata of one metric family. `kind` is a `MetricType` value.
     pub fn metadata(family: &str, kind: i64, help: &str, unit: &str) -> Message {
         let metadata = Message::new().int(1, kind).bytes(2, family).bytes(4, help).bytes(5, unit);
         Message::new().bytes(3, metadata)
@@ -162,7 +157,7 @@ pub mod v1 {
 pub mod v2 {
     use super::{Message, Series};
 
-    /// A request with these series, its symbols in order of first use.
+    /// Builds a request whose symbol table is in order of first use.
     pub fn request(series: &[Series]) -> Message {
         let mut symbols: Vec<Vec<u8>> = vec![vec![]];
         let mut reference = |text: &[u8]| {
@@ -186,7 +181,7 @@ pub mod v2 {
         with_symbols(&symbols, &series)
     }
 
-    /// A request of parts that need not fit.
+    /// Builds a request from a symbol table and encoded series, without checking that they are consistent.
     pub fn with_symbols<S: AsRef<[u8]>>(symbols: &[S], series: &[Message]) -> Message {
         symbols
             .iter()
@@ -194,7 +189,7 @@ pub mod v2 {
             .each(5, series.iter().cloned())
     }
 
-    /// A series with these references; the labels of `series` are not looked at.
+    /// Encodes a series with the label references `refs`, ignoring `series.labels`.
     pub fn time_series(refs: &[u64], series: &Series) -> Message {
         let samples = series
             .samples
@@ -208,27 +203,27 @@ pub mod v2 {
     }
 }
 
-/// A native histogram with integer buckets, as both versions carry it.
+/// A native histogram with integer counts. Both protocol versions encode it the same way.
 #[derive(Clone, Debug)]
 pub struct Buckets {
-    /// Observations altogether.
+    /// Total number of observations.
     pub count: u64,
-    /// Their sum.
+    /// Sum of the observations.
     pub sum: f64,
     /// Resolution: -4 to 8, or -53 for custom bounds.
     pub schema: i64,
-    /// Observations around zero.
+    /// Number of observations in the zero bucket.
     pub zero_count: u64,
-    /// Spans as offset and length.
+    /// Pairs of offset and length.
     pub positive_spans: Vec<(i64, u64)>,
-    /// Each bucket's difference from the one before.
+    /// Each bucket's count minus the previous bucket's count.
     pub positive_deltas: Vec<i64>,
-    /// Bounds of schema -53.
+    /// Bucket bounds for schema -53.
     pub custom_values: Vec<f64>,
 }
 
 impl Default for Buckets {
-    /// Three observations in two buckets, nothing wrong with it.
+    /// Returns a valid histogram with three observations in two buckets.
     fn default() -> Buckets {
         Buckets {
             count: 3,
@@ -242,7 +237,7 @@ impl Default for Buckets {
     }
 }
 
-/// The histogram at a time, encoded.
+/// Encodes a histogram sample.
 pub fn histogram(timestamp: i64, buckets: &Buckets) -> Message {
     let spans = buckets
         .positive_spans

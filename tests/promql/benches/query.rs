@@ -1,5 +1,5 @@
-//! Queries over the real storage engine, in one process: a long window over few series, a count over many, and how soon
-//! a query stops once it is cancelled.
+//! Benchmarks queries against an in-process storage engine: long windows over few series, aggregations over many
+//! series, and cancellation latency.
 //!
 //! `cargo bench -p promql --bench query -- [threads]`
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
@@ -49,7 +49,7 @@ fn load(storage: &storage::Engine, metric: &str, count: usize, samples: usize) {
 }
 
 fn main() {
-    // `cargo test --all-targets` runs this too, without the argument that `cargo bench` adds: only to see that it runs.
+    // `cargo test --all-targets` runs this without `--bench`. In that case, run a small smoke test.
     let full = std::env::args().any(|a| a == "--bench");
     let threads = std::env::args().skip(1).find_map(|a| a.parse().ok()).unwrap_or(2);
     let (few, many, samples) = if full { (400, 12_000, 1440) } else { (8, 40, 40) };

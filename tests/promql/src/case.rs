@@ -1,4 +1,4 @@
-//! Runs one case.
+//! Runs one `eval` case of a script.
 
 use super::database::Database;
 use super::pinned;
@@ -8,7 +8,7 @@ use model::Timestamp;
 use query::ast::{Expr, Kind};
 use query::{Answer, Params, Value, parser};
 
-/// Whether native histograms play a part: they are expected, or a selector of the expression matches some.
+/// Returns whether the case expects native histograms, or has a selector that matches a series with some.
 pub fn concerns_histograms(case: &Case, database: &Database) -> bool {
     fn selects(expr: &Expr, database: &Database) -> bool {
         let here = match &expr.kind {
@@ -21,7 +21,7 @@ pub fn concerns_histograms(case: &Case, database: &Database) -> bool {
     case.expected.has_histograms() || parser::parse(&case.expr).is_ok_and(|expr| selects(&expr, database))
 }
 
-/// Runs the case with all its reruns; an error says what differs first.
+/// Runs the case and all its variants. An error describes the first mismatch.
 pub fn run(case: &Case, database: &Database) -> Result<()> {
     match case.when {
         When::Range { start, end, step } => {
@@ -37,7 +37,7 @@ pub fn run(case: &Case, database: &Database) -> Result<()> {
             run_instant(case, database, &case.expr, at, !boundaries)?;
             if let Some(pinned) = expr.and_then(|expr| pinned::pin(&expr, at)) {
                 let text = pinned.to_string();
-                // As the original is pinned by now, only durations can still ask for the query's own boundaries.
+                // After pinning, only duration expressions can still refer to the query's range or step.
                 let as_range = !pinned::asks_for_the_query(&pinned);
                 for other in other_times(at) {
                     run_instant(case, database, &text, other, as_range)
@@ -49,7 +49,7 @@ pub fn run(case: &Case, database: &Database) -> Result<()> {
     }
 }
 
-/// The moments from which a pinned expression is asked again.
+/// Returns the times at which a pinned expression is evaluated again.
 fn other_times(at: i64) -> Vec<i64> {
     if at == 0 { vec![-1_000, 0, 1_000] } else { vec![-10 * at, 0, at / 5, at, 10 * at] }
 }
@@ -61,7 +61,7 @@ fn run_instant(case: &Case, database: &Database, text: &str, at: i64, as_range: 
     expected.check_value(&answer.value, case.when)?;
     expected.check_annotations(&answer)?;
 
-    // Range queries know neither strings nor range vectors, and have their own order.
+    // Range queries support neither strings nor range vectors, and always sort by labels.
     let comparable = matches!(answer.value, Value::Scalar(..) | Value::Vector(_));
     if !as_range || !comparable || expected.is_ordered() {
         return Ok(());
@@ -92,7 +92,7 @@ fn ask_range(
     database.engine.range(database.source(), text, start, end, step, &Params::default())
 }
 
-/// The answer, or none if the query had to fail and did.
+/// Checks the outcome against `expect fail`. Returns the result, or `None` if the query failed as expected.
 fn expect_answer(case: &Case, got: Result<Answer, query::Error>) -> Result<Option<Answer>> {
     match (&case.expected.fail, got) {
         (None, Ok(answer)) => Ok(Some(answer)),

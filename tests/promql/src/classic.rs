@@ -1,4 +1,4 @@
-//! Classic histograms (`x_bucket`, `x_count`, `x_sum`) as native ones with custom buckets.
+//! Converts classic histograms (`x_bucket`, `x_count`, `x_sum`) to native histograms with custom buckets.
 
 use anyhow::Result;
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
@@ -17,7 +17,7 @@ struct Classic {
     sum: f64,
 }
 
-/// One series with custom buckets for each classic histogram among `series`.
+/// Returns one custom-bucket series for each classic histogram in `series`.
 pub fn custom_buckets(series: &[Series]) -> Result<Vec<Series>> {
     let mut found: BTreeMap<Labels, BTreeMap<usize, Classic>> = BTreeMap::new();
     for series in series {
@@ -65,7 +65,7 @@ fn native(labels: Labels, steps: BTreeMap<usize, Classic>) -> Result<Series> {
 }
 
 impl Classic {
-    /// None where a bucket holds less than the one before it.
+    /// Converts to a native histogram. Returns `None` if the cumulative counts decrease.
     fn convert(mut self) -> Result<Option<Histogram>> {
         self.buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         let last = self.buckets.last().map_or(0.0, |(_, count)| *count);

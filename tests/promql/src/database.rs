@@ -1,4 +1,4 @@
-//! A storage engine of its own, with the loaded series in it.
+//! An in-memory storage engine that holds the series loaded by a script.
 
 use super::classic;
 use super::script::Load;
@@ -8,19 +8,18 @@ use query::parser::series::{Series, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The engine, its data, and a query engine with the settings that the scripts are written for.
+/// A storage engine, and a query engine with the settings that the scripts assume.
 pub struct Database {
-    /// Evaluates expressions.
     pub engine: query::Engine,
     storage: Arc<storage::Engine>,
-    /// Series that got native histograms.
+    /// Labels of the series that contain native histograms.
     histograms: Vec<Labels>,
 }
 
 impl Database {
-    /// An empty one.
+    /// Opens an empty database.
     pub fn open() -> Result<Database> {
-        // Series ids need not be secret here, and nothing has to outlive the process.
+        // A constant seed suffices, because series ids need not be secret here and nothing outlives the process.
         let mut options = storage::Options::new("/data", || 1);
         options.shards = 4;
         options.future_max_ms = i64::MAX / 2;
@@ -43,22 +42,21 @@ impl Database {
         Ok(Database { engine, storage, histograms: Vec::new() })
     }
 
-    /// Where queries read.
     pub fn source(&self) -> &dyn Source {
         &*self.storage
     }
 
-    /// Whether a loaded series with native histograms satisfies these matchers.
+    /// Returns whether any loaded series with native histograms satisfies `matchers`.
     pub fn has_histograms(&self, matchers: &[Matcher]) -> bool {
         let matches =
             |labels: &Labels| matchers.iter().all(|m| m.matches(labels.get(&m.name).unwrap_or_default()));
         self.histograms.iter().any(matches)
     }
 
-    /// Adds the series of a `load`.
+    /// Adds the series of a `load` command.
     pub fn load(&mut self, load: &Load) -> Result<()> {
         let mut starts: HashMap<&Labels, &Series> = HashMap::new();
-        // A series that is given twice is what it was given last.
+        // If a series is listed twice, its last definition wins.
         let mut samples: BTreeMap<&Labels, (&Series, Option<&Series>)> = BTreeMap::new();
         for series in &load.series {
             if series.starts {

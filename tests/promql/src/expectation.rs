@@ -1,11 +1,11 @@
-//! What a case expects, and whether an answer is that.
+//! Parses the expected result of a case and compares it with the actual result.
 //!
 //! ```text
 //! expect ordered | fail | warn | no_warn | info | no_info      [msg: <text> | regex: <expression>]
 //! expect string "<text>"
 //! expect range vector from <time> to <time> step <duration>
 //! <number>                                                     a scalar
-//! <series>                                                     one value, or one a step
+//! <series>                                                     one value, or one per step
 //! ```
 
 use super::script::{self, When, split};
@@ -19,43 +19,43 @@ use query::{Answer, Point, Value};
 /// Relative difference below which floats count as equal.
 const EPSILON: f64 = 1e-6;
 
-/// What a case expects.
+/// The expected outcome of a case.
 #[derive(Debug, Default)]
 pub struct Expectation {
-    /// That it fails, and how.
+    /// The expected error message, if the query must fail.
     pub fail: Option<Text>,
-    /// The order of a vector's series.
+    /// Whether a vector's series must be in the listed order.
     ordered: bool,
     scalar: Option<f64>,
     string: Option<String>,
-    /// Steps of the expected values, where the case is an instant query that gives a range vector.
+    /// Timestamps of the expected values, for an instant query that returns a range vector.
     steps: Option<When>,
-    /// In the order of the script.
+    /// The expected series, in script order.
     series: Vec<(Labels, Vec<Item>)>,
     warnings: Annotations,
     infos: Annotations,
 }
 
-/// Which annotations of one kind are expected. Nothing said means anything goes.
+/// The expected warnings or infos. If the script specifies nothing, any annotations are accepted.
 #[derive(Debug, Default)]
 struct Annotations {
     none: bool,
     some: Vec<Text>,
 }
 
-/// A text or a pattern of it.
+/// A matcher for an error or annotation message.
 #[derive(Debug)]
 pub enum Text {
-    /// Whatever it says.
+    /// Matches any message.
     Any,
-    /// Exactly this.
+    /// Matches exactly this message.
     Exact(String),
-    /// This regular expression, anywhere in it.
+    /// Matches if the regular expression is found anywhere in the message.
     Pattern(model::Matcher),
 }
 
 impl Text {
-    /// `msg: …`, `regex: …`, or nothing.
+    /// Parses `msg: …`, `regex: …`, or an empty string.
     fn parse(text: &str) -> Result<Text> {
         if text.is_empty() {
             return Ok(Text::Any);
@@ -70,12 +70,11 @@ impl Text {
     }
 
     fn pattern(text: &str) -> Result<Text> {
-        // Matchers are anchored, these patterns are not.
+        // `Matcher` anchors its expression, but script patterns are unanchored.
         let pattern = format!(".*(?:{text}).*");
         Ok(Text::Pattern(model::Matcher::new("", model::MatchOp::Matches, pattern)?))
     }
 
-    /// Whether `text` is it.
     pub fn matches(&self, text: &str) -> bool {
         match self {
             Text::Any => true,
@@ -103,7 +102,7 @@ impl Annotations {
 }
 
 impl Expectation {
-    /// What the command itself says: `eval_fail` and the like are the old way to expect.
+    /// Returns the expectation implied by the command name. `eval_fail` and its siblings are the legacy syntax.
     pub fn of_command(command: &str) -> Result<Expectation> {
         let mut expected = Expectation::default();
         match command {
@@ -117,7 +116,7 @@ impl Expectation {
         Ok(expected)
     }
 
-    /// Adds one line of the case's block.
+    /// Parses one line of the case's block and adds it to the expectation.
     pub fn add(&mut self, line: &str, when: When) -> Result<()> {
         let (word, rest) = split(line);
         match word {
@@ -154,23 +153,22 @@ impl Expectation {
         Ok(())
     }
 
-    /// Whether native histograms come out.
+    /// Returns whether the expected result contains native histograms.
     pub fn has_histograms(&self) -> bool {
         self.series.iter().flat_map(|(_, values)| values).any(|v| matches!(v, Item::Histogram(..)))
     }
 
-    /// Whether the order of a vector matters.
     pub fn is_ordered(&self) -> bool {
         self.ordered
     }
 
-    /// Checks warnings and notes.
+    /// Checks the warnings and infos.
     pub fn check_annotations(&self, answer: &Answer) -> Result<()> {
         self.warnings.check("warning", &answer.warnings)?;
         self.infos.check("info", &answer.infos)
     }
 
-    /// Checks the answer to the case as it is written.
+    /// Checks the result of the query as written in the script.
     pub fn check_value(&self, value: &Value, when: When) -> Result<()> {
         match value {
             Value::String(_, got) => match &self.string {
@@ -199,7 +197,7 @@ impl Expectation {
         Ok(())
     }
 
-    /// Checks the step of a range query that stands for an instant query, which may have been a scalar.
+    /// Checks one step of a range query against the expected instant result, which may be a scalar.
     pub fn check_step(&self, got: &[(&Labels, &Point)]) -> Result<()> {
         match (self.scalar, got) {
             (None, _) => self.check_vector(got),
@@ -277,7 +275,7 @@ impl Expectation {
     }
 }
 
-/// A bare number as a scalar is expected.
+/// Parses a bare number, which is how scripts write an expected scalar.
 fn number(text: &str) -> Option<f64> {
     let (sign, digits) = match text.split_at_checked(1)? {
         ("-", rest) => (-1.0, rest),
@@ -296,7 +294,7 @@ fn same(expected: &Item, got: &Point) -> bool {
     }
 }
 
-/// Equal up to [`EPSILON`]; all NaN are equal except the stale marker.
+/// Returns whether two floats are equal within [`EPSILON`]. NaNs are equal, but the stale marker equals only itself.
 pub fn same_float(a: f64, b: f64) -> bool {
     use model::value::is_stale;
     if is_stale(a) || is_stale(b) {
@@ -312,7 +310,7 @@ pub fn same_float(a: f64, b: f64) -> bool {
     difference / sum.min(f64::MAX) < EPSILON
 }
 
-/// Equal up to [`EPSILON`]. The reset hint counts only where the script says one.
+/// Compares histograms within [`EPSILON`]. The reset hint is compared only if the script specifies one (`hinted`).
 fn same_histogram(expected: &Histogram, got: &FloatHistogram, hinted: bool) -> bool {
     let expected = FloatHistogram::from(expected);
     let same_buckets = |a: &Buckets, b: &Buckets| {

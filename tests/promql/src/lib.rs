@@ -1,14 +1,13 @@
-//! Prometheus's PromQL test scripts, run against the real engine over the real storage.
+//! Runs Prometheus's PromQL test scripts against the real query and storage engines.
 //!
-//! A script loads series and says what expressions evaluate to. Every instant case runs up to twelve times: as it is,
-//! at five other times with all its selectors pinned to the case's time by `@`, and each of these again as the middle
-//! step of a range query. It passes if all of them give what is expected, warnings and notes included.
+//! A script loads series and lists expressions with their expected results. Every instant case runs up to twelve times:
+//! as written, at five evaluation times with its selectors pinned to the case's time by `@`, and each of those again as
+//! the middle step of a range query. It passes if every run returns the expected result, warnings and infos.
 //!
-//! * [`script`] reads scripts; [`expectation`] is what a case expects, and the comparison.
-//! * [`database`] is a storage engine with the loaded series; [`classic`] adds custom-bucket histograms to it for
-//!   `load_with_nhcb`.
-//! * [`case`] runs one case; [`pinned`] rewrites its expression.
-//! * [`report`] counts.
+//! * [`script`] parses scripts, and [`expectation`] compares results with expectations.
+//! * [`database`] stores the loaded series, and [`classic`] derives custom-bucket histograms for `load_with_nhcb`.
+//! * [`case`] runs one case, and [`pinned`] rewrites its expression.
+//! * [`report`] counts passes and failures.
 
 pub mod case;
 pub mod classic;
@@ -27,13 +26,13 @@ use report::{Failure, Report};
 use script::Command;
 use std::path::Path;
 
-/// Runs all cases of a script. A case that fails is in the report; a script that makes no sense is an error.
+/// Runs all cases of a script file. Failed cases are listed in the report; an invalid script is an error.
 pub fn run(path: &Path) -> Result<Report> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
     run_text(&text).with_context(|| format!("in {}", path.display()))
 }
 
-/// The same with a script's text.
+/// Like [`run`], but takes the text of the script.
 pub fn run_text(text: &str) -> Result<Report> {
     let mut database = Database::open()?;
     let mut report = Report::default();
@@ -135,7 +134,7 @@ eval instant at 1m absent(y)
 
     #[test]
     fn the_highest_expressions_are_evaluated_on_the_stack_of_a_common_thread() {
-        // Tests run on threads with the default stack, as queries do.
+        // Test threads have the default stack size, like the server's query threads.
         let chain = vec!["a"; 240].join(" + ");
         let expr = format!("{}{chain}{}", "abs(".repeat(250), ")".repeat(250));
         let script = format!("load 1m\n  a 1x10\n\neval instant at 1m {expr}\n  {{}} 240\n");

@@ -1,4 +1,4 @@
-//! The same question, asked from another time.
+//! Pins an expression to a fixed time with `@`, so that it can be evaluated at other times with the same result.
 
 use query::ast::{At, Duration, DurationExpr, DurationKind, Expr, Kind};
 
@@ -21,8 +21,7 @@ const TIME_DEPENDENT: [&str; 15] = [
     "year",
 ];
 
-/// The expression with all selectors pinned to `at`, so that it gives the same whenever it is evaluated. `None` if that
-/// cannot be.
+/// Returns the expression with its selectors pinned to `at`, or `None` if it calls a time-dependent function.
 pub fn pin(expr: &Expr, at: i64) -> Option<Expr> {
     let mut pinned = expr.clone();
     set(&mut pinned, at).then_some(pinned)
@@ -39,7 +38,7 @@ fn set(expr: &mut Expr, at: i64) -> bool {
     if !matches!(slot, Some(At::Timestamp(_))) {
         *slot = Some(At::Timestamp(at));
     }
-    // What is inside a pinned subquery is pinned with it, as far as its functions allow.
+    // Pinning a subquery also pins its contents, so only check them for time-dependent functions.
     expr.children_mut().into_iter().all(|child| allows(child))
 }
 
@@ -48,8 +47,8 @@ fn allows(expr: &Expr) -> bool {
     here && expr.children().into_iter().all(allows)
 }
 
-/// Whether the expression asks for the query's own start, end or step, so that a range query around an instant is
-/// another question.
+/// Returns whether the expression refers to the query's start, end, range or step. If so, its result differs between
+/// an instant query and a range query.
 pub fn asks_for_the_query(expr: &Expr) -> bool {
     let here = match &expr.kind {
         Kind::Call(call) => matches!(call.function.name, "start" | "end" | "step" | "range"),

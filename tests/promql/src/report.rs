@@ -1,13 +1,10 @@
-//! How many cases passed.
+//! Counts of passed and failed cases.
 
 use std::ops::AddAssign;
 
-/// Cases that passed, of how many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Those that passed.
     pub passed: usize,
-    /// All.
     pub total: usize,
 }
 
@@ -24,30 +21,27 @@ impl std::fmt::Display for Tally {
     }
 }
 
-/// A case that failed.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Where it is in its script.
+    /// Line number in the script.
     pub line: usize,
-    /// Its first line.
+    /// First line of the case.
     pub text: String,
-    /// The first difference.
+    /// Description of the first mismatch.
     pub why: String,
 }
 
-/// What became of the cases of one script, or of many.
+/// The results of one or more scripts.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// All cases.
     pub all: Tally,
-    /// Those that native histograms play no part in.
+    /// Counts of the cases that involve no native histograms.
     pub floats: Tally,
-    /// Those that failed.
     pub failures: Vec<Failure>,
 }
 
 impl Report {
-    /// Counts one case.
+    /// Records the outcome of one case.
     pub fn count(&mut self, histograms: bool, failure: Option<Failure>) {
         let one = Tally { passed: usize::from(failure.is_none()), total: 1 };
         self.all += one;

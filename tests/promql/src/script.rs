@@ -1,4 +1,4 @@
-//! Scripts as commands.
+//! Parses test scripts into commands.
 //!
 //! ```text
 //! clear
@@ -18,59 +18,52 @@ use query::parser::series::{self, Series};
 /// One command of a script.
 #[derive(Debug)]
 pub enum Command {
-    /// Forget everything that was loaded.
+    /// Deletes all loaded series.
     Clear,
-    /// Add series.
+    /// Adds series.
     Load(Load),
-    /// Evaluate and compare.
+    /// Evaluates an expression and checks the result.
     Eval(Box<Case>),
 }
 
-/// Series to add.
+/// A `load` command.
 #[derive(Debug)]
 pub struct Load {
-    /// Line in the script, from 1.
+    /// Line number in the script, starting at 1.
     pub line: usize,
-    /// Milliseconds between values; the first is at 0.
+    /// Interval between values. The first value is at time 0.
     pub step_ms: i64,
-    /// Whether to add custom-bucket histograms made from classic ones.
+    /// Whether to also load custom-bucket histograms converted from the classic histograms.
     pub with_custom_buckets: bool,
-    /// The series.
     pub series: Vec<Series>,
 }
 
-/// When to evaluate, in milliseconds.
+/// The evaluation times of a case, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// Once.
+    /// An instant query.
     At(i64),
-    /// At all steps, both ends included.
+    /// A range query. Both `start` and `end` are inclusive.
     Range {
-        /// First step.
         start: i64,
-        /// End.
         end: i64,
-        /// Distance.
+        /// Interval between evaluations.
         step: i64,
     },
 }
 
-/// An expression and what it should evaluate to.
+/// An expression and its expected result.
 #[derive(Debug)]
 pub struct Case {
-    /// Line in the script, from 1.
+    /// Line number in the script, starting at 1.
     pub line: usize,
-    /// The whole first line.
+    /// The complete `eval` line.
     pub text: String,
-    /// The expression.
     pub expr: String,
-    /// When.
     pub when: When,
-    /// What comes out.
     pub expected: Expectation,
 }
 
-/// Parses a script.
 pub fn parse(text: &str) -> Result<Vec<Command>> {
     // A comment ends a block, as an empty line does.
     let lines: Vec<&str> =
@@ -119,12 +112,12 @@ fn command(line: usize, first: &str, block: &[&str]) -> Result<Command> {
     }
 }
 
-/// One series with its values.
+/// Parses one series with its values.
 pub fn series(line: &str) -> Result<Series> {
     series::parse(line).with_context(|| line.to_string())
 }
 
-/// The first word and the rest.
+/// Splits `text` into its first word and the remainder.
 pub fn split(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (word, rest.trim_start())
@@ -152,7 +145,7 @@ fn when(text: &str) -> Result<(When, &str)> {
     }
 }
 
-/// `from <time> to <time> step <duration>`, and the rest.
+/// Parses `from <time> to <time> step <duration>` and returns it with the remaining text.
 pub fn range(text: &str) -> Result<(When, &str)> {
     let (start, rest) = split(keyword(text, "from")?);
     let (end, rest) = split(keyword(rest, "to")?);
@@ -160,7 +153,7 @@ pub fn range(text: &str) -> Result<(When, &str)> {
     Ok((When::Range { start: time(start)?, end: time(end)?, step: time(step)? }, rest))
 }
 
-/// A time or a duration in milliseconds: `5m`, `-1h30s`, or bare seconds.
+/// Parses a time or duration (`5m`, `-1h30s` or bare seconds) into milliseconds.
 fn time(text: &str) -> Result<i64> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => (-1, digits),

@@ -1,6 +1,6 @@
 //! Runs the commands of the README and the manual.
 //!
-//! A test opens a [`Page`] and runs its commands in a [`Terminal`]. It fails if it leaves one out.
+//! A test opens a [`Page`] and runs its commands in a [`Terminal`]. Skipping a command fails the test.
 
 pub mod page;
 mod terminal;
@@ -8,7 +8,7 @@ mod terminal;
 pub use page::Page;
 pub use terminal::{HTTP, Terminal};
 
-/// Commands that the suite cannot run, by how they begin.
+/// Prefixes of the commands that the test suite cannot run, each with the reason.
 pub const EXEMPT: &[(&str, &str)] = &[
     ("cargo install ", "a release build takes many minutes"),
     ("cargo xtask test", "it is this suite"),

@@ -1,13 +1,13 @@
-//! The commands in the code blocks of a Markdown page.
+//! Extracts commands from the code blocks of a Markdown page.
 //!
-//! A command begins with `$ `. It continues after `|` or `\`, and to the end of a `<<'EOF'` document.
-//! The lines below it are its output, where `…` stands for any text.
+//! A command begins with `$ `. It continues after a trailing `|` or `\`, and to the end of a `<<'EOF'` here-document.
+//! The following lines are its expected output, in which `…` matches any text.
 
 use super::is_exempt;
 use regex::Regex;
 use std::path::{Path, PathBuf};
 
-/// The root of the repository.
+/// Returns the root of the repository.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -49,7 +49,7 @@ pub fn examples(markdown: &str) -> Vec<Example> {
     all
 }
 
-/// Whether `printed` has the whole lines of `shown`, apart from the widths of columns.
+/// Returns whether `printed` contains `shown` as whole lines, ignoring column widths.
 pub fn shows(printed: &str, shown: &str) -> bool {
     let squeeze = |text: &str| {
         let lines = text.trim().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -60,21 +60,21 @@ pub fn shows(printed: &str, shown: &str) -> bool {
     shown.trim().is_empty() || Regex::new(&pattern).expect("a pattern").is_match(&squeeze(printed))
 }
 
-/// The examples of a page that have yet to run. Dropping it with any left fails the test.
+/// The examples of a page that have not run yet. Dropping a page with examples left fails the test.
 pub struct Page {
     path: &'static str,
     examples: Vec<Example>,
 }
 
 impl Page {
-    /// `path` must be a literal, because the guard searches the tests for these calls.
+    /// Reads a page. `path` must be a string literal, because the guard test searches the sources for these calls.
     pub fn open(path: &'static str) -> Page {
         let mut examples = examples(&read(path));
         examples.retain(|example| !is_exempt(&example.command));
         Page { path, examples }
     }
 
-    /// Takes the examples up to and including the first command that contains `text`.
+    /// Removes and returns the examples up to and including the first command that contains `text`.
     #[must_use]
     pub fn through(&mut self, text: &str) -> Vec<Example> {
         let at = self.examples.iter().position(|example| example.command.contains(text));

@@ -1,4 +1,4 @@
-//! A reader's shell, in a temporary folder.
+//! A shell in a temporary directory that runs examples as a reader of the manual would.
 
 use super::page::{Example, shows};
 use crate::client::Client;
@@ -14,9 +14,9 @@ use tempfile::TempDir;
 /// The default address of a node's HTTP API.
 pub const HTTP: &str = "127.0.0.1:7420";
 
-/// Runs examples with the programs under test. Every `host:74xx` becomes a free port on loopback, as do the defaults.
+/// Runs examples with the binaries under test. Default addresses and every `host:74xx` map to free loopback ports.
 pub struct Terminal {
-    /// The nodes that examples have started, in that order.
+    /// The nodes started by examples, in start order.
     pub nodes: Vec<Process>,
     addresses: BTreeMap<String, String>,
     placeholders: BTreeMap<&'static str, String>,
@@ -30,7 +30,7 @@ impl Terminal {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
         let (addresses, placeholders) = Default::default();
         let terminal = Terminal { nodes: Vec::new(), addresses, placeholders, started_count: 0, dir };
-        // Without these, curl succeeds whatever the HTTP status is.
+        // Without these options, curl succeeds regardless of the HTTP status.
         terminal.write(".curlrc", "fail-with-body\nfail-early\nsilent\nshow-error\n");
         terminal.write(".variables", "");
         terminal
@@ -49,12 +49,12 @@ impl Terminal {
         self.placeholders.insert(placeholder, value.to_string());
     }
 
-    /// Points an address of the page at a server that the test has started.
+    /// Maps the address `shown` in a page to a server that the test has started.
     pub fn route(&mut self, shown: &str, real: &str) {
         self.addresses.insert(shown.into(), real.trim_start_matches("http://").into());
     }
 
-    /// The real address for one of the page.
+    /// Returns the real address for the address `shown` in a page, allocating a port on first use.
     pub fn address(&mut self, shown: &str) -> String {
         self.addresses.entry(shown.into()).or_insert_with(|| format!("127.0.0.1:{}", free_port())).clone()
     }
@@ -70,7 +70,7 @@ impl Terminal {
 
     /// Runs a command, which must succeed and print `shown`. A server is left running once it is ready.
     ///
-    /// Other commands are repeated until they pass, because a page shows the state after the cluster has settled.
+    /// Other commands are retried until they pass, because a page shows the state after the cluster has settled.
     pub fn check(&mut self, command: &str, shown: &str) -> String {
         assert!(!command.contains("sudo "), "`{command}` would change this machine: add it to `EXEMPT`");
         let shown = &self.filled(shown);
@@ -90,7 +90,7 @@ impl Terminal {
         until(&format!("`{command}` to succeed and print {shown:?}"), BOUND, || {
             let mut shell = self.start(&format!("{command}\nexport -p | grep -v ' SARSEN_' > ~/.variables"));
             let (status, printed) = (shell.await_end(), shell.output());
-            // Pages show only the `data` of a JSON answer.
+            // Pages show only the `data` field of a JSON response.
             let data = printed.trim_end().strip_prefix(r#"{"status":"success","data":"#);
             let data = data.and_then(|data| data.strip_suffix('}')).unwrap_or(&printed);
             if status.success() && shows(data, shown) {
@@ -109,14 +109,14 @@ impl Terminal {
         let address = Regex::new(r"[\w.]+:74\d\d\b").expect("a pattern");
         let script = address.replace_all(command, |found: &Captures| self.address(&found[0])).into_owned();
         let script = self.filled(&script);
-        // With `--release`, only the database comes from another folder than this test's `target/debug/deps`.
+        // With `--release`, the database binary is in a different target directory than the other programs.
         let test = std::env::current_exe().expect("this program has a path");
         let folders =
             [binary().with_file_name(""), test.with_file_name(".."), test.with_file_name("../examples")];
         let programs = std::env::join_paths(folders).expect("folders without a colon");
         let mut shell = Command::new("bash");
         shell.args(["-o", "pipefail", "-ec", &format!("set -a; . ~/.variables\n{script}")]);
-        // The developer's own profiles and kubeconfig must be out of reach: some examples delete data.
+        // Hide the developer's own profiles and kubeconfig, because some examples delete data.
         shell.env_clear().env("HOME", self.dir.path()).current_dir(self.dir.path());
         shell.env("KUBECONFIG", self.path("kubeconfig"));
         shell.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));

@@ -1,4 +1,4 @@
-//! A copy of all shards is filled from two others, engine to engine: real files, real messages, no network.
+//! Tests of bootstrapping a replica of all shards from two peers, with real engines and messages but no network.
 
 use crate::engines::{CLUSTER, SHARDS, WINDOWS, digests, nodes, open, two_copies, write};
 use cluster::bootstrap::{Bootstrap, Effect, Event, Filled, Options, Report, perform, serve};
@@ -13,14 +13,14 @@ use storage::Engine;
 
 const ME: u128 = 3;
 
-/// Three nodes, a copy of everything at two of them, and a third that makes one.
+/// Returns a view in which nodes 1 and 2 hold every shard and node 3 is becoming a third replica.
 fn view(me: u128) -> View {
     let begin = |shard: u32| Change::Begin { shard: Shard(shard as u16), from: None, to: Some(NodeId(ME)) };
     let placement = two_copies().change(&(0..SHARDS).map(begin).collect::<Vec<_>>()).unwrap();
     View::at_rest(CLUSTER, NodeId(me), &nodes(3), 3, placement)
 }
 
-/// Fills all shards of `to`, or goes on until so many events have happened.
+/// Bootstraps all shards of `to`, stopping early after `events_max` events.
 fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, cluster::bootstrap::Progress) {
     let options = Options { piece_bytes: 64 << 10, bytes_per_s: 1 << 40, ..Options::default() };
     let mut bootstrap = Bootstrap::new(options, 0);
@@ -51,13 +51,13 @@ fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, c
     (filled, bootstrap.progress())
 }
 
-/// Two engines with the same rows in blocks of their own; of the last window each has only what the log has.
+/// Returns two engines that flushed the same rows to blocks independently. The last window is empty.
 fn sources() -> Vec<Arc<Engine>> {
     let source = |node: u128| {
         let engine = open(Arc::new(CrashVfs::new()), "/data".as_ref(), node);
         write(&engine, 0..WINDOWS - 1, 15_000);
         engine.flush_all().unwrap();
-        // The second has one block more of some time, with rows that the first has too.
+        // The second engine has an extra block for one window, with rows that the first engine also has.
         if node == 2 {
             write(&engine, 1..2, 60_000);
             engine.flush_all().unwrap();
@@ -77,7 +77,7 @@ fn a_copy_filled_with_files_of_two_others_is_equal_to_them() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("data");
     let to = open(Arc::new(RealVfs), &dir, ME);
-    // Rows that came before, of a window that is in blocks elsewhere.
+    // The target already has some rows of a window that the sources hold in blocks.
     write(&to, 2..3, 30_000);
     let (filled, progress) = fill(&to, &from, 100_000);
     assert!(is_whole(&filled), "{filled:?}");
@@ -87,7 +87,7 @@ fn a_copy_filled_with_files_of_two_others_is_equal_to_them() {
     let ids = from.iter().map(|engine| blocks(engine));
     let counts = ids.map(|theirs| blocks(&to).iter().filter(|id| theirs.contains(id)).count());
     assert!(counts.clone().all(|count| count > 0), "one gave everything: {:?}", counts.collect::<Vec<_>>());
-    // Again: nothing is left to do; and after a restart all is still there.
+    // A second bootstrap adds no blocks, and the data survives a restart.
     let before = blocks(&to);
     assert!(is_whole(&fill(&to, &from, 100_000).0));
     assert_eq!(blocks(&to), before);
@@ -114,7 +114,7 @@ fn a_copy_that_loses_power_again_and_again_is_filled_all_the_same() {
         rounds += 1;
         assert!(rounds < 200, "it does not end");
         drop(to);
-        // The power fails, one time after all that was done and one time somewhere before.
+        // Simulate a power failure up to 39 disk operations before the end, depending on the round.
         let journal = vfs.journal();
         let exploration = disk::crash::Exploration { subsets_max: 2, samples: 1, seed: rounds };
         let after = journal.len() - (rounds as usize * 7) % journal.len().clamp(1, 40);

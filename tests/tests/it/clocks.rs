@@ -1,4 +1,4 @@
-//! Clocks that are wrong: no sample is lost to them, and none is refused for good.
+//! Tests that a wrong clock neither deletes samples nor makes a node reject them permanently.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,13 +13,13 @@ use tests::until::until;
 use tests::wire::{Series, v1};
 
 const HOUR: i64 = 3_600_000;
-/// Samples of the past, one an hour: well within the retention of 30 days.
+/// Number of hourly samples in the past. They are well within the retention of 30 days.
 const PAST: i64 = 600;
 const ERRORS: [i64; 2] = [365, -365];
-/// For how long a clock is wrong under writes.
+/// Base duration of the writes that are sent while a clock is wrong.
 const WRONG: Duration = Duration::from_secs(10);
 
-/// A node or a cluster with clocks that can be set, and what it has acknowledged.
+/// A cluster with a fake clock for each node, and the timestamps of its acknowledged writes.
 struct World {
     cluster: Cluster,
     clocks: Vec<Clock>,
@@ -51,11 +51,11 @@ impl World {
         world
     }
 
-    /// Writes to all nodes, as senders whose clocks are right.
+    /// Writes samples with correct timestamps to all nodes for the duration `wanted`.
     fn work(&mut self, wanted: Duration) {
         let end = Instant::now() + wanted;
         let before = self.acknowledged.len();
-        // A time of its own for each, also when more than one is written in a millisecond.
+        // Keep timestamps unique, even if several writes fall in the same millisecond.
         let mut last = *self.acknowledged.last().expect("the start has written one");
         while Instant::now() < end {
             for node in &self.cluster.nodes {
@@ -73,7 +73,7 @@ impl World {
         println!("{} writes acknowledged", self.acknowledged.len() - before);
     }
 
-    /// All that was acknowledged is there, at every node.
+    /// Waits until every node returns all acknowledged samples.
     fn check(&self) {
         for node in &self.cluster.nodes {
             let count = |metric: &str| {
@@ -123,7 +123,7 @@ fn await_standing(node: &Member, wanted: &[&str]) {
     });
 }
 
-/// Every node's clock in turn is a year ahead and a year behind: at a start, and set while it runs.
+/// Sets each node's clock in turn a year ahead and a year behind, both across a restart and while the node runs.
 fn every_clock_in_turn(count: usize) {
     let dir = tempfile::tempdir().unwrap();
     let mut world = World::start(dir.path(), count);
@@ -137,7 +137,7 @@ fn every_clock_in_turn(count: usize) {
                 world.cluster.nodes[number].start();
             }
             world.work(WRONG / 2);
-            // With the wrong clock as well.
+            // The data must be readable even while the clock is wrong.
             world.check();
             await_standing(&world.cluster.nodes[number], &["doubted"]);
             world.clocks[number].set_days(0);

@@ -1,12 +1,12 @@
-//! kill -9 in the middle of writing.
+//! Tests that acknowledged samples survive `kill -9` during writes.
 //!
-//! Four connections write samples whose value is a function of series and timestamp. Each remembers what was
-//! acknowledged. The process is killed at a random moment, 20 times, and restarted on the same folder; then every
-//! acknowledged sample must be there, and every sample that is there must have been sent and carry its value.
+//! Four writers send samples whose value is a function of series and timestamp, and record the acknowledgements. The
+//! node is killed at a random moment and restarted on the same directory, 20 times. After each restart, every
+//! acknowledged sample must be present, and every present sample must have been sent with that value.
 //!
-//! Time in the data runs much faster than on the clock, so heads are flushed to blocks meanwhile; every fifth kill hits
-//! in the middle of that. How far it runs between two kills is bounded, or a fast disk would let it run through years:
-//! a writer that has come so far repeats its newest requests, which changes nothing.
+//! Sample time advances much faster than real time, so the head is flushed during the test. Every fifth kill is timed
+//! to hit a flush. The advance between two kills is bounded, because a fast disk would otherwise cover years. A writer
+//! that reaches the bound repeats its newest requests, which is idempotent.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,24 +21,24 @@ use tests::wire::{Series, v1, v2};
 
 const KILLS: usize = 20;
 const WRITERS: u64 = 4;
-/// Series of each writer; every request has one sample of each.
+/// Number of series per writer. Every request has one sample of each.
 const SERIES: u64 = 25;
-/// Between two samples of a series.
+/// Interval between the samples of a series.
 const STEP_MS: i64 = 15_000;
-/// Most new requests of a writer between two kills: half a day of data, and six windows to flush.
+/// Maximum number of new requests per writer between two kills: half a day of data, or six windows to flush.
 const REQUESTS_MAX: i64 = 3_000;
 
-/// What a series has at a time. An integer, so that it survives every textual form.
+/// Returns the value of a series at a time. It is an integer, so that it round-trips through any text format.
 fn value(writer: u64, series: u64, timestamp: i64) -> f64 {
     (mix(mix(writer << 32 | series) ^ timestamp as u64) >> 20) as f64
 }
 
-/// One connection and what became of its requests. Request number k carries the samples at `start + k * STEP_MS`.
+/// A writer and the state of its requests. Request `k` contains the samples at `start + k * STEP_MS`.
 struct Writer {
     number: u64,
     start: i64,
     random: Random,
-    /// Numbers of requests that no answer has settled yet: those in flight, or held back to arrive out of order.
+    /// Pending request numbers, which are in flight or held back to arrive out of order.
     open: Vec<i64>,
     next: i64,
     sent: BTreeSet<i64>,
@@ -63,8 +63,8 @@ impl Writer {
         self.start + request * STEP_MS
     }
 
-    /// Writes until a request gets no answer or the test says stop. Requests leave in an order shuffled within a
-    /// window of eight; what got no answer before a crash is sent again after it, as a sender does.
+    /// Writes until a request gets no response or `stop` is set. Requests are shuffled within a window of eight.
+    /// Like a real sender, the writer retries unanswered requests after a crash.
     fn run(&mut self, client: &Client, stop: &AtomicBool, acknowledged: &AtomicU64) {
         let end = self.next + REQUESTS_MAX;
         while !stop.load(Ordering::Relaxed) {
@@ -109,7 +109,7 @@ impl Writer {
         }
     }
 
-    /// Compares the node's samples of the requests from `first` on with what was sent and acknowledged.
+    /// Verifies the node's samples for request `first` and later, and returns their number.
     fn check(&self, client: &Client, first: i64) -> u64 {
         let (from, to) = (self.timestamp(first), self.timestamp(self.next));
         let query = format!("crash{{writer=\"{}\"}}[{}ms]", self.number, to - from + 1);
@@ -141,7 +141,7 @@ impl Writer {
     }
 }
 
-/// Files below a folder; 0 if it is not there.
+/// Counts the files under `dir` recursively. Returns 0 if it does not exist.
 fn files(dir: &Path) -> usize {
     let Ok(entries) = std::fs::read_dir(dir) else { return 0 };
     let count = |entry: std::fs::DirEntry| if entry.path().is_dir() { files(&entry.path()) } else { 1 };
@@ -152,10 +152,10 @@ fn files(dir: &Path) -> usize {
 fn no_acknowledged_sample_is_missing_after_twenty_kills_in_the_middle_of_writing() {
     let mut random = Random::announced("crash");
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
-    // Own metrics are of now, and as long as the present window of two hours is young, nothing before it is flushed, since late samples may come: there
-    // would be blocks or not by the time of day.
+    // Disable self-scraping. With current samples, the node delays flushes early in each two-hour window to wait for
+    // late samples, so the test would depend on the time of day.
     let mut sarsen = Sarsen::start_silent(dir.path(), free_port());
-    // Far enough back that the present is not reached.
+    // Start early enough that the samples never reach the present.
     let start = now_ms() / STEP_MS * STEP_MS - (KILLS as i64 + 1) * REQUESTS_MAX * STEP_MS;
     let seed = random.number();
     let mut writers: Vec<Writer> = (0..WRITERS).map(|number| Writer::new(number, start, seed)).collect();
@@ -165,7 +165,7 @@ fn no_acknowledged_sample_is_missing_after_twenty_kills_in_the_middle_of_writing
         let first: Vec<i64> =
             writers.iter().map(|writer| writer.open.iter().copied().min().unwrap_or(0)).collect();
         let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
-        // The moment is counted in acknowledgements, and then some microseconds: it hits every phase of a request.
+        // Kill after a random number of acknowledgements plus a random delay, to hit every phase of a request.
         let moment = 20 + random.below(600);
         let pause = Duration::from_micros(random.below(3_000));
         let blocks = || files(&dir.path().join("data/blocks"));

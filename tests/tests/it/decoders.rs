@@ -1,15 +1,15 @@
-//! Everything that decodes bytes of other nodes or of a disk, against real encodings and what becomes of them by small changes: a
-//! short form of what the fuzz targets do with coverage and time.
+//! Runs every decoder of peer messages and disk formats on valid encodings and on small mutations of them.
+//! This is a quick version of the coverage-guided fuzz targets.
 
 #[path = "../../../fuzz/src/decoders/mod.rs"]
 mod laws;
 
 use tests::random::Random;
 
-/// Changed inputs of each decoder.
+/// Number of mutated inputs per decoder.
 const CHANGES: u64 = 600;
 
-/// One of the inputs, changed a little: bytes flipped, put in, taken out, repeated, or joined from two.
+/// Returns a random seed input with a few mutations: insertion, removal, truncation, splicing or a changed byte.
 fn changed(seeds: &[Vec<u8>], lots: &mut Random) -> Vec<u8> {
     let mut bytes = lots.pick(seeds).clone();
     for _ in 0..lots.between(1, 4) {
@@ -24,7 +24,7 @@ fn changed(seeds: &[Vec<u8>], lots: &mut Random) -> Vec<u8> {
                 bytes.extend_from_slice(&other[from..]);
             }
             3 if at < bytes.len() => drop(bytes.remove(at)),
-            // The longest numbers, and lengths of more than there is.
+            // Boundary bytes produce overlong varints and lengths that exceed the input.
             4 if at < bytes.len() => bytes[at] = *lots.pick(&[0, 1, 0x7f, 0x80, 0xff]),
             _ if at < bytes.len() => bytes[at] ^= 1 << lots.below(8),
             _ => {}
@@ -50,7 +50,7 @@ fn real_encodings_are_taken_and_whatever_becomes_of_them_is_taken_or_refused() {
                 Err(_) => panic!("{} fails with change {number}: {bytes:02x?}", decoder.name),
             }
         }
-        // Changes that the decoder never notices would prove nothing.
+        // The test would prove nothing if the decoder accepted every mutation.
         assert!(refused > 0, "{} takes everything", decoder.name);
     }
 }

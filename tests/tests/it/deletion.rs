@@ -20,7 +20,7 @@ fn count(client: &Client, name: &str) -> f64 {
     found.values().flatten().map(|point| point.1).sum()
 }
 
-/// What the command line says, and whether it went well.
+/// Runs the command-line tool. Returns its output and whether it succeeded.
 fn sarsen(client: &Client, arguments: &[&str]) -> (String, bool) {
     let done = Command::new(binary()).args(arguments).env("SARSEN_URL", client.url()).output();
     let done = done.expect("the program runs");
@@ -74,11 +74,11 @@ fn a_node_that_was_away_brings_nothing_back() {
     for name in ["first", "there", "kept"] {
         write(&cluster.nodes[0].client, name);
     }
-    // Takes all nodes, the others do not.
+    // The first deletion requires all nodes to be up. Later deletions do not.
     delete(&cluster, 1, "first");
     assert!(cluster.clients().iter().all(|client| count(client, "first") == 0.0));
     cluster.nodes[2].kill();
-    // A write that the others keep for it.
+    // The other nodes store this write as a hint for the dead node.
     write(&cluster.nodes[0].client, "missed");
     delete(&cluster, 0, "there");
     delete(&cluster, 1, "missed");

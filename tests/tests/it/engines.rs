@@ -1,4 +1,4 @@
-//! Real engines of one cluster, for tests that carry a machine's messages between them without a network.
+//! Real storage engines for tests that pass a state machine's messages between replicas without a network.
 
 use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
 use disk::Vfs;
@@ -13,12 +13,12 @@ pub const CLUSTER: u128 = 7;
 pub const SHARDS: u32 = 4;
 const HOUR: i64 = 3_600_000;
 pub const NOW: i64 = 1_700_000_000_000 / (2 * HOUR) * 2 * HOUR;
-/// The number of the window that begins now.
+/// Index of the two-hour window that begins at `NOW`.
 pub const WINDOWS: i64 = 6;
 
 pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node: u128) -> Arc<Engine> {
     let drawn = AtomicU64::new(0);
-    // A restart must not draw the same ids again.
+    // Salt the ids, so that a restart does not generate the same ones again.
     let run = u128::from(vfs.unique());
     let random = move || u128::from(drawn.fetch_add(1, Relaxed) + 1) ^ node << 120 ^ run << 40;
     let mut options = storage::Options::new(dir, random);
@@ -28,13 +28,13 @@ pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node: u128) -> Arc<Engine> {
     Engine::open(vfs, options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()
 }
 
-/// Values that do not compress.
+/// Returns pseudorandom value bits that do not compress.
 fn noise(series: u64, t: i64) -> u64 {
     let mixed = (t as u64 ^ series << 44).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ mixed >> 31).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 2
 }
 
-/// Rows of these windows to all series.
+/// Writes one sample every `step` milliseconds across `windows` to each of 40 series.
 pub fn write(engine: &Engine, windows: std::ops::Range<i64>, step: i64) {
     let mut batch = Batch::default();
     for series in 0..40u64 {
@@ -65,7 +65,7 @@ pub fn digests(engine: &Engine) -> Vec<model::Digest> {
     (0..SHARDS as u16).map(|shard| engine.digest(Shard(shard), TimeRange::ALL).unwrap()).collect()
 }
 
-/// Nodes from 1 on, each in a zone of its own.
+/// Returns nodes with the ids 1 to `count`, each in its own zone.
 pub fn nodes(count: u128) -> Vec<Node> {
     let node = |id: u128| Node {
         id: NodeId(id),
@@ -76,7 +76,7 @@ pub fn nodes(count: u128) -> Vec<Node> {
     (1..=count).map(node).collect()
 }
 
-/// Nodes 1 and 2 have a copy of everything.
+/// Returns a placement in which nodes 1 and 2 hold every shard.
 pub fn two_copies() -> Placement {
     let policy = Policy { replication_factor: NonZeroU8::new(2).unwrap(), shards: SHARDS };
     let empty = Placement::empty(SHARDS).unwrap();

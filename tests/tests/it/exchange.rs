@@ -1,4 +1,4 @@
-//! Series moved between databases as JSON lines.
+//! Tests of exporting and importing series as JSON lines.
 
 use std::collections::BTreeMap;
 use tests::client::Client;
@@ -8,7 +8,7 @@ use tests::process::BOUND;
 use tests::random::now;
 use tests::until::until;
 
-/// Values by series and time.
+/// Sample values, keyed by labels and timestamp.
 type Samples = BTreeMap<(String, i64), f64>;
 
 fn exported(client: &Client) -> Result<Samples, String> {
@@ -34,7 +34,7 @@ fn import(client: &Client, body: &str) {
     assert_eq!((answer.status, answer.body.as_str()), (204, ""));
 }
 
-/// An hour of a few series, and one sample that is forty days older.
+/// Returns JSON lines for 40 series, each with one hour of samples and one sample that is 40 days older.
 fn file() -> String {
     let end = now().as_millis() as i64 / 1000 * 1000;
     let mut text = String::new();
@@ -76,7 +76,7 @@ fn series_move_from_victoria_metrics_and_back() {
         let all = exported(&theirs.client)?;
         if all.len() == 40 * 241 { Ok(all) } else { Err(format!("{} samples", all.len())) }
     });
-    // Its releases before 1.80 write infinity as no JSON has it.
+    // Before 1.80, VictoriaMetrics exports infinity as invalid JSON.
     let odd = format!("odd 1e999 {}\n", now().as_millis());
     let answer = theirs.client.send("POST", "/api/v1/import/prometheus", &[], odd.as_bytes());
     assert_eq!(answer.expect("an answer").status, 204);

@@ -1,6 +1,7 @@
-//! Regular expressions find the same series as in a Prometheus, and the same groups in them; what one refuses, the other does too.
+//! Compares regular expressions with Prometheus: both servers must match the same series, capture the same groups,
+//! and reject the same expressions.
 //!
-//! Debian's Prometheus is older than 3.0: dot matches no newline there.
+//! Debian's Prometheus predates 3.0, so its `.` does not match a newline.
 
 use std::collections::BTreeSet;
 use tests::client::{Client, Matrix};
@@ -10,10 +11,10 @@ use tests::process::{Sarsen, free_port};
 use tests::random::{Random, now_ms};
 use tests::wire::{Series, v1};
 
-/// Expressions that are tried; `SARSEN_TEST_EXPRESSIONS` asks for another number.
+/// Default number of expressions. `SARSEN_TEST_EXPRESSIONS` overrides it.
 const EXPRESSIONS: u32 = 400;
 
-/// Text in the notation of PromQL.
+/// Returns `text` as a PromQL string literal.
 fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -26,11 +27,11 @@ fn write(client: &Client, strings: &[String], time: i64) {
     assert_eq!(answer.expect("an answer").status, 204);
 }
 
-/// The expression of a query does not compile.
+/// The error for a query whose regular expression does not compile.
 #[derive(Debug, PartialEq)]
 struct Refused;
 
-/// What a query finds. Why an expression is refused is not compared: the older Prometheus reads it together with its anchors.
+/// Runs an instant query. Error messages are discarded, because Prometheus 2 includes its added anchors in them.
 fn ask(client: &Client, query: &str, time: i64) -> Result<Matrix, Refused> {
     client.instant(query, time as f64 / 1e3).map_err(|answer| {
         assert!(answer.contains("error parsing regexp: "), "{query}: {answer}");
@@ -49,13 +50,13 @@ fn expressions_find_the_same_as_in_a_prometheus() {
     let prometheus = peers::prometheus_to(dir.path(), free_port(), &[], &[]);
     let clients = [&sarsen.client, &prometheus.client];
 
-    // Without a value there is no label: one of the series has none.
+    // One of the strings is empty, which yields a series without the label.
     let strings: BTreeSet<String> = (0..400).map(|_| string(&mut random)).collect();
     let strings: Vec<String> = strings.into_iter().collect();
     let (first, second) = strings.split_at(strings.len() / 2);
     let time = now_ms();
     clients.iter().for_each(|client| write(client, first, time));
-    // Half of them are looked for in a block, the others in memory.
+    // Flush, so that half of the series are in a block and half are in the head.
     sarsen.client.drain();
     clients.iter().for_each(|client| write(client, second, time));
     for client in clients {

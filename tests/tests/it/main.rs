@@ -1,4 +1,4 @@
-//! Tests of the whole system: the database as a process, and the programs that it works with.
+//! System tests that run the database as a process, along with Prometheus and other third-party programs.
 //!
 //! `cargo xtask test` builds the binary and fetches the programs.
 

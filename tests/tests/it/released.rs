@@ -1,8 +1,9 @@
-//! Data that released builds have written opens whole, answers the same, and is gone on with.
+//! Tests that data written by released builds still opens, returns the same results, and accepts new writes.
 //!
-//! `tests/released` has the directories of one node and of a cluster of three, killed by that build with samples in blocks and in the log, and what it
-//! answered. `t0` is the time of the first sample; a question `QUERY @M` was asked as of M minutes later. The nodes know each other under fixed ports, so
-//! the tests have a network of their own.
+//! `tests/released` holds the data directories of a single node and of a three-node cluster, which were killed with
+//! samples in both blocks and the log, and the query results that the release returned. `t0` is the time of the first
+//! sample, and the key `QUERY @M` means that the query was evaluated M minutes later. The stored peer addresses have
+//! fixed ports, so each test runs in its own network namespace.
 
 use disk::{RealVfs, Vfs};
 use serde_json::{Map, Value};
@@ -13,14 +14,14 @@ use tests::client::Client;
 use tests::cluster::{Cluster, Member, Settings};
 use tests::namespaces::{inside, run};
 
-/// The join token of the cluster that was released.
+/// The join token of the recorded clusters.
 const TOKEN: &str = "released";
 
-/// What a released build has left behind.
+/// A cluster running on the data of a released build, with the results that the release returned.
 struct Released {
     cluster: Cluster,
     t0_ms: i64,
-    /// Time that the recorded answers cover.
+    /// Length of the period that the recorded results cover.
     hours: f64,
     answers: Map<String, Value>,
 }
@@ -50,7 +51,7 @@ fn start(dir: &Path, name: &str) -> Released {
     }
 }
 
-/// Merges the blocks of a node that does not run, as it would have done by itself after a while.
+/// Flushes and compacts the data directory of a stopped node, as the node would eventually do itself.
 fn merge(dir: &Path) {
     let identity = storage::Identity::existing(&RealVfs, dir).expect("a node has an identity");
     let random = || u128::from(tests::random::now_ms() as u64) << 64 | u128::from(RealVfs.unique());
@@ -66,7 +67,7 @@ fn merge(dir: &Path) {
     engine.close().expect("it closes");
 }
 
-/// The series of an answer; their order says nothing.
+/// Returns the series of a result in sorted order, because their original order is unspecified.
 fn sorted(answer: &Value) -> Vec<String> {
     let mut all: Vec<String> =
         answer.as_array().expect("an answer is a list").iter().map(Value::to_string).collect();
@@ -75,7 +76,7 @@ fn sorted(answer: &Value) -> Vec<String> {
 }
 
 impl Released {
-    /// One node alone is never safe, and has nothing to wait for.
+    /// Waits until the cluster is safe. A single node never reports that, so it is skipped.
     fn settle(&self) {
         if self.cluster.nodes.len() > 1 {
             self.cluster.await_safe();
@@ -88,7 +89,7 @@ impl Released {
         client.data("/api/v1/query", &fields).expect("a query is answered")["result"].clone()
     }
 
-    /// Returns the answer to a question that is known by its name.
+    /// Runs a recorded request that is identified by a name instead of `QUERY @M`.
     fn look_up(&self, client: &Client, question: &str) -> Value {
         let hours = self.hours;
         let all = |query: &str| self.ask(client, query, hours * 60.0);
@@ -105,7 +106,7 @@ impl Released {
         }
     }
 
-    /// Every answer is the one that the release gave, at every node.
+    /// Asserts that every node returns the recorded results.
     fn check(&self) {
         for node in &self.cluster.nodes {
             let client = &node.client;
@@ -122,7 +123,8 @@ impl Released {
         }
     }
 
-    /// New samples join the old ones, and all are there after another start, between whose nodes blocks are merged.
+    /// Writes new samples, then restarts each node and compacts its blocks while it is stopped. Asserts that both the
+    /// old and the new samples survive.
     fn go_on(&mut self) {
         for (number, node) in self.cluster.nodes.iter().enumerate() {
             let text = format!("later{{node=\"{number}\"}} 1\n");

@@ -1,7 +1,7 @@
-//! What a remote-write sender is told: Prometheus's answers, case by case, in both versions of the protocol.
+//! Tests that remote-write responses match those of Prometheus, in both protocol versions.
 //!
-//! Two answers differ from Prometheus's by design: a sample out of order is accepted, and so is a second value for one
-//! timestamp. And a request with some bad samples keeps its good ones in version 1 too.
+//! Sarsen differs by design in three cases. It accepts out-of-order samples and a second value for the same timestamp,
+//! and it keeps the valid samples of a partly invalid request even in version 1.
 
 mod hostile;
 
@@ -11,7 +11,7 @@ use tests::process::{Sarsen, free_port};
 use tests::random::now_ms;
 use tests::wire::{Buckets, Message, Series, histogram, v1, v2};
 
-/// A version of the protocol.
+/// A remote-write protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     V1,
@@ -24,7 +24,7 @@ const BOTH: [Version; 2] = [V1, V2];
 const V1_TYPE: &str = "application/x-protobuf;proto=prometheus.WriteRequest";
 const V2_TYPE: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
-/// A node of its own for each test.
+/// A node in a temporary directory, used by a single test.
 pub struct Receiver {
     pub sarsen: Sarsen,
     _dir: TempDir,
@@ -33,7 +33,7 @@ pub struct Receiver {
 impl Receiver {
     pub fn start() -> Receiver {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
-        // A retention, so that there is something too old for it.
+        // Set a retention, so that tests can send samples that are too old.
         Receiver { sarsen: Sarsen::start_with(dir.path(), free_port(), &["--retention", "30d"]), _dir: dir }
     }
 
@@ -41,14 +41,14 @@ impl Receiver {
         &self.sarsen.client
     }
 
-    /// POST of a body as it is, with the headers of a version.
+    /// Posts a raw body with the headers of `version`.
     pub fn post(&self, version: Version, body: &[u8]) -> Response {
         let content = if version == V1 { V1_TYPE } else { V2_TYPE };
         let headers = [("Content-Type", content), ("Content-Encoding", "snappy")];
         self.client().send("POST", "/api/v1/write", &headers, body).expect("an answer")
     }
 
-    /// POST of series, the answer's headers checked against what the version prescribes.
+    /// Posts `series` and asserts that the response has the headers that `version` requires.
     fn write(&self, version: Version, series: &[Series]) -> Response {
         self.message(version, &request(version, series))
     }
@@ -71,7 +71,7 @@ impl Receiver {
         response
     }
 
-    /// All values of the metric, sorted by time, whatever its other labels.
+    /// Returns the values of all series of `metric`, sorted by time.
     fn values(&self, metric: &str) -> Vec<f64> {
         let end = now_ms() as f64 / 1e3 + 1200.0;
         let answer =
@@ -93,13 +93,13 @@ fn written(response: &Response) -> [&str; 3] {
     })
 }
 
-/// A series that nothing is wrong with.
+/// Returns a valid series with one sample.
 fn good() -> Series {
     Series::named("good", "k", "v").sample(now_ms(), 1.0)
 }
 
-/// Sends `bad` between two good series: they must be kept, and the answer must be as told. An empty `cause` means
-/// that the request is accepted as if nothing had happened.
+/// Sends `bad` between two valid series and asserts that only the valid ones are stored. The response must be a 400
+/// that contains `cause`, or a 204 if `cause` is empty.
 fn check_bad(version: Version, bad: Series, cause: &str) {
     let receiver = Receiver::start();
     let first = Series::named("good", "k", "1").sample(now_ms(), 1.0);
@@ -208,7 +208,7 @@ fn what_was_written_is_counted_and_read_back() {
                 .sample(at - 2000, 1.5)
                 .sample(at - 1000, -0.0)
                 .sample(at, f64::INFINITY),
-            // The same labels once more in the same request.
+            // The same series appears twice in one request.
             Series::named("a", "k", "v").sample(at + 1000, 4.0),
             Series::new(&[("__name__", "ünï.code"), ("http.method", "GET/日本")]).sample(at, 7.0),
         ];
@@ -403,7 +403,7 @@ fn samples_from_beyond_the_next_ten_minutes_are_refused_and_the_rest_is_kept() {
 fn the_good_samples_of_a_series_with_a_bad_one_are_kept() {
     for version in BOTH {
         let receiver = Receiver::start();
-        // Until samples of the present have confirmed the node's clock, the sender is asked to wait.
+        // Confirm the node's clock with a current sample. Until then, samples from the future get 503, not 400.
         assert_eq!(receiver.write(version, &[good()]).status, 204);
         let at = now_ms();
         let series = Series::named("m", "k", "v").sample(at, 1.0).sample(at + 3_600_000, 2.0);

@@ -1,4 +1,4 @@
-//! Repair between a copy whose blocks are merged and one whose blocks are not, engine to engine.
+//! Tests of repair between a compacted and an uncompacted replica, using real engines without a network.
 
 use crate::engines::{CLUSTER, NOW, WINDOWS, digests, nodes, open, two_copies, write};
 use cluster::machine::{Machine, Now};
@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::Engine;
 
-/// Eight days, which both copies have. The last two count as recent.
+/// The eight days of windows that both replicas have. Repair treats the last two days as recent.
 const SHARED: Range<i64> = WINDOWS - 98..WINDOWS - 2;
 
 struct Copy {
@@ -22,7 +22,7 @@ struct Copy {
 }
 
 impl Copy {
-    /// A node that has just started on these windows, so that it remembers no digest and no page.
+    /// Creates a replica with the `SHARED` windows and restarts it, so that its digest and page caches are empty.
     fn of(node: u128, is_merged: bool) -> Copy {
         let disk = FaultVfs::new(CrashVfs::new());
         let start = || open(Arc::new(disk.clone()), "/data".as_ref(), node);
@@ -41,7 +41,7 @@ impl Copy {
         Copy { view, engine: start(), disk }
     }
 
-    /// Runs repair for as long as every round takes to be due, of recent and of old windows.
+    /// Runs repair against `peer` for enough simulated time to complete the rounds for both recent and old windows.
     fn pull_from(&self, peer: &Copy) -> Progress {
         let options = Options::default();
         let mut repair = Repair::new(options, 0);
@@ -71,7 +71,7 @@ impl Copy {
     }
 }
 
-/// Both copies pull. Gives the rows that each has gained, and the bytes that each has read from its disk.
+/// Lets both replicas pull from each other. Returns the rows that each gained and the bytes that each read from disk.
 fn repair([a, b]: &[Copy; 2]) -> ([u64; 2], [u64; 2]) {
     let before = [a, b].map(|copy| copy.disk.bytes_read());
     let pulls = [a.pull_from(b), b.pull_from(a)];
@@ -88,12 +88,12 @@ fn a_merged_copy_and_an_unmerged_one_repair_each_other_without_reading_old_data(
     assert!(4 * merged.engine.stats().blocks < plain.engine.stats().blocks);
     assert_eq!(repair(&copies), ([0, 0], [0, 0]), "equal copies");
 
-    // Each has a new window that the other lacks.
+    // Each replica gets a new window that the other lacks.
     write(&merged.engine, WINDOWS - 2..WINDOWS - 1, 60_000);
     write(&plain.engine, WINDOWS - 1..WINDOWS, 60_000);
     assert_eq!(repair(&copies), ([40 * 120; 2], [0, 0]), "rows in memory");
 
-    // Late rows lie in the middle of a merged block. Only the blocks of that time are read.
+    // Add late rows in the middle of a merged block. Repair must read only the blocks that cover their time range.
     write(&plain.engine, SHARED.start + 40..SHARED.start + 41, 30_000);
     let (gained, read) = repair(&copies);
     let stored = copies.each_ref().map(|copy| copy.engine.stats().block_bytes);

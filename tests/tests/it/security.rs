@@ -20,7 +20,7 @@ const TOKENS: &str = "bearer_tokens:
 ";
 const QUERY: &str = "/api/v1/query?query=1";
 
-/// A node with a web configuration, beside which lie `ca.crt`, `server.crt` and `server.key`.
+/// A node with a web configuration file. `ca.crt`, `server.crt` and `server.key` are in the same directory.
 struct Case {
     node: Sarsen,
     authority: Authority,
@@ -53,7 +53,7 @@ impl Case {
     }
 }
 
-/// One user, with a hash as `htpasswd` writes it.
+/// Returns the configuration for one basic-auth user, with the password hash in the format of `htpasswd`.
 fn user(name: &str, password: &str) -> String {
     let hash = bcrypt::hash_with_result(password, 4).unwrap().format_for_version(bcrypt::Version::TwoY);
     format!("basic_auth_users:\n  {name}: {hash}\n")
@@ -63,7 +63,7 @@ fn status(client: &Client, path: &str) -> u16 {
     client.get(path).unwrap().status
 }
 
-/// By route: the roles that `docs/security.md` names for `GET` and for other methods.
+/// Returns, for each route, the roles that `docs/security.md` requires for `GET` and for other methods.
 fn documented() -> BTreeMap<&'static str, [&'static str; 2]> {
     let (_, table) = include_str!("../../../docs/security.md").split_once("| GET | other methods |").unwrap();
     let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
@@ -221,7 +221,7 @@ fn prometheus_and_vmagent_write_and_read_with_their_credentials() {
     let prometheus = peers::prometheus_with(case.dir.path(), port, &config, &[]);
     let flags = ["-remoteWrite.bearerToken=for-write", &format!("-remoteWrite.tlsCAFile={ca}")];
     let _vmagent = peers::vmagent(case.dir.path(), &[("self", port)], &format!("{url}/api/v1/write"), &flags);
-    // Prometheus has the series of vmagent only by reading them from here.
+    // Prometheus can get vmagent's series only through remote read from Sarsen.
     for (client, query) in [(&reader, "up{job='self'}"), (&reader, "vm:up"), (&prometheus.client, "vm:up")] {
         until(query, BOUND, || {
             let found = client.instant(query, now_ms() as f64 / 1e3)?;

@@ -1,4 +1,4 @@
-//! Starting and ending a node.
+//! Tests of node startup and shutdown.
 
 use disk::{RealVfs, Vfs};
 use std::fs;
@@ -21,7 +21,7 @@ fn write(client: &Client, series: &[Series]) -> u16 {
     client.send("POST", "/api/v1/write", &[], &v1::request(series).snappy()).expect("an answer").status
 }
 
-/// The own metric that the README asks for first.
+/// Queries the node's self-scraped `up` metric.
 fn own_up(client: &Client) -> Result<f64, String> {
     let answer = client.instant("up{job=\"sarsen\"}", now().as_secs_f64())?;
     answer
@@ -40,7 +40,7 @@ fn an_empty_folder_becomes_a_node_that_prints_its_urls_and_answers_about_itself_
     let output = sarsen.process.output();
     assert!(output.contains(&url), "no {url} in:\n{output}");
 
-    // The node stores its own metrics every 15 s; the first time is before any client could ask.
+    // The node scrapes itself every 15 s, and for the first time at startup.
     let value = until("the node's own metrics", Duration::from_secs(5), || own_up(&sarsen.client));
     assert_eq!(value, 1.0);
 }
@@ -54,7 +54,7 @@ fn an_empty_folder_is_ready_in_less_than_300_ms() {
         println!("ready after {ready:?}, {} KiB resident", sarsen.process.memory() >> 10);
         ready
     };
-    // The best of some, since other tests run beside this one.
+    // Take the fastest of several starts, because other tests run concurrently.
     let best = (0..8).map(|_| start()).min().expect("several starts");
     assert!(best < Duration::from_millis(300), "{best:?}");
 }
@@ -121,7 +121,7 @@ fn a_flag_that_does_not_exist_is_refused_by_name() {
     assert!(process.output().contains("--no-such-flag"), "{}", process.output());
 }
 
-/// Writes a hundred series with one sample each, before now by so many seconds.
+/// Writes 100 series, each with one sample `seconds` in the past.
 fn write_before(client: &Client, seconds: i64) {
     let at = now_ms() - seconds * 1000;
     let batch: Vec<Series> =
@@ -175,7 +175,7 @@ fn a_copy_of_a_running_directory_is_whole_or_refused() {
     let data = dir.path().join("data");
     let whole = dir.path().join("whole");
     copy(&data, &whole.join("data"));
-    // Blocks first, the rest later, and what was in memory became blocks in between.
+    // Simulate an inconsistent backup: `blocks` was copied before a flush, and everything else after it.
     let torn = dir.path().join("torn");
     sarsen.client.drain();
     write_before(&sarsen.client, 30);

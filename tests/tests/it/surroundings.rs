@@ -1,4 +1,4 @@
-//! What a year brings to a process: a log that is never read, limits of the operating system, signals, clients that stop half way.
+//! Tests of a node in a difficult environment: blocked log output, resource limits, signals and stalled clients.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write, pipe};
@@ -27,7 +27,7 @@ fn sample(name: &str) -> [Series; 1] {
     [Series::named(name, "a", "b").sample(now_ms(), 1.0)]
 }
 
-/// A counter or gauge without labels of the node's own.
+/// Returns the value of an unlabelled counter or gauge from the node's `/metrics`.
 fn metric(client: &Client, name: &str) -> f64 {
     let text = client.get("/metrics").expect("an answer").body;
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
@@ -59,7 +59,7 @@ fn a_log_that_cannot_be_written_ends_nothing_and_its_lines_are_counted() {
 fn a_reader_of_the_log_that_has_stopped_holds_nothing_up() {
     let (dir, (_reader, frozen)) = (folder(), pipe().expect("a pipe"));
     let mut sarsen = with_errors(dir.path(), frozen.into(), &["--log-level", "debug"]);
-    // A line for each request, until the pipe is full.
+    // Each request logs a line, which eventually fills the pipe.
     until("lines to be dropped", BOUND, || {
         write(&sarsen.client, &sample("kept"))?;
         let dropped = metric(&sarsen.client, "sarsen_log_lines_dropped_total");
@@ -78,15 +78,15 @@ fn idle_clients_leave_files_for_the_data() {
     let process = Process::start("sarsen", node(&mut command, dir.path(), port), &log);
     let sarsen = Sarsen::of(process, port).ready();
     write(&sarsen.client, &sample("before")).unwrap();
-    // Begun requests, since a connection that says nothing is closed after ten seconds.
+    // Send a partial request, because the node closes a silent connection after ten seconds.
     let begin = |_| {
         let mut client = TcpStream::connect(("127.0.0.1", port)).expect("the kernel takes it");
         client.write_all(b"GET").expect("the kernel takes it");
         client
     };
-    // More than files, and fewer than would have to wait for the kernel.
+    // Enough connections to exceed the file descriptor limit, but too few to overflow the listen backlog.
     let idle: Vec<TcpStream> = (0..300).map(begin).collect();
-    // More than one file of the log holds, so that it begins another one.
+    // Write more than one WAL segment holds, so that the node must open a new file.
     let files = || {
         let names = fs::read_dir(dir.path().join("data/wal"))
             .expect("the log's folder")
@@ -100,7 +100,7 @@ fn idle_clients_leave_files_for_the_data() {
             Series::new(&[("__name__", "many"), ("a", &long), ("b", &long), ("c", &long), ("k", &number)])
                 .sample(now_ms(), 1.0)
         };
-        // Over the connection of the first write, unless that was closed to make room.
+        // This reuses the connection of the first write, unless the node closed it to make room.
         write(&sarsen.client, &(0..300).map(many).collect::<Vec<_>>()).unwrap();
     }
     assert!(files() > before, "the log did not begin a file");
@@ -111,7 +111,7 @@ fn idle_clients_leave_files_for_the_data() {
 #[test]
 fn queries_run_on_fewer_threads_when_no_more_can_be_started() {
     let (dir, port) = (folder(), free_port());
-    // The limit does not hold for root: there, the node runs as another user, with a binary that this user can reach.
+    // Root is exempt from the process limit. As root, run the node as another user, from a copy that user can execute.
     let (mut program, mut limit) = (binary(), Command::new("prlimit"));
     let somebody = (fs::metadata("/proc/self").expect("Linux has it").uid() == 0)
         .then(|| 1_000_000 + std::process::id());
@@ -130,7 +130,7 @@ fn queries_run_on_fewer_threads_when_no_more_can_be_started() {
     let process = Process::start("sarsen", node(&mut command, dir.path(), port), &log);
     let sarsen = Sarsen::of(process, port).ready();
 
-    // Enough samples that evaluating them is spread over threads.
+    // Write enough samples for the query to be evaluated on several threads.
     let start = now_ms() / 1000 * 1000 - 1_000_000;
     let series = |k: i64| {
         let samples = 0..1000;
@@ -193,7 +193,7 @@ fn a_client_that_closes_its_half_behind_a_write_is_answered() {
         "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    // In one piece, so that the end is there before the request is looked at.
+    // Send the request in a single write, so that the FIN arrives before the node handles the request.
     stream.write_all((head + body).as_bytes()).expect("it can be sent");
     stream.shutdown(Shutdown::Write).expect("it can be closed");
     let mut answer = String::new();

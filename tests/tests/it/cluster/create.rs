@@ -1,4 +1,4 @@
-//! Nodes that are all started in the same way, and make a cluster when one of them is told to: as an operator starts them.
+//! Tests of startup as the operator does it: all nodes start identically, and wait until one gets a create request.
 
 use super::*;
 use serde_json::Value;
@@ -11,12 +11,12 @@ use tests::until::until;
 
 const TOKEN: &str = "a-token-that-all-of-them-have";
 
-/// What a node says of itself, whatever it waits for.
+/// Returns the node's own status, which is available even before it has joined a cluster.
 fn own_status(node: &Member) -> Result<Value, String> {
     Ok(node.client.get("/api/v1/status/node")?.json()["data"].clone())
 }
 
-/// Waits until a node says that it waits, and why: for each of these reasons.
+/// Waits until the node reports the state `waiting` with a reason that contains all of `reasons`.
 fn await_waiting(node: &Member, reasons: &[&str]) -> Value {
     until(&format!("{} to wait", node.address), BOUND, || {
         let told = own_status(node)?;
@@ -39,7 +39,7 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
         .collect();
     let all: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
     nodes = nodes.into_iter().map(|node| node.with_arguments(&["--join", &all.join(",")])).collect();
-    // The second one is not there yet when the first one looks, and that is waited for, too.
+    // The first node must also wait while its peers are not running yet.
     nodes[0].spawn();
     await_waiting(&nodes[0], &["Connection refused", "sarsen cluster create"]);
     nodes[1].spawn();
@@ -48,7 +48,7 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
     assert!(waits["cluster"].is_null() && waits["epoch"].is_null() && waits["node"].is_string(), "{waits}");
     let ready = nodes[1].client.get("/-/ready").expect("an answer");
     assert!(ready.status == 503 && ready.body.contains("waits for a cluster, too"), "{}", ready.body);
-    // A restart changes nothing.
+    // A restarted node keeps its id and continues to wait.
     nodes[1].kill();
     nodes[1].spawn();
     assert_eq!(await_waiting(&nodes[1], &["waits for a cluster, too"])["node"], waits["node"]);
@@ -69,7 +69,7 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
     }
 }
 
-/// The names of `/etc/hosts` in this mount namespace.
+/// Writes the file that is mounted as `/etc/hosts`. Each entry maps a name to the last byte of a loopback address.
 fn resolve(hosts: &Path, names: &[(&str, u8)]) {
     let line = |(name, last): &(&str, u8)| format!("127.0.0.{last} {name}\n");
     fs::write(hosts, names.iter().map(line).collect::<String>()).expect("a file can be written");
@@ -84,7 +84,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     run("ip link set lo up");
     let dir = folder();
     let hosts = dir.path().join("hosts");
-    // As a headless service: before there is any pod its name resolves to nothing.
+    // Like a headless service without pods, the name initially resolves to nothing.
     resolve(&hosts, &[]);
     run(&format!("mount --bind {} /etc/hosts", hosts.display()));
     let member = |number: u8, last: u8| {
@@ -100,7 +100,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     await_waiting(&nodes[0], &["its name cannot be resolved"]);
     let (all, own) = ("nodes.test", [("n1.test", 11), ("n2.test", 12), ("n3.test", 13)]);
     resolve(&hosts, &[&own[..], &[(all, 11), (all, 12), (all, 13)]].concat());
-    // It is one of them itself.
+    // One of the resolved addresses is the node's own.
     await_waiting(&nodes[0], &["this node itself", "waits for a cluster, too (2 of 3 addresses)"]);
     assert_eq!(create(&nodes[2]).status, 200);
     nodes.iter_mut().for_each(Member::await_ready);
@@ -109,7 +109,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     let loads = [Load::new("kept", 20, yesterday(), 1_000)];
     under_load(&loads, &cluster.clients(), 1, || progress(&loads, 5));
 
-    // A pod that is made anew gets another address, and its old one may be another's. Here the old one is unused.
+    // A recreated pod gets a new address. Another pod could take the old address, but here it stays unused.
     cluster.nodes[1].kill();
     cluster.nodes[0].await_safety("degraded");
     let moved = [("n1.test", 11), ("n2.test", 22), ("n3.test", 13)];
@@ -119,7 +119,7 @@ fn one_name_of_all_nodes_is_enough_and_a_node_is_found_at_another_address_behind
     cluster.await_safe();
     under_load(&loads, &cluster.clients(), 2, || progress(&loads, 5));
     check_all(&loads, &cluster.clients());
-    // It can be reached by the others, and not only reach them.
+    // The other nodes must be able to reach the moved node, not only the reverse.
     for at in [0, 2] {
         let status = cluster.nodes[at].status().expect("an answer");
         let nodes = status["nodes"].as_array().expect("nodes");

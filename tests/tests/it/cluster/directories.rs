@@ -1,4 +1,4 @@
-//! Data directories that are not what they should be.
+//! Tests of data directories that are missing, incomplete, stale, duplicated, read-only or full.
 
 use super::*;
 use disk::{RealVfs, Vfs};
@@ -8,7 +8,7 @@ use tests::files::copy;
 use tests::namespaces::{inside, run};
 use tests::until::until;
 
-/// A cluster of three that has data.
+/// Starts a three-node cluster and writes some data.
 fn filled(dir: &Path) -> Cluster {
     let cluster = Cluster::start(dir, 3);
     let loads = [Load::new("a", 20, yesterday(), 1_000)];
@@ -71,7 +71,7 @@ fn a_node_of_another_cluster_is_refused_by_name_and_told_what_to_do() {
     let status = other.nodes[0].status().expect("an answer");
     let its_own = status["cluster"].as_str().expect("an id").to_owned();
     other.nodes[0].terminate();
-    // Its folder, the flags of a node that wants to join the first cluster.
+    // Start a node on the other cluster's directory, with flags to join the first cluster.
     let join = [cluster.nodes[0].address.clone()];
     let settings = Settings::default();
     let folder = dir.path().join("other/node0");
@@ -81,7 +81,7 @@ fn a_node_of_another_cluster_is_refused_by_name_and_told_what_to_do() {
     assert!(said.contains("take --join away") && said.contains("an empty data directory to join"), "{said}");
     assert_eq!(facts(), before);
     cluster.await_safe();
-    // The first of the two ways out that it names.
+    // The first remedy in the error message, removing `--join`, must work.
     Member::new(&folder, &settings, &[], Some(&other.token)).start();
 }
 
@@ -109,7 +109,7 @@ fn an_old_backup_of_a_directory_is_refused() {
     for starts in [2, 3] {
         cluster.nodes[1].start();
         cluster.await_safe();
-        // What tells an old directory is how often the cluster has agreed that it was started.
+        // A stale directory is detected by the start count that the cluster has committed.
         until("the start to be agreed on", PATIENCE, || {
             let status = cluster.nodes[0].status()?;
             let nodes = status["nodes"].as_array().ok_or("no nodes")?;
@@ -130,14 +130,14 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     let mut cluster = filled(dir.path());
     cluster.nodes[1].terminate();
     copy(&dir.path().join("node1/data"), &dir.path().join("backup"));
-    // One of three has no leader, and two need a second or more to find one.
+    // Keep the next start uncommitted: a lone node has no leader, and two nodes need at least a second to elect one.
     cluster.nodes[2].kill();
     until("there to be no leader", PATIENCE, || {
         let status = cluster.nodes[0].status()?;
         if status["leader"].is_null() { Ok(()) } else { Err(status.to_string()) }
     });
     cluster.nodes[1].start();
-    // It is one of the two of three that have this sample, and the copy has not.
+    // Node 1 is part of this write's majority, and its backup lacks the sample.
     until("a write", PATIENCE, || {
         let client = &cluster.nodes[0].client;
         let answer = client.send("POST", "/api/v1/import/prometheus", &[], b"after_the_copy 1\n")?;
@@ -146,12 +146,12 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     cluster.nodes[1].kill();
     fs::remove_dir_all(dir.path().join("node1/data")).expect("a folder can be removed");
     copy(&dir.path().join("backup"), &dir.path().join("node1/data"));
-    // It was started as often as the one that has died, so that it may as well be a second process.
+    // The backup reaches the same start count as the killed process, so it is reported as a duplicate (exit code 13).
     let said = cluster.nodes[1].refused(13);
     assert!(said.contains("old copy"), "{said}");
 }
 
-/// What is in memory becomes blocks, and the node starts again: one that was drained counts as about to stop.
+/// Flushes the head to blocks and restarts the node, because a drained node counts as shutting down.
 fn flush(node: &mut Member) {
     node.client.drain();
     node.terminate();
@@ -171,7 +171,7 @@ fn a_part_of_a_directory_that_is_missing_is_fetched_from_the_copies() {
         cluster.nodes[1].kill();
         fs::remove_dir_all(dir.path().join("node1/data").join(part)).expect("a folder can be removed");
         cluster.nodes[1].start();
-        // Nothing is missing from an answer at any time, and in the end from no copy.
+        // Query results must be complete immediately, and the replica must be complete eventually.
         check_all(&loads, &cluster.clients());
         let said = cluster.nodes[1].process.as_ref().expect("it runs").output();
         assert!(said.contains("missing"), "{part}: {said}");
@@ -188,7 +188,7 @@ fn a_part_of_a_directory_that_is_missing_is_fetched_from_the_copies() {
     check_all(&loads, &cluster.clients());
 }
 
-/// Tells others to end, also when the test fails: its failure would not be seen otherwise.
+/// Sets a stop flag on drop, so that a failing test does not hang while waiting for its threads.
 struct Ending<'a>(&'a std::sync::atomic::AtomicBool);
 
 impl Drop for Ending<'_> {
@@ -204,7 +204,7 @@ fn the_first_node_founds_no_other_cluster_when_its_volume_is_not_mounted() {
     cluster.nodes[0].kill();
     let (data, away) = (dir.path().join("node0/data"), dir.path().join("node0/away"));
     RealVfs.rename(&data, &away).expect("a folder can be renamed");
-    // The command of every day, which is also the one that founded the cluster. Clients go on writing to it.
+    // The node's usual command line is the one that created the cluster. Clients keep writing to the node meanwhile.
     for _ in 0..2 {
         let client = cluster.nodes[0].client.clone();
         let over = std::sync::atomic::AtomicBool::new(false);
@@ -260,7 +260,7 @@ fn reads_go_on_and_a_node_starts_when_other_programs_have_filled_the_disk() {
         assert_eq!(answer.len(), 1);
     };
     fill();
-    // Changes that the control plane writes down: more than one block of the disk has room for.
+    // Make the control plane write more changes than fit in one disk block.
     for round in 0..200 {
         node.client.retain(&format!("{}d", 1000 + round));
     }

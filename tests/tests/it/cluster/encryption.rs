@@ -1,4 +1,4 @@
-//! TLS between nodes: what is on the wire, which nodes are refused, and changes of certificates and tokens under load.
+//! Tests of TLS between nodes: encryption on the wire, rejected nodes, and certificate and token rotation under load.
 
 use super::*;
 use std::net::UdpSocket;
@@ -13,7 +13,7 @@ use tests::until::until;
 const NODE_NAME: &str = "node.sarsen.internal";
 const TOKEN: &str = "a-token-for-this-test";
 
-/// All packets between nodes in the test's own network namespace while `work` runs.
+/// Captures the packets between nodes in the test's network namespace while `work` runs.
 fn capture(work: impl FnOnce() + Send) -> Vec<u8> {
     #[expect(unsafe_code, reason = "socket(2) takes integers, and the new descriptor has no other owner")]
     let socket = unsafe {
@@ -27,7 +27,7 @@ fn capture(work: impl FnOnce() + Send) -> Vec<u8> {
         let work = scope.spawn(work);
         while !work.is_finished() {
             let length = socket.recv(&mut packet).unwrap_or(0);
-            // The source address of IPv4.
+            // Bytes 12 to 15 of an IPv4 header are the source address.
             if packet[12..14] == [10, 77] {
                 all.extend_from_slice(&packet[..length]);
             }
@@ -87,7 +87,7 @@ fn await_logged(node: &Member, text: &str) {
     });
 }
 
-/// Settings of a node that trusts `trusted`, and has a certificate of `signer`. The files are in `dir`.
+/// Writes certificate files to `dir` and returns settings for a node that trusts `trusted` and is signed by `signer`.
 fn provided(dir: &Path, trusted: &Authority, signer: &Authority, name: &str, days: i64) -> Settings {
     let [certificate, key] = signer.issue(name, days).save(dir, "node");
     let environment = vec![
@@ -118,7 +118,7 @@ fn a_wrong_token_and_an_expired_or_foreign_certificate_are_refused_by_name() {
     await_logged(first, "reason=certificate");
     let said = joining("other", &ours, "printer.example", 90).refused(1);
     assert!(said.contains("lacks the name node.sarsen.internal"), "{said}");
-    // Beside provided certificates the right token is worth nothing, with TLS or without.
+    // A cluster with provided certificates rejects a node that has only the join token, with or without TLS.
     for (key, value, why) in [
         ("SARSEN_CLUSTER_TLS_CA_FILE", at("ca.crt").display().to_string(), "of a join token is not accepted"),
         ("SARSEN_CLUSTER_TLS", "off".into(), "takes only encrypted connections"),
@@ -155,7 +155,7 @@ fn provided_certificates_are_renewed_without_a_failed_write() {
         }
         progress(&loads, 10);
         assert_eq!(loads[0].repeated.load(Ordering::Relaxed), repeated, "no write was sent twice");
-        // This process has never seen the old authority.
+        // Restart a node, so that it must reconnect without ever having loaded the old authority.
         restart(&mut cluster, 2, &loads, |node| node);
     });
     check_all(&loads, &clients);
@@ -169,7 +169,7 @@ fn a_cluster_without_tls_is_encrypted_and_gets_a_new_token_under_load() {
         let join: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
         let mut node =
             Member::new(&dir.path().join(format!("node{number}")), &Settings::default(), &join, Some(TOKEN));
-        // The last node would use TLS, and joins nodes that do not.
+        // The last node prefers TLS, but joins nodes that have it turned off.
         if number < 2 {
             node.set("SARSEN_CLUSTER_TLS", "off");
         }

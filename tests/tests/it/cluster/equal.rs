@@ -1,4 +1,4 @@
-//! Every node answers every question, and as a single node with the same data would.
+//! Tests that every node of a cluster returns the same results as a single node with the same data.
 
 use super::*;
 use crate::prometheus::{QUERIES, differences};
@@ -9,7 +9,7 @@ use tests::random::now;
 use tests::until::until;
 use tests::wire::{Series, v2};
 
-/// What is compared besides queries.
+/// Label and series lookups that are compared in addition to the queries.
 const LOOKUPS: [&str; 4] = [
     "/api/v1/labels?",
     "/api/v1/label/__name__/values?",
@@ -41,11 +41,11 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
             seen => Err(format!("{seen:?}")),
         }
     });
-    // It sends what is in its queues before it ends.
+    // Prometheus flushes its remote-write queues before it exits.
     assert!(prometheus.process.terminate().success(), "{}", prometheus.process.output());
     let end = now().as_secs_f64();
     let clients = cluster.clients();
-    // What was on its way arrives.
+    // Wait for writes that are still in flight.
     let count = |client: &Client| -> Result<usize, String> {
         let all = client.instant("{job=~\"node|prometheus\"}[10m]", end)?;
         Ok(all.values().map(Vec::len).sum())
@@ -63,7 +63,7 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
                 ask(client),
                 ask(&alone.client),
             ) {
-                // Sums of the same numbers in another order may differ in the last bits.
+                // Compare with a tolerance, because the order of summation can change the last bits.
                 (Ok(ours), Ok(theirs)) => {
                     let found = differences(&ours, &theirs);
                     assert!(found.is_empty(), "node {number}, {query}, {what}: {found:?}");

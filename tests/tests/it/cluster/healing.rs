@@ -1,14 +1,14 @@
-//! Nodes that are lost with their disks, and copies that heal by themselves: six processes in three zones.
+//! Tests of re-replication under load when nodes are lost, added, drained or replaced, with up to three zones.
 
 use super::*;
 use std::time::Instant;
 use tests::random::Random;
 
-/// As long as a rebuild of little data may take on a busy machine.
+/// Timeout for rebuilding a small data set on a busy machine.
 const HEALED: Duration = Duration::from_secs(120);
 const ZONES: [&str; 6] = ["a", "b", "c", "a", "b", "c"];
 
-/// Series in all, unless `SARSEN_TEST_SERIES` says otherwise.
+/// Default total number of series. `SARSEN_TEST_SERIES` overrides it.
 const SERIES: u64 = 400;
 
 fn settings() -> Settings {
@@ -16,7 +16,7 @@ fn settings() -> Settings {
     Settings { environment }
 }
 
-/// A few writers with one request a second each, or as `SARSEN_TEST_SERIES` wants it.
+/// Splits the series among several writers. Each writes every 100 ms, or every second with more than `SERIES` series.
 fn loads(random: &mut Random) -> Vec<Load> {
     let series = std::env::var("SARSEN_TEST_SERIES").ok();
     let series: u64 = series.map_or(SERIES, |text| text.parse().expect("SARSEN_TEST_SERIES is a number"));
@@ -31,7 +31,7 @@ fn end(loads: &[Load]) -> i64 {
     loads.iter().map(Load::end).max().expect("there are loads")
 }
 
-/// That of writes when nothing is the matter. Series are introduced to all nodes before, which takes longer than what follows.
+/// Returns the baseline p99 write latency. It excludes the first writes, which are slower because they create series.
 fn p99_at_rest(loads: &[Load]) -> Duration {
     progress(loads, 5);
     p99(loads);
@@ -61,14 +61,14 @@ fn a_zone_is_lost_node_after_node_with_the_disks_and_heals_in_the_others_and_mov
     let mut cluster = Cluster::start_in(dir.path(), &ZONES, &settings());
     let loads = loads(&mut random);
     let start = yesterday();
-    // Those that stay.
+    // Send requests only to the nodes that survive.
     let clients: Vec<Client> = [0, 1, 3, 4].map(|n: usize| cluster.nodes[n].client.clone()).to_vec();
     under_load(&loads, &clients, random.number(), || {
         let before = p99_at_rest(&loads);
         let began = Instant::now();
         cluster.nodes[2].lose();
         await_moves(&cluster, "copies to be made elsewhere", are_moved);
-        // The other one of the zone, in the middle of it.
+        // Lose the zone's other node during the rebuild.
         cluster.nodes[5].lose();
         let equal = cluster.await_healed(start, end(&loads), HEALED);
         println!(
@@ -76,7 +76,7 @@ fn a_zone_is_lost_node_after_node_with_the_disks_and_heals_in_the_others_and_mov
             began.elapsed(),
             p99(&loads)
         );
-        // The zone is back, with empty disks.
+        // The zone returns with a new, empty node.
         cluster.add(dir.path(), "c", &settings()).await_ready();
         await_moves(&cluster, "a copy of every shard in the zone that is back", |status| {
             let nodes = status["nodes"].as_array().expect("nodes");
@@ -104,10 +104,10 @@ fn a_node_is_lost_with_its_disk_and_another_is_killed_while_its_copies_are_made(
     under_load(&loads, &clients, random.number(), || {
         let before = p99_at_rest(&loads);
         let began = Instant::now();
-        // It made the cluster, and may lead.
+        // Node 0 created the cluster and may be the leader.
         cluster.nodes[0].lose();
         await_moves(&cluster, "copies to be made elsewhere", are_moved);
-        // Of shards that were on both one copy is left: until it is back, their writes and reads wait.
+        // Shards that were on both nodes have one replica left, so their writes and reads wait until node 4 is back.
         cluster.nodes[4].kill();
         cluster.nodes[4].start();
         let equal = cluster.await_healed(start, end(&loads), HEALED);
@@ -122,7 +122,7 @@ fn a_node_is_lost_with_its_disk_and_another_is_killed_while_its_copies_are_made(
     check_all(&loads, &clients);
 }
 
-/// The status of the node with an address, as the first node sees it.
+/// Returns the entry for `address` in the first node's cluster status.
 fn node(cluster: &Cluster, address: &str) -> Result<serde_json::Value, String> {
     let status = cluster.nodes[0].status()?;
     let found = status["nodes"].as_array().into_iter().flatten().find(|node| node["address"] == address);
@@ -201,7 +201,7 @@ fn a_node_is_added_one_drained_and_one_replaced_under_load() {
         assert_eq!((&new["state"], &new["shards"]), (&"joining".into(), &0.into()), "{new}");
         let old = node(&cluster, &added).expect("a member");
         job(&cluster, "replace", &serde_json::json!({ "old": old["id"], "new": new["id"] }));
-        // The replaced node ends by itself.
+        // The replaced node exits on its own.
         cluster.nodes[4].process.take().expect("it ran").await_end();
         cluster.await_healed(start, end(&loads), HEALED);
         println!(

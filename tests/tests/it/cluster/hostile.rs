@@ -1,4 +1,4 @@
-//! What must not be let in at the port for other nodes.
+//! Tests that the cluster port rejects malformed and unauthorised connections.
 
 use super::*;
 use std::io::{Read, Write};
@@ -7,7 +7,7 @@ use tests::peer::Hello;
 use tests::random::Random;
 use tests::until::until;
 
-/// Sum of a metric over all its labels.
+/// Sums the series of the metric `name` whose line in `/metrics` contains `labels`.
 fn metric(client: &Client, name: &str, labels: &str) -> f64 {
     let text = client.get("/metrics").expect("an answer").body;
     let lines = text.lines().filter(|line| line.starts_with(name) && line.contains(labels));
@@ -35,7 +35,7 @@ fn garbage_and_giant_frames_at_the_cluster_port_change_nothing() {
     for body in &bodies {
         let mut stream = TcpStream::connect(address).expect("the port is open");
         stream.set_read_timeout(Some(Duration::from_millis(200))).expect("a time is no zero");
-        // It may be closed at any moment.
+        // The node may close the connection at any time.
         let _ = stream.write_all(body);
         let _ = stream.shutdown(std::net::Shutdown::Write);
         let mut answer = vec![];
@@ -76,7 +76,7 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
         token: cluster.token.clone(),
     };
     let longest = 16 << 20;
-    // Rows with the number 1 that wait for 1 s, and a body of zeros.
+    // The start of a rows frame with number 1 and a timeout of 1 s, followed by zeros.
     let oversized = [&[2, 1, 0xe8, 7][..], &[0; 30_000]].concat();
     let one = |change: &dyn Fn(&mut Hello)| {
         let mut hello = good.clone();
@@ -90,7 +90,7 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
         ("node", one(&|hello| hello.to = "fedcba".into()), &[], 0),
         ("garbage", one(&|hello| hello.from = "nobody".into()), &[], 0),
         ("version", one(&|hello| hello.protocol = "3".into()), &[], 0),
-        // A kind of frame that there is not; a length that no frame has. Versions next to this one come so far, too.
+        // An unknown frame kind and an excessive length. Adjacent protocol versions also pass the handshake.
         ("malformed", good.clone(), &[99, 0, 0], 3),
         ("malformed", one(&|hello| hello.protocol = "0".into()), &[99, 0, 0], 3),
         ("malformed", one(&|hello| hello.protocol = "2".into()), &[99, 0, 0], 3),

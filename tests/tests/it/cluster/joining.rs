@@ -1,4 +1,4 @@
-//! Nodes that come before there is data.
+//! Tests of joining a cluster: before it has data, with a wrong token, and after all addresses have changed.
 
 use super::*;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use tests::until::until;
 
 const TOKEN: &str = "a-token-that-all-of-them-have";
 
-/// The nodes of a cluster, all started at once. Each stores its own metrics all the time.
+/// Starts `count` nodes concurrently. Each scrapes itself every 100 ms.
 fn at_once(dir: &std::path::Path, count: usize) -> Vec<Member> {
     let settings = Settings { environment: vec![("SARSEN_SELF_SCRAPE_INTERVAL", "100ms".into())] };
     let mut nodes: Vec<Member> = Vec::new();
@@ -23,7 +23,7 @@ fn at_once(dir: &std::path::Path, count: usize) -> Vec<Member> {
     nodes
 }
 
-/// Waits until every node has its share and every shard its copies.
+/// Waits until every node holds shards and every shard is fully replicated.
 fn await_shares(nodes: &[Member]) {
     for node in nodes {
         until("every node to have its share", BOUND, || {
@@ -38,7 +38,7 @@ fn await_shares(nodes: &[Member]) {
     }
 }
 
-/// Waits until each node has stored metrics about itself: those of shards that it holds can be seen.
+/// Waits until each node returns some of its self-scraped metrics at consistency `one`.
 fn await_own_metrics(nodes: &[Member]) {
     for node in nodes {
         let instance = node.client.base().trim_start_matches("http://").to_owned();
@@ -73,11 +73,11 @@ fn what_nodes_store_of_themselves_does_not_leave_later_ones_empty() {
     nodes.push(late);
     await_shares(&nodes);
 
-    // Nor what leaves nothing behind. The first sample does.
+    // Like self-scraped metrics, requests that store nothing do not count as the cluster's first data.
     let import = |body: &str| nodes[4].client.send("POST", "/api/v1/import/prometheus", &[], body.as_bytes());
     assert_eq!(import("# TYPE nothing counter\n").expect("an answer").status, 400);
     let far = "tomorrow 1 4102444800000\n";
-    // Nothing has confirmed the node's clock yet: the sender is asked to wait.
+    // The node's clock is still unconfirmed, so a sample from the future gets a retryable 503.
     assert_eq!(import(far).expect("an answer").status, 503);
     let output = |nodes: &[Member]| -> String {
         nodes.iter().filter_map(|node| node.process.as_ref()).map(|process| process.output()).collect()
@@ -109,7 +109,7 @@ fn a_mistyped_token_is_refused_and_the_good_one_stays() {
         let said = with("mistyped").refused(15);
         assert!(said.contains("the join token is not this cluster's"), "{said}");
         assert_eq!(kept(), good);
-        // As it was started before: the first node without a token, the others with the good one.
+        // Restart with the original settings: no token on the first node, and the correct token on the others.
         cluster.nodes[number].start();
         cluster.await_safe();
     }
@@ -122,7 +122,7 @@ fn nodes_that_have_all_moved_find_each_other_by_join() {
     let loads = [Load::new("a", 20, yesterday(), 1_000)];
     under_load(&loads, &cluster.clients(), 3, || progress(&loads, 10));
     cluster.nodes.iter_mut().for_each(Member::terminate);
-    // Other ports stand for another network.
+    // New ports simulate a move to another network.
     let mut nodes: Vec<Member> = Vec::new();
     for number in 0..3 {
         let join: Vec<String> = nodes.first().map(|node| node.address.clone()).into_iter().collect();
@@ -134,7 +134,7 @@ fn nodes_that_have_all_moved_find_each_other_by_join() {
     nodes.iter_mut().for_each(Member::await_ready);
     cluster.nodes = nodes;
     cluster.await_safe();
-    // Nodes reach each other before the cluster has agreed on their new addresses.
+    // Nodes can reach each other before the cluster has committed their new addresses.
     for node in &cluster.nodes {
         until("every node to know the new addresses", BOUND, || {
             let known = node.status()?["nodes"].to_string();
@@ -142,7 +142,7 @@ fn nodes_that_have_all_moved_find_each_other_by_join() {
         });
     }
     check_all(&loads, &cluster.clients());
-    // From now on they know it by themselves.
+    // Writes must work with the new addresses.
     under_load(&loads, &cluster.clients(), 4, || progress(&loads, 10));
     check_all(&loads, &cluster.clients());
 }

@@ -1,10 +1,10 @@
-//! kill -9 of one node after the other, and of all at once.
+//! Tests of `kill -9` on one node at a time, and on all nodes at once.
 
 use super::*;
 use std::time::Instant;
 use tests::random::Random;
 
-/// How long the rounds of kills go on, in seconds, unless `SARSEN_TEST_SECONDS` says otherwise.
+/// Default duration of the kill loop, in seconds. `SARSEN_TEST_SECONDS` overrides it.
 const SECONDS: u64 = 40;
 
 fn duration() -> Duration {
@@ -26,7 +26,7 @@ fn one_node_of_three_is_killed_again_and_again_and_no_client_notices() {
         while began.elapsed() < duration() || rounds < 3 {
             let victim = random.below(3) as usize;
             cluster.nodes[victim].kill();
-            // Long enough that the others go on without it, and notice.
+            // Keep the node down long enough for the others to notice and continue without it.
             progress(&loads, 50 + random.below(200) as i64);
             cluster.nodes[victim].start();
             progress(&loads, 20);
@@ -68,7 +68,7 @@ fn all_three_killed_at_once_twenty_times_come_back_by_themselves_with_everything
             cluster.nodes.iter_mut().for_each(tests::cluster::Member::kill);
             cluster.nodes.iter_mut().for_each(tests::cluster::Member::spawn);
             cluster.nodes.iter_mut().for_each(tests::cluster::Member::await_ready);
-            // The requests that the crash hit are sent again, and taken.
+            // The requests that the crash interrupted must succeed when retried.
             progress(&loads, 2);
             stop.store(true, Ordering::Relaxed);
             for writer in writers {

@@ -1,4 +1,4 @@
-//! Requests behind a load balancer reach one node after another, and a node may not have heard of the last change yet.
+//! Tests requests to a node that lags behind the latest control-plane change, as happens behind a load balancer.
 
 use super::*;
 use tests::until::until;
@@ -6,7 +6,7 @@ use tests::until::until;
 /// A method, a path below `/api/v1/admin`, and a body.
 type Request<'a> = (&'a str, &'a str, &'a str);
 
-/// Sends a request, again while the answer is 503, and gives the successful answer. `sent` runs before the answer is read.
+/// Sends a request, retrying on 503, and returns the successful response. `sent` runs before each response is read.
 fn ask(node: &Member, (method, path, body): Request<'_>, sent: impl Fn()) -> String {
     let (status, text) = until(&format!("an answer to {method} {path}"), PATIENCE, || {
         let request = node.client.begin(method, &format!("/api/v1/admin/{path}"), "", body.as_bytes());
@@ -18,7 +18,7 @@ fn ask(node: &Member, (method, path, body): Request<'_>, sent: impl Fn()) -> Str
     text
 }
 
-/// Makes a change while a follower is frozen. The follower wakes up to the request.
+/// Applies `change` while a follower is frozen, then sends `request` to that follower and resumes it.
 fn ask_after(cluster: &Cluster, change: Request<'_>, request: Request<'_>) -> String {
     let address = cluster.await_voters(3);
     let find = |leads: bool| cluster.nodes.iter().find(|node| (node.address == address) == leads);
@@ -28,7 +28,7 @@ fn ask_after(cluster: &Cluster, change: Request<'_>, request: Request<'_>) -> St
     ask(follower, request, || follower.signal(libc::SIGCONT))
 }
 
-/// Starts a job that waits for more nodes, and so never ends.
+/// A request that starts a job that never finishes, because it needs more nodes.
 const START: Request<'_> = ("POST", "cluster/replication-factor", r#"{"factor":5}"#);
 
 #[test]

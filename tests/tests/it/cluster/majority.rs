@@ -1,4 +1,4 @@
-//! Two of three are away.
+//! Tests of quorum loss and consistency levels.
 
 use super::*;
 use tests::until::until;
@@ -32,7 +32,7 @@ fn without_a_majority_writes_and_reads_are_503_and_name_shards_and_nodes_until_i
     assert!(text.contains("shard") && read.header("Retry-After").is_some(), "{read:?}");
     assert_eq!(client.get("/api/v1/labels").expect("an answer").status, 503);
 
-    // A client that asks for a partial answer gets it, and is told what is missing.
+    // With `partial=true`, the query succeeds with a warning about the unavailable shards.
     let partial = client.get(&format!("{query}&partial=true")).expect("an answer");
     assert_eq!(partial.status, 200, "{partial:?}");
     let partial = partial.json();

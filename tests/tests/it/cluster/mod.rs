@@ -1,4 +1,4 @@
-//! Three nodes as one database: real processes on loopback, and in network namespaces.
+//! Cluster tests with real processes, on loopback and in network namespaces.
 
 mod create;
 mod directories;
@@ -30,17 +30,17 @@ fn folder() -> TempDir {
     tempfile::tempdir().expect("a temporary folder can be made")
 }
 
-/// A day ago: far enough in the past that data whose time runs faster than the clock does not reach the present.
+/// Returns the time one day ago, so that loads whose timestamps outpace real time do not reach the present.
 fn yesterday() -> i64 {
     now_ms() / 60_000 * 60_000 - 86_400_000
 }
 
-/// Settings under which copies are compared often.
+/// Returns settings with the given repair interval.
 fn repaired_every(interval: &str) -> Settings {
     Settings { environment: vec![("SARSEN_REPAIR_INTERVAL", interval.into())] }
 }
 
-/// Waits until each load has been acknowledged `more` times from now.
+/// Waits until each load has `more` additional acknowledged writes.
 fn progress(loads: &[Load], more: i64) {
     let before: Vec<i64> = loads.iter().map(Load::acknowledged).collect();
     tests::until::until("writes to go on", PATIENCE, || {
@@ -50,7 +50,7 @@ fn progress(loads: &[Load], more: i64) {
     });
 }
 
-/// Every sample that was acknowledged is at every node, and every sample there was sent.
+/// Asserts that every node returns all acknowledged samples, and only samples that were sent.
 fn check_all(loads: &[Load], clients: &[Client]) {
     for client in clients {
         for load in loads {
@@ -59,7 +59,7 @@ fn check_all(loads: &[Load], clients: &[Client]) {
     }
 }
 
-/// Restarts one node after the other with a change.
+/// Performs a rolling restart, applying `change` to each node while it is stopped.
 fn roll(cluster: &mut Cluster, loads: &[Load], change: impl Fn(&mut Member) -> &mut Member) {
     for number in 0..cluster.nodes.len() {
         restart(cluster, number, loads, &change);

@@ -1,12 +1,12 @@
-//! Shards that move between real processes.
+//! Tests of shard moves between real processes.
 
 use super::*;
 use std::sync::atomic::AtomicU64;
 
-/// A sample of each of so many series in one request.
+/// Number of series per request, with one sample each.
 const SERIES: usize = 200;
 
-/// Writes without a pause and without trying again until it is told to stop; each answer must be good.
+/// Writes continuously, without retries, until `stop` is set. Every write must succeed.
 fn write_on(client: &Client, rounds: &AtomicU64, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let round = rounds.load(Ordering::Relaxed);
@@ -19,7 +19,7 @@ fn write_on(client: &Client, rounds: &AtomicU64, stop: &AtomicBool) {
     }
 }
 
-/// Asks without a pause until it is told to stop; each answer must be good and have all series.
+/// Queries continuously until `stop` is set. Every query must succeed and count all series.
 fn ask_on(client: &Client, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let answer = client.get("/api/v1/query?query=count%28moved%29").expect("an answer to a query");

@@ -1,4 +1,4 @@
-//! Nodes are added, drained, removed and replaced by the command line.
+//! Tests of adding, draining, removing and replacing nodes with the command-line tool.
 
 use super::*;
 use serde_json::Value;
@@ -25,7 +25,7 @@ fn json(node: &Member, arguments: &[&str]) -> Value {
     serde_json::from_str(&says(node, &all)).expect("JSON")
 }
 
-/// What a command that is refused says.
+/// Runs a command that must fail, and returns its stderr.
 fn refused(node: &Member, arguments: &[&str]) -> String {
     let output = sarsen(node, arguments);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}");
@@ -38,7 +38,7 @@ fn is_not_lost(at: &Member, arguments: &[&str]) {
     assert!(why.contains("answers, and only one that does not is lost"), "{why}");
 }
 
-/// The node of the status with an address.
+/// Returns the entry for `address` in the cluster status of the node `at`.
 fn listed(at: &Member, address: &str) -> Result<Value, String> {
     let status = at.status()?;
     let found = status["nodes"].as_array().into_iter().flatten().find(|node| node["address"] == address);
@@ -49,7 +49,7 @@ fn id(at: &Member, address: &str) -> String {
     listed(at, address).expect("a member")["id"].as_str().expect("an id").to_owned()
 }
 
-/// Waits until a node holds so many shards and none moves.
+/// Waits until the node at `address` holds `shards` shards and no shard is moving.
 fn settles(at: &Member, address: &str, shards: u64) {
     until(&format!("{address} to hold {shards} shards"), PATIENCE, || {
         let node = listed(at, address)?;
@@ -61,7 +61,7 @@ fn settles(at: &Member, address: &str, shards: u64) {
     });
 }
 
-/// Follows a job to its end.
+/// Watches a job until it ends, and asserts that it completed.
 fn watch(at: &Member, job: &str) {
     let told = says(at, &["jobs", "watch", job]);
     assert!(told.trim_end().lines().last().is_some_and(|line| line.starts_with("100 % done")), "{told}");
@@ -87,7 +87,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     settles(first, &address, 48);
     let fourth = id(first, &address);
 
-    // What would be done, before anything is.
+    // A dry run shows the plan and changes nothing.
     let plan = says(first, &["cluster", "drain", &fourth[..12], "--dry-run"]);
     assert!(plan.starts_with("ORDER  SHARD  FROM") && plan.contains("is draining"), "{plan}");
     assert!(plan.contains("every shard keeps 3 live copies or more"), "{plan}");
@@ -96,7 +96,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     assert_eq!(plan["plan"]["moves"].as_array().map(Vec::len), Some(48), "{plan}");
     assert_eq!(json(first, &["jobs", "list"]), serde_json::json!([]));
 
-    // One at a time; a job that is paused, resumed and followed from another node.
+    // A conflicting job is rejected. Any node can pause, resume and watch the job.
     let told = says(first, &["cluster", "drain", &fourth]);
     assert!(told.starts_with(&format!("job 1: drain {fourth}\n")) && told.contains("jobs watch 1"), "{told}");
     let clash = refused(&cluster.nodes[1], &["cluster", "remove", &fourth]);
@@ -127,7 +127,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     watch(first, "2");
     settles(first, &address, 48);
 
-    // A removed node ends by itself.
+    // A removed node exits on its own.
     let mut leaves = cluster.nodes.remove(2);
     let third = id(&cluster.nodes[0], &leaves.address);
     is_not_lost(&cluster.nodes[0], &["cluster", "remove", &third, "--lost"]);
@@ -138,7 +138,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     assert!(process.output().contains("was removed from the cluster"), "{}", process.output());
     cluster.await_safe();
 
-    // Another is lost, and replaced by one that has joined.
+    // Kill another node and replace it with a newly joined one.
     cluster.nodes.push(joined(dir.path(), &cluster, 4));
     let mut lost = cluster.nodes.remove(1);
     let (old, new) = (id(&cluster.nodes[0], &lost.address), id(&cluster.nodes[0], &cluster.nodes[2].address));
@@ -161,7 +161,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     assert!(metrics.contains("sarsen_moves_copies_remaining 0"), "{metrics}");
 }
 
-/// Asks for an operation and gives status and body.
+/// Requests a cluster operation and returns the status and body of the response.
 fn request_operation(node: &Member, operation: &str, body: &Value) -> (u16, Value) {
     let path = format!("/api/v1/admin/cluster/{operation}");
     let answer = node.client.send("POST", &path, &[], body.to_string().as_bytes()).expect("an answer");
@@ -186,7 +186,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     let address = cluster.nodes[3].address.clone();
     settles(&cluster.nodes[0], &address, 48);
     let settled = serde_json::json!({ "initializing": 0, "available": 48, "leaving": 0 });
-    // What is left to be copied is what the leader has told last.
+    // Copy progress comes from the leader's last report, so it may lag.
     until("nothing to be left to copy", PATIENCE, || {
         let node = listed(&cluster.nodes[1], &address)?;
         if node["copies"] == settled && node["filling"].is_null() { Ok(()) } else { Err(node.to_string()) }
@@ -200,7 +200,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
         if all.iter().filter(well).count() == 4 { Ok(()) } else { Err(status.to_string()) }
     });
 
-    // An external operator says what is lost, and need not wait.
+    // An external operator can declare a node lost without waiting for the grace period.
     let lease = serde_json::json!({ "holder": "operator", "ttl_s": 600 });
     assert_eq!(request_operation(&cluster.nodes[0], "lease", &lease).0, 200);
     let fourth = id(&cluster.nodes[0], &address);
@@ -222,7 +222,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     cluster.nodes[3].start();
     settles(&cluster.nodes[0], &address, 48);
 
-    // It dies while it is drained, and is removed in the middle of that; asked again, the answer is the same.
+    // The node dies during a drain and is then removed. Repeating the removal request returns the same job.
     says(&cluster.nodes[0], &["cluster", "drain", &fourth]);
     cluster.nodes[3].kill();
     await_down(&cluster.nodes[0], &address);

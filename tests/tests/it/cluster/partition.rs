@@ -1,4 +1,4 @@
-//! A network that falls apart, in namespaces of the test's own.
+//! Tests of network partitions, using private network namespaces.
 //!
 //! ```text
 //!    node i in namespace n<i>:  eth0 10.77.0.1<i>  ─── c<i> ─ br0       other nodes; c<i> is taken down to cut it off
@@ -73,9 +73,9 @@ fn the_majority_goes_on_the_minority_refuses_and_all_heals_by_itself() {
         cut(alone);
         let majority: Vec<Client> =
             (0..3).filter(|node| *node != alone).map(|node| clients[node].clone()).collect();
-        // The two that see each other take writes and answer reads.
+        // The two connected nodes continue to serve writes and reads.
         under_load(&loads, &majority, random.number(), || progress(&loads, 100));
-        // The one alone does neither, and says so.
+        // The isolated node rejects both, and reports that it is unavailable.
         let body = v1::request(&loads[0].samples(loads[0].acknowledged() - 1)).snappy();
         until("the minority to refuse writes", PATIENCE, || {
             match clients[alone].send("POST", "/api/v1/write", &[], &body)? {

@@ -1,4 +1,4 @@
-//! Nodes that are restarted one after the other, as for an upgrade.
+//! Tests a rolling restart, as performed during an upgrade.
 
 use super::*;
 use tests::random::Random;
@@ -10,7 +10,7 @@ fn a_rolling_restart_fails_no_request_and_moves_nothing() {
     let mut cluster = Cluster::start(dir.path(), 3);
     let loads = ["a", "b"].map(|name| Load::new(name, 50, yesterday(), 1_000));
     let clients = cluster.clients();
-    // No request but those of a node that is away is sent again, and none of them waits long.
+    // The load retries requests that reach a stopped node. Every request must succeed within `PATIENCE`.
     under_load(&loads, &clients, random.number(), || {
         progress(&loads, 20);
         let epoch = |cluster: &Cluster| cluster.nodes[0].status().expect("a status")["epoch"].clone();

@@ -1,4 +1,4 @@
-//! What the status says is so at that moment: of a node that is frozen or killed, of disks that are nearly full, of what cannot be done any more.
+//! Tests that the status and error messages promptly reflect frozen or killed nodes, full disks and a lost quorum.
 
 use super::folder;
 use std::process::Command;
@@ -8,7 +8,7 @@ use tests::process::{BOUND, binary};
 use tests::random::now;
 use tests::until::until;
 
-/// How long a node that does not answer may be counted as there. The machine may be busy with other tests.
+/// Maximum time for which an unresponsive node may be reported as up. It allows for load from other tests.
 const SUSPECTED_WITHIN: Duration = Duration::from_secs(4);
 
 #[test]
@@ -38,7 +38,7 @@ fn a_node_that_is_frozen_or_killed_is_no_copy_within_seconds() {
 #[test]
 fn nodes_whose_disks_are_nearly_full_are_named_by_all() {
     let dir = folder();
-    // No disk has so much room.
+    // Require more free space than any disk has.
     let full = Settings { environment: vec![("SARSEN_LIMITS_DISK_FREE_MIN", "8000000TiB".to_owned())] };
     let mut nodes = vec![Member::new(&dir.path().join("0"), &Settings::default(), &[], Some("secret"))];
     nodes[0].start();

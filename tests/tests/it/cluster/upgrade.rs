@@ -1,4 +1,4 @@
-//! Nodes of the previous release and of this build in one cluster.
+//! Tests a mixed cluster of the previous release and this build.
 
 use super::*;
 use std::fs;
@@ -8,7 +8,7 @@ use tests::random::Random;
 
 const TOKEN: &str = "a-token-for-this-test";
 
-/// Returns the program of the previous release. `cargo xtask test` builds it, unless `SARSEN_OLD_BIN` names one.
+/// Returns the binary of the previous release. `cargo xtask test` builds it unless `SARSEN_OLD_BIN` is set.
 fn previous_release() -> PathBuf {
     let path = PathBuf::from(std::env::var_os("SARSEN_OLD_BIN").expect("SARSEN_OLD_BIN is set"));
     let [old, new] = [&path, &binary()].map(|path| fs::read(path).expect("a program can be read"));
@@ -34,7 +34,7 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(30))];
     under_load(&loads, &cluster.clients(), Random::announced("upgrade").number(), || {
         progress(&loads, 20);
-        // Old nodes fill a new one, and after the first upgrades both releases fill an old one.
+        // An upgraded node bootstraps from old nodes, and then an old node bootstraps from a mix of both versions.
         join(&mut cluster, None);
         cluster.await_safe();
         restart(&mut cluster, 0, &loads, |node| node.run(None));

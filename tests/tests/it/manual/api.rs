@@ -1,10 +1,10 @@
-//! The reference of the HTTP API.
+//! Runs the examples of the HTTP API reference.
 
 use super::cluster::{await_voters, waiting_node};
 use super::*;
 use tests::cluster::{Cluster, Member, Settings};
 
-/// Takes minutes, and needs no data.
+/// A query that runs for minutes and needs no data.
 const SLOW_QUERY: &str = "max_over_time(mad_over_time(sin(vector(time()))[6h:1s])[21h:1s])";
 
 #[test]
@@ -49,7 +49,7 @@ fn stop_a_query(terminal: &mut Terminal, page: &mut Page) {
     });
 }
 
-/// The cluster has no data, so that its jobs end at once.
+/// Runs the examples of node operations on a new cluster. It has no data, so that jobs finish immediately.
 fn change_nodes(terminal: &mut Terminal, page: &mut Page) {
     let mut cluster = Cluster::start(&terminal.path("cluster"), 4);
     connect(terminal, &cluster.nodes[0]);
@@ -68,7 +68,7 @@ fn change_nodes(terminal: &mut Terminal, page: &mut Page) {
     standby.set("SARSEN_STANDBY", "yes").start();
     terminal.fill("OLD-ID", node_id(&cluster.nodes[2].client));
     terminal.fill("NEW-ID", node_id(&standby.client));
-    // There are too few nodes for five copies, so this job waits and can be paused.
+    // There are too few nodes for five replicas, so this job waits and can be paused.
     let answer = terminal.run(page.through("replication-factor"));
     let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
     terminal.fill("jobs/1", format!("jobs/{}", answer["data"]["job"]["id"]));

@@ -1,4 +1,4 @@
-//! The page on backups.
+//! Runs the manual page on backups.
 
 use super::*;
 use tests::cluster::Cluster;

@@ -1,10 +1,10 @@
-//! The pages that need several nodes.
+//! Runs the manual pages that need several nodes.
 
 use super::*;
 use std::time::{Duration, Instant};
 use tests::cluster::{Cluster, Member, Settings};
 
-/// Starts a node that waits to be told to create a cluster.
+/// Starts a node that waits for a request to create a cluster.
 pub fn waiting_node(terminal: &mut Terminal) -> Member {
     let (join, token) = ([terminal.address("absent:7421")], "shared-by-all-nodes");
     let mut node = Member::new(&terminal.path("waiting"), &Settings::default(), &join, Some(token));
@@ -12,7 +12,7 @@ pub fn waiting_node(terminal: &mut Terminal) -> Member {
     node
 }
 
-/// Waits until the control plane, too, survives the loss of a node.
+/// Waits until the control plane has three voters, so that it also survives the loss of a node.
 pub fn await_voters(terminal: &mut Terminal) {
     terminal.check("test $(sarsen cluster nodes | grep -cE 'leader|voter') -ge 3", "");
 }
@@ -42,7 +42,7 @@ fn three_nodes_are_safe_in_two_minutes_survive_a_kill_and_replace_a_dead_node() 
     terminal.route("10.0.0.1:7421", &first);
     terminal.fill("TOKEN", "$(cat sarsen-data/join-token)");
     terminal.fill(" /data", " new");
-    // The page's commands run on the new machine.
+    // The page's commands run on the new machine, so map the default address to it.
     let http = terminal.address("10.0.0.4:7420");
     terminal.route(HTTP, &http);
     terminal.run(losses.through("sarsen server"));

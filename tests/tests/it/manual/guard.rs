@@ -1,4 +1,4 @@
-//! Every command in a code block is run by a test, or is listed in `EXEMPT` with the reason.
+//! Checks that every command in a code block is either run by a test or listed in `EXEMPT` with a reason.
 
 use super::Terminal;
 use tests::manual::page::{examples, read, root};
@@ -7,7 +7,7 @@ use tests::manual::{EXEMPT, is_exempt};
 /// The tests of `xtask` run this page, because it needs the packages.
 const INSTALL_PAGE: &str = "docs/start/install.md";
 
-/// The files at or below `path` whose names end in `suffix`.
+/// Returns the files at or below `path` whose names end in `suffix`.
 fn files(path: &str, suffix: &str) -> Vec<String> {
     let Ok(entries) = root().join(path).read_dir() else {
         return path.ends_with(suffix).then(|| path.to_owned()).into_iter().collect();
@@ -18,7 +18,7 @@ fn files(path: &str, suffix: &str) -> Vec<String> {
         .collect()
 }
 
-/// Every command, after the path of its page.
+/// Returns every documented command as a pair of page path and command.
 fn commands() -> Vec<(String, String)> {
     let places = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs", "operator/deploy"];
     let mut found = Vec::new();
@@ -44,7 +44,7 @@ fn every_command_is_run_by_a_test() {
     }
 }
 
-/// An unknown flag or a bad value before `--help` is still an error.
+/// Appending `--help` checks the flags without running the command: an unknown flag or invalid value still fails.
 #[test]
 #[ignore = "needs the xtask program"]
 fn cargo_and_xtask_accept_the_flags_of_exempt_commands() {

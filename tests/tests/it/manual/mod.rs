@@ -1,6 +1,6 @@
-//! Runs the commands of the README and the manual. `guard` fails if no test opens a page.
+//! Runs the commands of the README and the manual. `guard` fails if a page with commands has no test.
 //!
-//! The pages on Kubernetes run in `kubernetes::operator`.
+//! The pages about Kubernetes are tested in `kubernetes::operator`.
 
 mod api;
 mod backup;

@@ -1,4 +1,4 @@
-//! The pages that need one node.
+//! Runs the manual pages that need a single node.
 
 use super::*;
 use tests::peers::{prometheus_with, scrape_config};

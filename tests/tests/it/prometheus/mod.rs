@@ -1,11 +1,11 @@
-//! The same data in a real Prometheus and in Sarsen, the same queries, equal answers.
+//! Differential tests: Sarsen and a real Prometheus must return equal results for the same data and queries.
 //!
-//! A Prometheus and a vmagent scrape a node exporter and the Prometheus every second and write to Sarsen. The answers
-//! about the time before the first query are then compared with those of that Prometheus: at a single node, and at each of three that are
-//! one cluster. The single node is behind a proxy that doubles slashes, adds a path of its own and lets bodies wait for longer than the node does.
+//! Prometheus and vmagent scrape a node exporter and Prometheus itself every second, and write to Sarsen. The tests
+//! compare queries over the recorded period, on a single node and on each node of a three-node cluster. The single node
+//! is behind a proxy that doubles slashes, adds a path prefix, and stalls bodies for longer than the node's timeout.
 //!
-//! Debian's Prometheus is older than 3.0, whose ranges no longer include their left end. So the times of the queries
-//! are chosen such that no range begins at the millisecond of a sample.
+//! Debian's Prometheus predates 3.0, which made ranges exclude their left boundary. Query times are therefore chosen
+//! so that no range begins at the timestamp of a sample.
 
 mod native;
 mod queries;
@@ -26,21 +26,21 @@ use tests::proxy;
 use tests::random::now;
 use tests::until::until;
 
-/// Seconds of data before the comparison begins.
+/// Seconds of data to record before the comparison begins.
 const RECORDED_S: f64 = 95.0;
-/// The oldest sample that a query may look at is this much older than its time: range, offset and subquery together.
+/// Maximum number of seconds that a query looks back, summing its range, offset and subquery.
 const LOOK_BACK_S: f64 = 65.0;
 
 struct System {
     sarsen: Cluster,
-    /// Between the writers and a single node.
+    /// Counters of the proxy in front of a single node. `None` for a cluster.
     proxy: Option<&'static proxy::Seen>,
     prometheus: Peer,
     _node_exporter: Peer,
     _vmagent: Peer,
 }
 
-/// Prometheus and vmagent each write to another node, where there are several. A single node is behind a proxy.
+/// Starts all processes. Prometheus and vmagent write to different nodes of a cluster, or to a single node's proxy.
 fn start(dir: &Path, nodes: usize) -> System {
     let prefix = "/metrics/db";
     let settings = Settings { environment: vec![("SARSEN_HTTP_PATH_PREFIX", prefix.into())] };
@@ -62,8 +62,8 @@ fn start(dir: &Path, nodes: usize) -> System {
     System { sarsen, proxy, prometheus, _node_exporter: node_exporter, _vmagent: vmagent }
 }
 
-/// Waits until every job has been scraped for long enough; only Sarsen is asked, since questions would show up in the
-/// Prometheus's own metrics. Returns the time of the first sample that all jobs have and of the last.
+/// Waits until every job has `RECORDED_S` of data, and returns the start and end of the period that all jobs cover.
+/// It polls only Sarsen, because queries to Prometheus would change the metrics that Prometheus exposes.
 fn record(sarsen: &Client) -> (f64, f64) {
     let bound = Duration::from_secs_f64(RECORDED_S * 3.0);
     until("enough samples of every job", bound, || {
@@ -80,7 +80,7 @@ fn record(sarsen: &Client) -> (f64, f64) {
     })
 }
 
-/// Waits until Sarsen has every sample that the Prometheus has until `end`, and says how many these are.
+/// Waits until Sarsen has as many samples up to `end` as Prometheus, and returns their number.
 fn catch_up(sarsen: &Client, prometheus: &Client, end: f64) -> usize {
     let samples = |client: &Client| -> Result<usize, String> {
         let all = client.instant("{job=~\"node|prometheus\", __name__!~\"vm:.*\"}[15m]", end)?;
@@ -93,13 +93,13 @@ fn catch_up(sarsen: &Client, prometheus: &Client, end: f64) -> usize {
     })
 }
 
-/// The milliseconds within a second at which samples lie.
+/// Returns the millisecond parts (0 to 999) of the sample timestamps.
 fn milliseconds(sarsen: &Client, end: f64) -> BTreeSet<i64> {
     let scrapes = sarsen.instant("up{job=~\"node|prometheus\"}[15m]", end).expect("an answer");
     scrapes.values().flatten().map(|point| (point.0 * 1e3).round() as i64 % 1000).collect()
 }
 
-/// The millisecond that is furthest from all of `used`, seen around the clock.
+/// Returns the millisecond that is furthest from all of `used`, modulo 1000.
 fn furthest(used: &BTreeSet<i64>) -> i64 {
     let distance = |ms: i64| {
         let gaps = used.iter().map(|used| (ms - used).rem_euclid(1000).min((used - ms).rem_euclid(1000)));
@@ -110,12 +110,12 @@ fn furthest(used: &BTreeSet<i64>) -> i64 {
 
 fn agree(a: f64, b: f64) -> bool {
     let greater = a.abs().max(b.abs());
-    // What is left of a deviation of equal numbers depends on the order of adding, whatever its size.
+    // The absolute tolerance covers the standard deviation of equal numbers, which is pure rounding error.
     let close = (a - b).abs() <= (1e-9 * greater).max(1e-15);
     a == b || a.is_nan() && b.is_nan() || greater.is_finite() && close
 }
 
-/// The first few differences, in words; empty when there is none.
+/// Describes up to five differences between two results.
 pub fn differences(ours: &Matrix, theirs: &Matrix) -> Vec<String> {
     let name = |labels: &LabelSet| format!("{labels:?}");
     let mut found: Vec<String> = vec![];
@@ -140,7 +140,7 @@ pub fn differences(ours: &Matrix, theirs: &Matrix) -> Vec<String> {
     found
 }
 
-/// Counts comparisons and remembers what differed.
+/// Counts comparisons and records their failures.
 #[derive(Default)]
 struct Comparison {
     compared: usize,
@@ -173,7 +173,7 @@ impl Comparison {
     }
 }
 
-/// What was scraped from the node exporter: label sets, names as the exporter has them.
+/// Returns the label sets scraped from the node exporter, with `prefix` stripped from the metric names.
 fn scraped(client: &Client, prefix: &str, time: f64) -> BTreeSet<LabelSet> {
     let query = format!("{{job=\"node\", __name__=~\"{prefix}(node|go|process|promhttp)_.*\"}}");
     let answer = client.instant(&query, time).expect("an answer");
@@ -185,7 +185,7 @@ fn scraped(client: &Client, prefix: &str, time: f64) -> BTreeSet<LabelSet> {
     answer.into_keys().map(plain).collect()
 }
 
-/// Every scrape of vmagent is there whole: as many samples at its time as it says that it scraped.
+/// Asserts that every vmagent scrape is complete: its sample count equals `scrape_samples_scraped`.
 fn check_vmagent(sarsen: &Client, first: f64, last: f64) {
     let window = format!("{:.0}s", last - first - 1.0);
     for job in ["node", "prometheus"] {
@@ -232,7 +232,7 @@ fn compare_with_the_writer(nodes: usize) {
     let (clients, prometheus) = (system.sarsen.clients(), &system.prometheus.client);
     let (first, last) = record(&clients[0]);
 
-    // All queries are about the second before the Prometheus was asked for the first time.
+    // Query only the period before Prometheus received its first query.
     let end = last.floor() - 1.0;
     for client in &clients {
         check_vmagent(client, first, last - 2.0);
@@ -245,7 +245,7 @@ fn compare_with_the_writer(nodes: usize) {
     }
     let used = milliseconds(&clients[0], end);
     let offset = furthest(&used);
-    // Inside subqueries, time runs in whole seconds; there the range's length keeps its left end off the samples.
+    // Subquery steps fall on whole seconds, so an inner range's length must keep its left boundary off the samples.
     let inner = format!("{}ms", 10_000 + (1000 - offset) % 1000);
     let end = end + offset as f64 / 1e3 - 1.0;
     let start = first + LOOK_BACK_S;
@@ -258,7 +258,7 @@ fn compare_with_the_writer(nodes: usize) {
             .replace("JOBS", "job=~\"node|prometheus\"")
             .replace("AT", &format!("{end:.3}"))
             .replace("RANGE", &inner);
-        // It had another name before 3.0.
+        // The function was named `holt_winters` before Prometheus 3.0.
         let old = query.replace("double_exponential_smoothing", "holt_winters");
         for time in [end, end - 10.0] {
             let theirs = prometheus.instant(&old, time);

@@ -1,4 +1,4 @@
-//! A target with native histograms, as Go's client library shows them: protobuf, which is the only format that has them.
+//! A scrape target that exposes native histograms like Go's client library. Only the protobuf format supports them.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,10 +10,10 @@ use tests::wire::Message;
 const COUNTER: i64 = 0;
 const HISTOGRAM: i64 = 4;
 
-/// Scrapes after which the target starts again, and its counters with it.
+/// Number of scrapes between simulated restarts, which reset the counters.
 const RESTART: u64 = 13;
 
-/// Shows other numbers at each scrape, until the process ends. The port.
+/// Starts the target and returns its port. It serves new values on each scrape until the process exits.
 pub fn start() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let port = listener.local_addr().expect("it is bound").port();
@@ -21,7 +21,7 @@ pub fn start() -> u16 {
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let scrapes = scrapes.clone();
-            // A connection that breaks is for its client to open again.
+            // Errors are ignored, because the client reconnects.
             thread::spawn(move || serve(&client, &scrapes));
         }
     });
@@ -57,11 +57,11 @@ fn exposition(scrape: u64) -> Vec<u8> {
         family("requests_total", COUNTER, vec![requests]),
         family("latency_seconds", HISTOGRAM, vec![latency("/", 1), latency("/slow", 3)]),
     ];
-    // Each with its length in front, as in a field, without the field's number.
+    // Length-delimit each family by encoding it as a field and dropping the tag byte.
     families.iter().flat_map(|family| Message::new().bytes(1, family).0.split_off(1)).collect()
 }
 
-/// Observations on both sides of zero. There are more buckets the more was observed.
+/// Encodes a histogram with positive and negative buckets. The number of buckets grows with `n`.
 fn histogram(n: u64) -> Message {
     let span = |offset: i64, length: u64| Message::new().sint(1, offset).int(2, length as i64);
     let positive: Vec<u64> = (0..2 + n / 5).map(|bucket| n * (bucket + 1)).collect();

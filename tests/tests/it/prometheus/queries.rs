@@ -1,10 +1,12 @@
-//! What dashboards and alerts ask, over all operators and functions on floats that Prometheus 2.42 has.
+//! Typical dashboard and alert queries, covering the float operators and functions of Prometheus 2.42.
 //!
-//! All selectors of these queries look back over a part of the recording in which every series exists. `RANGE` inside
-//! subqueries stands for a range whose ends, seen from the round times at which subqueries evaluate, hit no sample;
-//! `JOBS` for the jobs of the Prometheus, where Sarsen has series of its own with the same name; `AT` for a time.
+//! All selectors cover a part of the recording in which every series exists. The test replaces these placeholders:
+//!
+//! * `RANGE`: a range inside a subquery, whose boundaries miss all samples at the subquery's aligned steps.
+//! * `JOBS`: a matcher for the jobs that Prometheus scrapes. It excludes Sarsen's own series of the same name.
+//! * `AT`: a timestamp.
 
-/// Queries that have an answer on every machine.
+/// Queries that return a non-empty result on every machine.
 pub const QUERIES: &[&str] = &[
     // Selectors.
     "up{JOBS}",
@@ -80,7 +82,7 @@ pub const QUERIES: &[&str] = &[
     "2 ^ node_load1",
     "-2 ^ 2",
     "node_memory_MemFree_bytes % 1000",
-    // Before 3.0 the result kept the metric's name.
+    // Before Prometheus 3.0, `atan2` kept the metric name, so the sum drops it.
     "sum by (instance) (node_load1 atan2 node_load5)",
     "node_load1 > 0",
     "node_load1 >= bool node_load5",
@@ -100,7 +102,7 @@ pub const QUERIES: &[&str] = &[
     "up{JOBS} unless up{job=\"node\"}",
     "node_cpu_seconds_total and ignoring (mode) node_cpu_seconds_total{mode=\"idle\"} > 0",
     "vector(1) or up{JOBS}",
-    // Functions of the value.
+    // Mathematical functions.
     "abs(-node_load1)",
     "ceil(node_load1)",
     "floor(node_load1)",
@@ -139,7 +141,7 @@ pub const QUERIES: &[&str] = &[
     "absent_over_time(no_such_metric{job=\"x\"}[30s])",
     "sort(node_scrape_collector_duration_seconds)",
     "sort_desc(rate(node_cpu_seconds_total[30s]))",
-    // Histograms of the classic kind.
+    // Classic histograms.
     "histogram_quantile(0.9, prometheus_tsdb_compaction_chunk_range_seconds_bucket)",
     "histogram_quantile(0.5, sum by (le) (prometheus_http_request_duration_seconds_bucket))",
     "histogram_quantile(0.99, sum by (le, handler) (prometheus_http_request_duration_seconds_bucket))",
@@ -154,7 +156,7 @@ pub const QUERIES: &[&str] = &[
     "count_over_time((up{JOBS} == 1)[30s:2s] offset 5s)",
     "max_over_time(deriv(node_memory_MemFree_bytes[RANGE])[20s:4s] @ AT)",
     "last_over_time(max_over_time(node_load1[RANGE])[20s:5s])",
-    // What recording and alerting rules look like.
+    // Typical recording and alerting rules.
     "sum by (instance) (rate(node_cpu_seconds_total{mode!=\"idle\"}[30s])) / count by (instance) (count by (instance, cpu) (node_cpu_seconds_total))",
     "100 * sum(rate(prometheus_tsdb_head_samples_appended_total[30s])) / sum(scrape_samples_scraped)",
     "(node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes) / node_memory_MemTotal_bytes > bool 0.9",
@@ -165,7 +167,7 @@ pub const QUERIES: &[&str] = &[
     "rate(process_cpu_seconds_total{JOBS}[30s]) * 100",
 ];
 
-/// Queries that may have nothing to say; that both agree on it is the point.
+/// Queries whose result may be empty. Both servers must still agree.
 pub const MAYBE_EMPTY: &[&str] = &[
     "no_such_metric",
     "absent(up{JOBS})",

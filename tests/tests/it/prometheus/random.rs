@@ -1,4 +1,4 @@
-//! Random expressions over random data have the same answers in a Prometheus.
+//! Compares Sarsen with Prometheus on random expressions over random data.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -9,23 +9,23 @@ use tests::promql::Query;
 use tests::random::{Random, now_ms};
 use tests::wire::{Buckets, Series, histogram, v1};
 
-/// Expressions that are tried; `SARSEN_TEST_QUERIES` asks for another number.
+/// Default number of expressions. `SARSEN_TEST_QUERIES` overrides it.
 const QUERIES: u64 = 300;
 /// Minimum percentage of the expressions for which both servers return series.
 const NONEMPTY_PERCENT_MIN: u64 = 50;
-/// Between samples.
+/// Interval between the samples of a series.
 const INTERVAL_MS: i64 = 15_000;
-/// Samples of each series: two hours.
+/// Number of samples per series, which covers two hours.
 const SAMPLES: i64 = 480;
 
-/// The series with their samples at one moment.
+/// Generator of the test data. It keeps the counter and bucket counts of each job and instance.
 struct Data {
     random: Random,
     counters: BTreeMap<(usize, usize), (f64, [i64; 6])>,
 }
 
 impl Data {
-    /// What is written at step `step`, for all series.
+    /// Advances the counters and returns the samples of all series for `step`.
     fn at(&mut self, step: i64, time: i64) -> Vec<Series> {
         let mut series = vec![];
         for (job, instance) in (0..2).flat_map(|job| (0..3).map(move |instance| (job, instance))) {
@@ -35,9 +35,9 @@ impl Data {
             };
             let random = &mut self.random;
             let (counter, buckets) = self.counters.entry((job, instance)).or_insert((1e4, [1_000; 6]));
-            // One instance restarts now and then, one is away for ten minutes, one has single gaps.
+            // One instance restarts periodically, one is down for ten minutes, and one misses random scrapes.
             if instance == 1 && step % 150 == 149 {
-                // Far from zero: Prometheus 2.42 does not know that histograms cannot have been below it.
+                // Keep buckets far from zero, because Prometheus 2.42 does not clamp histogram extrapolation at zero.
                 (*counter, *buckets) = (0.0, [1_000; 6]);
             }
             *counter += random.below(100) as f64;
@@ -45,7 +45,7 @@ impl Data {
             if instance == 2 && (200..240).contains(&step) || instance == 0 && random.percent(5) {
                 continue;
             }
-            // Below zero: where a rate would reach back to zero across a gap, Prometheus 2.42 goes another way.
+            // Keep the gauge negative, because Prometheus 2.42 extrapolates rates to zero differently across gaps.
             let temperature = (random.below(20_000) as f64 - 25_000.0) / 128.0 + job as f64;
             series.push(named("requests_total").sample(time, *counter));
             series.push(named("temperature").sample(time, temperature));
@@ -75,7 +75,7 @@ impl Data {
     }
 }
 
-/// Series with their samples, each as text with its numbers apart.
+/// Converts a query result to a sorted list of series, each with its labels as text and all its numbers.
 fn normal(answer: Result<Value, String>) -> Result<Vec<(String, Vec<f64>)>, String> {
     fn numbers(value: &Value, into: &mut Vec<f64>) {
         match value {
@@ -104,7 +104,7 @@ fn normal(answer: Result<Value, String>) -> Result<Vec<(String, Vec<f64>)>, Stri
     Ok(all)
 }
 
-/// Prometheus 2.42 adds up in another way, so the last digits may differ.
+/// Compares with a tolerance, because Prometheus 2.42 sums differently and the last digits may differ.
 fn is_near(a: f64, b: f64) -> bool {
     a == b || a.is_nan() && b.is_nan() || (a - b).abs() <= 1e-9 * a.abs().max(b.abs()).max(1e-3)
 }
@@ -114,7 +114,7 @@ fn are_near(ours: &(String, Vec<f64>), theirs: &(String, Vec<f64>)) -> bool {
     ours.0 == theirs.0 && ours.1.len() == theirs.1.len() && both.all(|(a, b)| is_near(*a, *b))
 }
 
-/// Kinds of error that a generated expression may cause, by a part of the message in both servers.
+/// Errors that a generated expression may cause, identified by a substring that both servers' messages contain.
 const ERRORS: [&str; 3] = [
     "vector cannot contain metrics with the same labelset",
     "many-to-many matching not allowed",
@@ -174,7 +174,7 @@ fn random_expressions_have_the_same_answers() {
     let prometheus = peers::prometheus_of_histograms(dir.path());
     let clients = [&sarsen.client, &prometheus.client];
 
-    // Subqueries are evaluated at whole minutes, where no sample is.
+    // Keep samples off whole minutes, at which subqueries are evaluated.
     let end = now_ms() / INTERVAL_MS * INTERVAL_MS - 11_300;
     let start = end - (SAMPLES - 1) * INTERVAL_MS;
     let mut data = Data { random: Random::new(random.number()), counters: BTreeMap::new() };
@@ -187,7 +187,7 @@ fn random_expressions_have_the_same_answers() {
         }
     }
 
-    // No sample is ever just at the edge of a window.
+    // Choose query times so that no sample is exactly on a window boundary.
     let times = (start + 45 * 60_000 + 7_000, end - 8_000);
     let mut nonempty = 0;
     for _ in 0..count {

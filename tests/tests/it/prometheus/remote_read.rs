@@ -1,4 +1,4 @@
-//! A Prometheus that evaluates queries over what is stored in Sarsen.
+//! Tests of remote read, in which a Prometheus evaluates queries over data stored in Sarsen.
 
 use super::{differences, native};
 use ingest::remote_read::{Query, Request, ResponseType};
@@ -15,10 +15,10 @@ use tests::wire::{Buckets, Series, histogram, v1};
 
 const NATIVE: &[&str] = &["--enable-feature=native-histograms"];
 
-/// Scrapes to compare.
+/// Number of scrapes to compare.
 const SCRAPES: usize = 40;
 
-/// Answered alike by the Prometheus that has the data itself and by one that reads it from Sarsen.
+/// Queries that must return the same result in the Prometheus that scraped the data and in one that reads from Sarsen.
 const QUERIES: &[&str] = &[
     "requests_total",
     "{__name__=~\"scrape_.*\", job!=\"x\"}",
@@ -28,7 +28,7 @@ const QUERIES: &[&str] = &[
     "up{job=\"app\"}",
 ];
 
-/// The same on native histograms. Before 2.44, a Prometheus passes over those that it reads from elsewhere.
+/// Like `QUERIES`, for native histograms. Before 2.44, Prometheus ignores histograms in remote-read responses.
 const NATIVE_QUERIES: &[&str] = &[
     "latency_seconds",
     "latency_seconds{path!=\"/\"}",
@@ -37,7 +37,8 @@ const NATIVE_QUERIES: &[&str] = &[
     "histogram_quantile(0.9, sum(rate(latency_seconds[10s])))",
 ];
 
-/// Answered alike by Sarsen, too. Rates of histograms are not among them: Prometheus 3.5 extrapolates them in another way than 2.53.
+/// Queries that Sarsen's own engine must also answer identically. Histogram rates are excluded because Prometheus 3.5
+/// extrapolates them differently from 2.53.
 const COUNTS: &[&str] = &[
     "requests_total",
     "histogram_count(latency_seconds)",
@@ -61,7 +62,7 @@ fn read_back(nodes: usize) {
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     let sarsen = Cluster::start(dir.path(), nodes);
     let clients = sarsen.clients();
-    // Readers ask for series with the external labels that writers have set.
+    // Remote read adds the reader's external labels as matchers, so they must equal the writer's.
     let global = "global: {external_labels: {site: berlin}, scrape_interval: 1s, scrape_timeout: 1s}\n";
     let jobs = peers::scrape_config(&[("app", native::start())]);
     let (_, jobs) = jobs.split_once('\n').expect("more than one line");
@@ -93,7 +94,7 @@ fn read_back(nodes: usize) {
         if all.len() >= SCRAPES { Ok(all) } else { Err(format!("{} scrapes", all.len())) }
     });
     let (first, last) = (times[0].0, times[SCRAPES - 1].0);
-    // Half-way between two scrapes: older than 3.0, this Prometheus counts a sample at the left end of a range.
+    // Query halfway between scrapes, because before 3.0 Prometheus includes a sample at the left boundary of a range.
     let (start, end) = (first + 20.5, last + 0.5);
     until("Sarsen to have them", Duration::from_secs(60), || {
         let (ours, theirs) = (count(&clients[0], end)?, count(&writer.client, end)?);
@@ -132,14 +133,14 @@ fn read_back(nodes: usize) {
             assert_eq!(differences(&ours.collect(), &expected), [""; 0], "{query}");
         }
     }
-    // The series that there are, without their samples.
+    // Compare series lookups, which fetch no samples.
     for reader in &readers {
         let series = |client: &Client| answer(client, "/api/v1/series", &[("match[]", "{job=\"app\"}")]);
         assert_eq!(series(&reader.client), series(&writer.client));
     }
 }
 
-/// Samples of the job, histograms included.
+/// Returns the number of float and histogram samples of the job `app`.
 fn count(client: &Client, end: f64) -> Result<usize, String> {
     let fields = [("query", "{job=\"app\"}[10m]"), ("time", &end.to_string())];
     let data = client.data("/api/v1/query", &fields)?;
@@ -148,7 +149,7 @@ fn count(client: &Client, end: f64) -> Result<usize, String> {
     Ok(lists.filter_map(Value::as_array).map(Vec::len).sum())
 }
 
-/// The result of a query, in one order.
+/// Returns the result of a query as JSON, with the series sorted.
 fn answer(client: &Client, path: &str, fields: &[(&str, &str)]) -> String {
     let mut data = client.data(path, fields).unwrap_or_else(|error| panic!("{fields:?}: {error}"));
     let result = if data.is_array() { &mut data } else { &mut data["result"] };
@@ -164,7 +165,7 @@ fn a_stream_is_byte_for_byte_that_of_a_prometheus() {
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     let sarsen = Cluster::start(dir.path(), 1);
     let prometheus = peers::prometheus_with(&dir.path().join("peer"), free_port(), "", NATIVE);
-    // Chunks end where two hours do, and after some 30 samples begin to end where it suits the Prometheus.
+    // Stay within one chunk: Prometheus cuts chunks at two-hour boundaries, and by a heuristic after about 30 samples.
     let hours = 2 * 3600 * 1000;
     let start = (now().as_millis() as i64 / hours - 1) * hours;
     let mut random = Random::new(7);

@@ -1,4 +1,4 @@
-//! Bodies that no sender means well with: the answer is right, and memory stays flat.
+//! Tests that malformed and malicious request bodies get the correct response and use bounded memory.
 
 use super::Version::{self, V1, V2};
 use super::{BOTH, Receiver, good, request};
@@ -7,14 +7,14 @@ use tests::wire::{Message, Series, compress};
 
 const MIB: u64 = 1 << 20;
 
-/// Memory that a request, or thousands of them, may leave behind or take for a moment.
+/// Asserts that the node's peak memory exceeds `before` by at most `grown_max` bytes.
 fn check_memory(receiver: &Receiver, before: u64, grown_max: u64) {
     let peak = receiver.sarsen.process.memory_peak();
     println!("peak {} MiB, before {} MiB", peak / MIB, before / MIB);
     assert!(peak <= before + grown_max, "{} MiB more than before", (peak - before) / MIB);
 }
 
-/// Writes until the node has all the memory that ordinary requests make it take.
+/// Warms up the node with ordinary requests, and returns its peak memory in bytes as a baseline.
 fn warm_up(receiver: &Receiver) -> u64 {
     for version in BOTH {
         for _ in 0..50 {
@@ -60,7 +60,7 @@ fn a_declared_size_costs_nothing_until_there_are_bytes_for_it() {
                 assert!(!response.body.is_empty());
             }
         }
-        // A length within the limit, but a ratio that snappy cannot reach.
+        // The declared length is within the limit, but implies a compression ratio that Snappy cannot reach.
         let response = receiver.post(version, &[varint(31 * MIB), b"\x00x".to_vec()].concat());
         assert_eq!(response.status, 400, "{response:?}");
     }
@@ -84,13 +84,13 @@ fn a_body_that_decodes_to_more_than_the_limit_is_400_and_names_the_key() {
 fn a_body_of_tiny_messages_that_want_large_columns_stays_within_the_limit() {
     let receiver = Receiver::start();
     warm_up(&receiver);
-    // A sample in two bytes, fifteen million times: eight times that in memory, and as many in the log.
+    // Fifteen million two-byte samples would need eight times their size in memory, and as much again in the log.
     let samples = Message(b"\x12\x00".repeat(15 << 20));
     let body = Message::new().bytes(1, samples).snappy();
     let response = receiver.post(V1, &body);
     assert_eq!(response.status, 400, "{response:?}");
     assert!(response.body.contains("limits.write_batch_bytes_max"), "{}", response.body);
-    // The limit, the body, and what the allocator rounds up.
+    // The bound covers the batch limit, the body and allocator overhead.
     let peak = receiver.sarsen.process.memory_peak();
     assert!(peak < 512 * MIB, "{} MiB", peak / MIB);
     assert!(receiver.client().is_ok("/-/ready"));
@@ -106,11 +106,11 @@ fn small(version: Version) -> (Message, Vec<usize>) {
     (whole.clone(), boundaries(&whole.0))
 }
 
-/// Where the fields of a message of length-delimited fields end.
+/// Returns 0 and the end offset of each field in a message that has only length-delimited fields.
 fn boundaries(message: &[u8]) -> Vec<usize> {
     let (mut ends, mut at) = (vec![0], 0);
     while at < message.len() {
-        // Tag and length are one byte each in messages as small as these.
+        // In these small messages, the tag and the length take one byte each.
         at += 2 + usize::from(message[at + 1]);
         ends.push(at);
     }
@@ -146,7 +146,7 @@ fn random_bytes_get_an_answer_that_fits_and_leave_nothing_behind() {
     for round in 0..3000 {
         let version = if round % 2 == 0 { V1 } else { V2 };
         let len = random.below(400) as usize;
-        // A third is no snappy; a third is snappy around noise; a third is a request with some bytes changed.
+        // Rotate between random bytes, compressed random bytes, and a valid request with a few bytes changed.
         let body = match round % 3 {
             0 => random.bytes(len),
             1 => compress(&random.bytes(len)),
@@ -160,7 +160,7 @@ fn random_bytes_get_an_answer_that_fits_and_leave_nothing_behind() {
             }
         };
         let response = receiver.post(version, &body);
-        // A lone sample of the future may also mean that the node's clock is wrong: then the sender is asked to wait.
+        // A lone sample from the future could mean that the node's clock is wrong, so it may get a retryable 503.
         let may_wait = response.status == 503 && response.body.contains("from the future");
         assert!(matches!(response.status, 204 | 400) || may_wait, "round {round}: {response:?}");
     }
