@@ -1,10 +1,12 @@
 // The page as a whole: first start, states of the node, proxies, keyboard.
 
+import type { Page } from "@playwright/test";
 import { execFileSync, execSync } from "node:child_process";
 import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import type { AddressInfo } from "node:net";
+import type { Node } from "./support/node";
 import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
 
 test("an empty node shows how to send data, and turns green at the first sample", async ({ page, node }) => {
@@ -106,32 +108,34 @@ test("the conditions of the node are on every page", async ({ page, newNode }) =
   await expect(page).toHaveTitle(/^Read-only/);
 });
 
-for (const keepsPath of [true, false]) {
-  test(`the page works behind a proxy that ${keepsPath ? "keeps" : "removes"} its path`, async ({
-    page,
-    newNode,
-  }) => {
-    const node = await (await newNode(keepsPath ? { "http-path-prefix": "/db/one" } : {})).start();
-    const outside: string[] = [];
-    const proxy = createServer((incoming, outgoing) => {
-      const { url = "", method, headers } = incoming;
-      if (!url.startsWith("/db/one")) outside.push(url);
-      const passed = request(node.url + (keepsPath ? url : url.replace("/db/one", "")), { method, headers });
-      passed.on("response", (answer) => answer.pipe(outgoing.writeHead(answer.statusCode!, answer.headers)));
-      incoming.pipe(passed).on("error", () => outgoing.destroy());
-    });
-    await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
-    const base = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/db/one`;
-    await page.goto(keepsPath ? base : `${base}/`);
-    await expect(region(page, "Send data")).toContainText(`${base}/api/v1/write`);
-    await node.write(["proxied_metric 1"]);
-    await go(page, "Query");
-    await page.getByRole("textbox", { name: "Expression A" }).pressSequentially("prox");
-    await expect(page.getByRole("option", { name: "proxied_metric" })).toBeVisible();
-    expect(outside).toEqual([]);
-    proxy.close();
+async function worksBehindProxy(page: Page, node: Node, keepsPath: boolean) {
+  const outside: string[] = [];
+  const proxy = createServer((incoming, outgoing) => {
+    const { url = "", method, headers } = incoming;
+    if (!url.startsWith("/db/one")) outside.push(url);
+    const passed = request(node.url + (keepsPath ? url : url.replace("/db/one", "")), { method, headers });
+    passed.on("response", (answer) => answer.pipe(outgoing.writeHead(answer.statusCode!, answer.headers)));
+    incoming.pipe(passed).on("error", () => outgoing.destroy());
   });
+  await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
+  const base = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/db/one`;
+  await page.goto(keepsPath ? base : `${base}/`);
+  await expect(region(page, "Send data")).toContainText(`${base}/api/v1/write`);
+  await node.write(["proxied_metric 1"]);
+  await go(page, "Query");
+  await page.getByRole("textbox", { name: "Expression A" }).pressSequentially("prox");
+  await expect(page.getByRole("option", { name: "proxied_metric" })).toBeVisible();
+  expect(outside).toEqual([]);
+  proxy.close();
 }
+
+test("the page works behind a proxy that keeps its path", async ({ page, newNode }) => {
+  await worksBehindProxy(page, await (await newNode({ "http-path-prefix": "/db/one" })).start(), true);
+});
+
+test("the page works behind a proxy that removes its path", async ({ page, node }) => {
+  await worksBehindProxy(page, node, false);
+});
 
 test.describe(() => {
   const token = "a-token-that-may-only-read";

@@ -4,9 +4,9 @@
 //! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
 //! Kubernetes and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it all.
 
-use crate::process::{must, output, which};
+use crate::process::{Missing, must, output, which};
 use crate::workspace;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -37,7 +37,8 @@ pub fn ensure(path: &OsStr) -> Result<OsString> {
         .collect();
     if !missing.is_empty() {
         let packages: Vec<&str> = missing.iter().flat_map(|peer| peer.packages.split(' ')).collect();
-        fetch(&["download"], &packages, &home).with_context(|| format!("install {}", packages.join(", ")))?;
+        fetch(&["download"], &packages, &home)
+            .with_context(|| format!("fetching {}", packages.join(", ")))?;
     }
     let path = std::env::join_paths(std::env::split_paths(path).chain([bin])).context("joining the PATH")?;
     for peer in &PEERS {
@@ -135,15 +136,12 @@ pub fn kubernetes(path: &OsStr) -> Result<OsString> {
     let is_there = || KUBERNETES.iter().all(|program| dir.join("bin").join(program).is_file());
     if !is_there() {
         let names = KUBERNETES_PACKAGES.join(" ");
-        if which("micromamba").is_none() {
-            bail!(
-                "install {} 1.25 or newer on the PATH, or micromamba, which fetches conda-forge's {names}",
-                KUBERNETES.join(", ")
-            );
-        }
+        let wanted =
+            "etcd and the programs of Kubernetes 1.25 or newer on the PATH, or micromamba to fetch them";
+        ensure!(which("micromamba").is_some(), Missing(wanted));
         fetch_from_conda(&KUBERNETES_PACKAGES, &dir)
             .with_context(|| format!("the operator's tests need {names}, and fetching them failed"))?;
-        anyhow::ensure!(is_there(), "conda-forge's {names} lack one of {}", KUBERNETES.join(", "));
+        ensure!(is_there(), "conda-forge's {names} lack one of {}", KUBERNETES.join(", "));
     }
     // Prepend the directory, since the versions on the `PATH` may be too old.
     let dirs = [dir.join("bin")].into_iter().chain(std::env::split_paths(path));
@@ -212,11 +210,10 @@ fn is_new(version: &str) -> bool {
 
 /// Downloads and unpacks Debian packages, using a private package list. `how` is the `apt-get` download command.
 fn fetch(how: &[&str], packages: &[&str], home: &Path) -> Result<()> {
-    for tool in ["apt-get", "dpkg-deb"] {
-        if which(tool).is_none() {
-            bail!("there is no `{tool}` here; this is not a Debian");
-        }
-    }
+    ensure!(
+        which("apt-get").and(which("dpkg-deb")).is_some(),
+        Missing("these programs, or Debian to fetch them")
+    );
     println!("fetching {} (Debian packages, unpacked below {})", packages.join(", "), home.display());
     let (lists, cache, root) = (home.join("lists"), home.join("cache"), home.join("root"));
     for dir in [lists.join("partial"), cache.join("archives/partial"), root.clone()] {

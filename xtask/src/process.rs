@@ -1,6 +1,7 @@
 //! Running other programs.
 
 use anyhow::{Context, Result};
+use std::fmt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Output};
 
@@ -29,4 +30,14 @@ pub fn forward(command: &mut Command) -> Result<ExitCode> {
 /// Searches the `PATH` for a program.
 pub fn which(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.is_file())
+}
+
+/// The error for a prerequisite that this machine lacks and cannot fetch.
+#[derive(Debug)]
+pub struct Missing(pub &'static str);
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "needs {}", self.0)
+    }
 }

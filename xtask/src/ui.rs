@@ -1,6 +1,6 @@
 //! `cargo xtask ui`: builds the web page. This module also runs the page's tests for `cargo xtask test`.
 
-use crate::process::{forward, must, which};
+use crate::process::{Missing, forward, must, which};
 use crate::{peers, test, workspace};
 use anyhow::{Context, Result};
 use std::path::PathBuf;
@@ -33,8 +33,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 /// Installs the tools of the page's tests, and returns the path of Chromium.
 pub fn prepare_tests() -> Result<PathBuf> {
-    anyhow::ensure!(has_node(), "install Node.js {NODE_MAJOR_MIN} or newer, with npm");
-    let chromium = peers::chromium()?.context("install chromium on the PATH, or name it in CHROMIUM")?;
+    anyhow::ensure!(has_node(), Missing("Node.js 20 or newer, with npm"));
+    let chromium = peers::chromium()?.context(Missing("chromium on the PATH or in CHROMIUM"))?;
     install()?;
     Ok(chromium)
 }

@@ -4,7 +4,7 @@ use super::Runner;
 use super::catalog::Test;
 use super::needs::Environment;
 use super::tally::Tally;
-use crate::process::{must, output};
+use crate::process::{Missing, must, output};
 use crate::{sim, workspace};
 use anyhow::{Context, Result};
 use std::fs;
@@ -58,9 +58,9 @@ pub fn previous_release() -> Result<PathBuf> {
     }
     fs::create_dir_all(&source)?;
     let mut git = workspace::at_root(Command::new("git"));
-    output(git.args(["archive", PREVIOUS_RELEASE, "--output"]).arg(&archive)).with_context(|| {
-        format!("needs commit {PREVIOUS_RELEASE}; run `git fetch --unshallow`, or set SARSEN_OLD_BIN")
-    })?;
+    output(git.args(["archive", PREVIOUS_RELEASE, "--output"]).arg(&archive)).context(Missing(
+        "the previous release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN",
+    ))?;
     must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
     println!("building the previous release, {PREVIOUS_RELEASE} (once)");
     let mut cargo = workspace::cargo();

@@ -6,7 +6,7 @@
 use super::catalog::Test;
 use super::full;
 use super::tally::Tally;
-use crate::process::output;
+use crate::process::{Missing, output};
 use crate::{peers, ui, workspace};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
@@ -69,18 +69,19 @@ impl Environment {
         command.envs(&self.variables)
     }
 
-    /// Returns the tests whose needs are now met, and counts the others as skipped.
+    /// Returns the tests whose needs are now met. The others count as skipped if something is [`Missing`], and as failed
+    /// if a download or a build has failed.
     pub fn provide_for(&mut self, tests: Vec<Test>, tally: &mut Tally) -> Result<Vec<Test>> {
-        let mut obstacles: BTreeMap<Need, Option<String>> = BTreeMap::new();
+        let mut provided = BTreeMap::new();
         let mut runnable = Vec::new();
         for test in tests {
             let needs = test.ignore_reason.as_deref().map_or(Ok(vec![]), parse).context(test.name.clone())?;
-            let obstacle = needs.into_iter().find_map(|need| {
-                let provide = || self.provide(need).err().map(|error| format!("{error:#}"));
-                obstacles.entry(need).or_insert_with(provide).clone()
-            });
-            match obstacle {
-                Some(obstacle) => tally.skip(&test.name, &obstacle),
+            let unmet = needs
+                .into_iter()
+                .find(|need| provided.entry(*need).or_insert_with(|| self.provide(*need)).is_err());
+            match unmet.and_then(|need| provided[&need].as_ref().err()) {
+                Some(error) if error.is::<Missing>() => tally.skip(&test.name, &format!("{error:#}")),
+                Some(error) => tally.fail(format!("{}: {error:#}", test.name)),
                 None => runnable.push(test),
             }
         }
@@ -91,19 +92,19 @@ impl Environment {
         match need {
             Need::Root => {
                 let unshare = output(Command::new("unshare").args(["--mount", "--net", "true"]));
-                ensure!(unshare.is_ok(), "needs root, to create network namespaces");
+                ensure!(unshare.is_ok(), Missing("root, to create network namespaces"));
             }
             Need::SharedFiles => {
                 let is_there = workspace::root().join("../shared").is_dir();
-                ensure!(is_there, "needs Prometheus's test scripts in ../shared; see CONTRIBUTING.md");
+                ensure!(is_there, Missing("the PromQL test scripts in ../shared; see CONTRIBUTING.md"));
             }
             Need::PreviousRelease if std::env::var_os("SARSEN_OLD_BIN").is_some() => {}
             Need::PreviousRelease => self.set("SARSEN_OLD_BIN", full::previous_release()?),
-            _ if self.without_peers => bail!("needs another program, and --without-peers is given"),
+            _ if self.without_peers => bail!(Missing("another program, and --without-peers is given")),
             Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
             Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),
             Need::PackagingTools => {
-                ensure!(peers::is_debian(), "needs Debian");
+                ensure!(peers::is_debian(), Missing("Debian"));
                 peers::packaging()?;
             }
             Need::Browser => self.set("CHROMIUM", ui::prepare_tests()?),

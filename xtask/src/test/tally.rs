@@ -6,6 +6,8 @@ use std::process::Command;
 
 /// Maximum number of lines of one panic that are repeated at the end of a run.
 const PANIC_LINES_MAX: usize = 12;
+/// Width of the column in which nextest right-aligns `FAIL` or `Summary`.
+const STATUS_WIDTH: usize = 12;
 
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -48,7 +50,7 @@ impl Tally {
         Ok(())
     }
 
-    /// Reads one line of nextest or libtest. Nextest indents the output of tests, so their libtest lines do not count.
+    /// Reads one line of nextest or libtest. Nextest indents the output of tests, so that output does not count.
     fn line(&mut self, line: &str) {
         self.keep_panic(line.trim_start());
         if let Some(result) = line.strip_prefix("test result: ") {
@@ -58,9 +60,11 @@ impl Tally {
             line.strip_prefix("test ").and_then(|test| test.strip_suffix(" ... FAILED"))
         {
             self.failures.push(name.into());
-        } else if let Some((status, rest)) = line.trim_start().split_once(" [")
+        } else if let Some((status, rest)) = line.split_once(" [")
             && let Some((_, rest)) = rest.split_once("s] ")
+            && status.len() == STATUS_WIDTH
         {
+            let status = status.trim_start();
             if status == "Summary" {
                 let passed = number_before(rest, " passed");
                 self.passed += passed;
@@ -97,7 +101,7 @@ impl Tally {
         self.skipped.push(format!("{name}: {reason}"));
     }
 
-    fn fail(&mut self, name: String) {
+    pub fn fail(&mut self, name: String) {
         self.failed += 1;
         self.failures.push(name);
     }
@@ -147,6 +151,7 @@ mod tests {
     fn results_of_several_runners_are_summed_and_failures_are_named() {
         let text = "        FAIL [   0.010s] (2/4) storage wal::survives
     test result: FAILED. 0 passed; 1 failed; 0 ignored
+         Summary [   1.000s] 9 tests run: 9 passed
      Summary [   9.000s] 4 tests run: 2 passed (1 slow), 1 failed, 1 timed out, 7 skipped
         FAIL [   0.010s] (2/4) storage wal::survives
      TIMEOUT [ 900.000s] (4/4) storage::it hangs

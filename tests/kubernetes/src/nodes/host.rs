@@ -12,6 +12,8 @@ use super::record::{Container, End, Ending, Process, Record};
 use super::status;
 use super::termination::Termination;
 use super::world::is_over;
+use ::tests::log::Log;
+use ::tests::namespaces::attempt;
 use k8s_openapi::api::core::v1::{Container as Spec, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -22,8 +24,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tests::log::Log;
-use tests::namespaces::attempt;
 
 /// Delay before retrying an operation that depends on another component.
 const RETRY: Duration = Duration::from_secs(1);

@@ -3,13 +3,13 @@
 //! The load runs if the variable `TSBENCH` has the program's path. Its samples are determined by a seed and can be
 //! printed, so every sample can be verified.
 
+use ::tests::client::{Client, LabelSet};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tests::client::{Client, LabelSet};
 
 /// Number of active series.
 const SERIES: &str = "2000";

@@ -31,15 +31,9 @@ pub enum Packet {
         body: Bytes,
     },
     /// A complete response.
-    Reply {
-        from: NodeId,
-        call: u64,
-        answer: Result<Chunks, Declined>,
-    },
+    Reply { from: NodeId, call: u64, answer: Result<Chunks, Declined> },
     /// Connection refused: the intended node is not listening on that machine.
-    Refused {
-        call: u64,
-    },
+    Refused { call: u64 },
 }
 
 impl Packet {
