@@ -81,7 +81,7 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
         assert_eq!((&run["instances"], &run["hadMajority"]), (&json!(["db-b-1"]), &json!(true)));
         assert!(run["secondsToSafety"].is_u64() && run["copiesMin"].as_u64() >= Some(2), "{run:#}");
         // A zero digest would mean that the drill compared no samples.
-        assert_ne!(run["data"]["before"], "0".repeat(32));
+        assert_ne!(run["data"]["before"].as_str().expect("a digest"), "0".repeat(32));
         assert!(case.pods().contains_key("db-b-3") && !case.pods().contains_key("db-b-1"));
 
         case.await_ready();

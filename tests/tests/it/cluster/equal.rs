@@ -1,7 +1,7 @@
 //! Tests that every node of a cluster returns the same results as a single node with the same data.
 
 use super::*;
-use crate::prometheus::{QUERIES, differences};
+use crate::prometheus::{QUERIES, differences, fill};
 use tests::client::Matrix;
 use tests::peers;
 use tests::process::free_port;
@@ -58,17 +58,13 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
     }
     let mut compared = 0;
     for (number, client) in clients.iter().enumerate() {
-        for query in QUERIES {
-            let compare = |what: &str, ask: &dyn Fn(&Client) -> Result<Matrix, String>| match (
-                ask(client),
-                ask(&alone.client),
-            ) {
+        for template in QUERIES {
+            let query = &fill(template, end - 5.0, "7s");
+            let compare = |what: &str, ask: &dyn Fn(&Client) -> Result<Matrix, String>| {
+                let [ours, theirs] = [client, &alone.client].map(|client| ask(client).expect(query));
                 // Compare with a tolerance, because the order of summation can change the last bits.
-                (Ok(ours), Ok(theirs)) => {
-                    let found = differences(&ours, &theirs);
-                    assert!(found.is_empty(), "node {number}, {query}, {what}: {found:?}");
-                }
-                (ours, theirs) => assert_eq!(ours, theirs, "node {number}, {query}, {what}"),
+                let found = differences(&ours, &theirs);
+                assert!(found.is_empty(), "node {number}, {query}, {what}: {found:?}");
             };
             for time in [began + 10.37, end - 4.21] {
                 compare(&format!("at {time}"), &|client| client.instant(query, time));
@@ -81,9 +77,10 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
             let ask = |client: &Client| client.get(&path).expect("an answer").json()["data"].clone();
             assert_eq!(ask(client), ask(&alone.client), "node {number}, {path}");
         }
-        let metadata = |client: &Client| client.get("/api/v1/metadata?metric=up").expect("an answer").json();
+        let metadata =
+            |client: &Client| client.get("/api/v1/metadata?metric=node_load1").expect("an answer").json();
         until("metadata everywhere", PATIENCE, || match (metadata(client), metadata(&alone.client)) {
-            (a, b) if a == b => Ok(()),
+            (a, b) if a == b && a["data"]["node_load1"].is_array() => Ok(()),
             (a, b) => Err(format!("{a} and {b}")),
         });
     }

@@ -13,7 +13,7 @@ mod random;
 mod remote_read;
 
 use queries::MAYBE_EMPTY;
-pub use queries::QUERIES;
+pub use queries::{QUERIES, fill};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -254,10 +254,7 @@ fn compare_with_the_writer(nodes: usize) {
 
     let mut comparison = Comparison::default();
     for template in QUERIES.iter().chain(MAYBE_EMPTY) {
-        let query = template
-            .replace("JOBS", "job=~\"node|prometheus\"")
-            .replace("AT", &format!("{end:.3}"))
-            .replace("RANGE", &inner);
+        let query = fill(template, end, &inner);
         // The function was named `holt_winters` before Prometheus 3.0.
         let old = query.replace("double_exponential_smoothing", "holt_winters");
         for time in [end, end - 10.0] {

@@ -6,6 +6,14 @@
 //! * `JOBS`: a matcher for the jobs that Prometheus scrapes. It excludes Sarsen's own series of the same name.
 //! * `AT`: a timestamp.
 
+/// Replaces the placeholders of a query. `at` is in seconds.
+pub fn fill(template: &str, at: f64, range: &str) -> String {
+    template
+        .replace("JOBS", "job=~\"node|prometheus\"")
+        .replace("AT", &format!("{at:.3}"))
+        .replace("RANGE", range)
+}
+
 /// Queries that return a non-empty result on every machine.
 pub const QUERIES: &[&str] = &[
     // Selectors.

@@ -139,7 +139,12 @@ fn compare(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Result<us
     };
     match clients.map(ask) {
         // Prometheus 3 rejects an ambiguous match even if a comparison would drop the duplicates; 2.42 does not.
-        [Err(ours), Ok(_)] if error_kind(&ours) == Some(ERRORS[2]) => Ok(0),
+        [Err(ours), theirs]
+            if error_kind(&ours) == Some(ERRORS[2])
+                && theirs.as_ref().err().is_none_or(|error| error_kind(error).is_some()) =>
+        {
+            Ok(0)
+        }
         [Err(ours), Err(theirs)]
             if error_kind(&ours).is_some() && error_kind(&ours) == error_kind(&theirs) =>
         {
