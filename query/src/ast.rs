@@ -144,7 +144,6 @@ pub enum UnaryOp {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "the names are the operators")]
 pub enum BinaryOp {
     Add,
     Sub,
@@ -206,7 +205,6 @@ pub struct Binary {
 
 /// The cardinality of vector matching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Cardinality {
     OneToOne,
     /// `group_left`
@@ -234,7 +232,6 @@ pub struct Matching {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "the names are the operators")]
 pub enum AggregateOp {
     Sum,
     Avg,

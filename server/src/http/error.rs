@@ -7,7 +7,6 @@ use axum::response::{IntoResponse, Response};
 
 /// `errorType` of Prometheus's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the protocol's")]
 pub enum Kind {
     BadData,
     Execution,

@@ -20,7 +20,7 @@ const CRASH_SHARES: usize = 32;
 const SLOW: &[&str] = &["kubernetes::machines::", "kubernetes::operator::"];
 
 /// Name prefixes of the slow tests that always run.
-const ALWAYS: &[&str] = &[];
+const ALWAYS: &[&str] = &["kubernetes::operator::losses::a_machine_whose_node_object_is_deleted_is_replaced"];
 
 /// Name prefixes of the tests that only the full tier runs, because they need a long build.
 const FULL_ONLY: &[&str] = &["tests::cluster::upgrade::"];

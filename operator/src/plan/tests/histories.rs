@@ -292,6 +292,7 @@ fn whatever_happens_nothing_is_lost_and_all_is_well_in_the_end() {
     // Use different seeds in each run, unless `SEED` is set.
     let first = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(1) >> 16);
     let count = number("HISTORIES").unwrap_or(if number("SEED").is_some() { 1 } else { HISTORIES });
+    println!("SEED={first} HISTORIES={count}");
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     std::thread::scope(|scope| {
         for thread in 0..threads {

@@ -4,6 +4,7 @@ use super::folder;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::client::Client;
+use tests::cluster::{Cluster, Member, Settings};
 use tests::process::{BOUND, binary};
 use tests::random::now;
 use tests::until::until;
