@@ -75,7 +75,7 @@ enum Fault {
 
 const EXAMPLE: &str = r#"{"metric":{"__name__":"up"},"values":[1],"timestamps":[1797797594000]}"#;
 
-/// Decodes `lines` into `batch`, setting `extra_labels` on every series.
+/// Decodes `lines` into `batch`, adding `extra_labels` to every series.
 pub fn decode(
     lines: &Lines,
     extra_labels: &[(String, String)],

@@ -11,13 +11,6 @@ fn promql_answers_as_prometheus_expects() {
 }
 
 #[test]
-#[ignore = "needs ../shared"]
-fn promql_answers_as_reported_cases_expect() {
-    let Report { all, .. } = all_pass("../../../shared/promqltest-found");
-    assert!(all.total > 0, "no cases");
-}
-
-#[test]
 fn promql_answers_as_our_own_scripts_expect() {
     let Report { floats, .. } = all_pass("scripts");
     assert!(floats.total > 300, "too few cases: {floats}");

@@ -153,9 +153,7 @@ impl<'a> Runner<'a> {
         let (rust, page): (Vec<&Test>, Vec<&Test>) = tests.iter().partition(|test| test.binary.is_some());
         if !rust.is_empty() {
             let mut command = self.nextest("run");
-            // Most tests with processes wait more than they compute.
-            let slots = 2 * std::thread::available_parallelism().map_or(1, usize::from);
-            command.arg(format!("--test-threads={slots}")).args(catalog::filters(&rust));
+            command.args(catalog::filters(&rust));
             if self.is_verbose {
                 command.arg("--success-output=immediate");
             }

@@ -1,7 +1,7 @@
 //! Decides which tests run by default. `--full` runs all of them.
 //!
 //! The default tier has every fast test, a few slow ones of each area, and a share of the other slow ones that rotates
-//! with the commit. A test belongs in [`SLOW`] if it takes more than about ten seconds.
+//! with the commit. A test belongs in [`SLOW`] if it takes more than about half a minute, or needs a browser.
 
 use super::catalog::Test;
 use crate::process::output;
@@ -17,10 +17,40 @@ const SHARES: usize = 8;
 const CRASH_SHARES: usize = 32;
 
 /// Name prefixes of the slow tests.
-const SLOW: &[&str] = &["kubernetes::machines::", "kubernetes::operator::"];
+const SLOW: &[&str] = &[
+    "kubernetes::machines::",
+    "kubernetes::operator::",
+    "storage::compact::five_years",
+    "tests::clocks::a_new_node",
+    "tests::clocks::all_clocks",
+    "tests::clocks::one_wrong_clock",
+    "tests::cluster::equal::a_prometheus_writes",
+    "tests::cluster::healing::",
+    "tests::cluster::kill::",
+    "tests::cluster::operations::an_operator_heals",
+    "tests::cluster::operations::nodes_are_drained",
+    "tests::exchange::series_move",
+    "tests::prometheus::answers_",
+    "tests::prometheus::remote_read::a_prometheus_reads_back",
+    "tests::surroundings::a_reader_of_the_log",
+    "ui::",
+    "xtask::package::tests::an_empty_debian",
+];
 
 /// Name prefixes of the slow tests that always run.
-const ALWAYS: &[&str] = &["kubernetes::operator::losses::a_machine_whose_node_object_is_deleted_is_replaced"];
+const ALWAYS: &[&str] = &[
+    "kubernetes::operator::everyday::a_database_comes_from_nothing",
+    "kubernetes::operator::losses::a_machine_whose_node_object_is_deleted",
+    "tests::cluster::healing::a_node_is_lost_with_its_disk",
+    "tests::cluster::kill::all_three",
+    "tests::prometheus::answers_equal",
+    "ui::a heat map sums",
+    "ui::a metric is found",
+    "ui::a query is typed",
+    "ui::a selector quotes",
+    "ui::an empty node",
+    "ui::the sources are formatted",
+];
 
 /// Name prefixes of the tests that only the full tier runs, because they need a long build.
 const FULL_ONLY: &[&str] = &["tests::cluster::upgrade::"];

@@ -82,14 +82,22 @@ pub fn purity() -> Result<Vec<String>> {
 
 /// Returns the dependencies whose features differ between a test of one package and a test of the workspace.
 pub fn test_features() -> Result<Vec<String>> {
-    let tree = |selection: &[&str]| {
-        let mut cargo = workspace::cargo();
-        output(cargo.args(["tree", "--prefix=none", "--no-dedupe", "--format={p} {f}"]).args(selection))
+    let features = |selection: &[&str]| -> Result<BTreeSet<String>> {
+        let tree =
+            output(workspace::cargo().args(["tree", "--prefix=none", "--format={p}|{f}|"]).args(selection))?;
+        let lines = tree.lines().filter(|line| !line.starts_with("xtask ")).filter_map(|line| {
+            let (package, rest) = line.split_once('|')?;
+            Some((package, rest.split_once('|')?.0))
+        });
+        Ok(lines
+            .flat_map(|(package, all)| all.split(',').map(move |one| format!("{package} {one}")))
+            .collect())
     };
-    let (whole, one) = (tree(&["--workspace"])?, tree(&["-p", FEATURES_PACKAGE])?);
-    let [whole, one] = [&whole, &one].map(|tree| tree.lines().collect::<BTreeSet<_>>());
-    let missing = whole.difference(&one).filter(|line| !line.is_empty() && !line.starts_with("xtask "));
-    Ok(missing.map(|line| format!("tests/features/Cargo.toml does not enable {line}")).collect())
+    let (whole, one) = (features(&["--workspace"])?, features(&["-p", FEATURES_PACKAGE])?);
+    Ok(whole
+        .difference(&one)
+        .map(|feature| format!("tests/features/Cargo.toml does not enable {feature}"))
+        .collect())
 }
 
 /// Reports the impure packages in `tree`, the `cargo tree` output for the crate `name`.

@@ -28,7 +28,11 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Number of reconciles of each database that are measured.
 const ROUNDS: u64 = 3;
 /// Maximum number of requests to the nodes of a database in one reconcile.
-const NODE_REQUESTS_MAX: u64 = 10;
+const NODE_REQUESTS_MAX: u64 = 3;
+/// Interval at which the operator probes its permissions, whatever the number of databases.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// Number of requests in one such probe.
+const PROBE_REQUESTS: u64 = 3;
 /// Maximum memory of the operator in bytes: a base amount, and an amount per database.
 const MEMORY_MAX: (u64, u64) = (60_000_000, 800_000);
 /// First address of the local network from which the fake nodes get their addresses.
@@ -346,6 +350,8 @@ fn many_databases_at_rest_cost_next_to_nothing() {
     // The measurement window may include part of one more reconcile of each database.
     assert!(node_requests <= (reconciles + wanted) * NODE_REQUESTS_MAX, "too many requests to nodes");
     requests.retain(|request| request.resource != "leases.coordination.k8s.io" && request.verb != "watch");
-    assert_eq!(requests, [], "an idle operator only renews its lease and its watches");
+    assert!(!requests.iter().any(Request::is_write), "an idle operator writes: {requests:?}");
+    let probes = elapsed.as_secs() / PROBE_INTERVAL.as_secs() + 1;
+    assert!(requests.len() as u64 <= probes * PROBE_REQUESTS, "too many reads: {requests:?}");
     assert!(operator.memory() < MEMORY_MAX.0 + MEMORY_MAX.1 * wanted, "too much memory");
 }
