@@ -64,7 +64,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         environment.set("HISTORIES", tiers::HISTORIES_FULL);
     } else if name.is_none() {
         let turn = tiers::turn();
-        tests = tiers::default_tier(tests, turn);
+        tests = tiers::default_tier(tests, is_whole.then_some(turn));
         environment.set("CRASH_SHARE", tiers::crash_share(turn));
     }
     let left_out = listed - tests.len();

@@ -66,13 +66,14 @@ pub fn crash_share(turn: usize) -> String {
     format!("{}/{CRASH_SHARES}", turn % CRASH_SHARES)
 }
 
-pub fn default_tier(mut tests: Vec<Test>, turn: usize) -> Vec<Test> {
+/// Returns the tests of the default tier. Without a turn, it has none of the rotating ones.
+pub fn default_tier(mut tests: Vec<Test>, turn: Option<usize>) -> Vec<Test> {
     tests.retain(|test| !is_in(FULL_ONLY, test));
     let mut slow_count = 0;
     tests.retain(|test| {
         let rotates = is_in(SLOW, test) && !is_in(ALWAYS, test);
         slow_count += usize::from(rotates);
-        !rotates || (slow_count + turn).is_multiple_of(SHARES)
+        !rotates || turn.is_some_and(|turn| (slow_count + turn).is_multiple_of(SHARES))
     });
     tests
 }
@@ -101,7 +102,8 @@ mod tests {
     fn consecutive_commits_run_each_slow_test_once_and_the_others_always() {
         let slow: Vec<Test> = (0..21).map(|number| test(format!("{}x{number}", SLOW[0]))).collect();
         let all = [slow.clone(), ["model::fast", ALWAYS[0], FULL_ONLY[0]].map(test).into()].concat();
-        let runs: Vec<Test> = (100..100 + SHARES).flat_map(|turn| default_tier(all.clone(), turn)).collect();
+        let runs: Vec<Test> =
+            (100..100 + SHARES).flat_map(|turn| default_tier(all.clone(), Some(turn))).collect();
         let count = |name: &str| runs.iter().filter(|test| test.name == name).count();
         assert!(slow.iter().all(|test| count(&test.name) == 1));
         assert_eq!(["model::fast", ALWAYS[0], FULL_ONLY[0]].map(count), [SHARES, SHARES, 0]);
