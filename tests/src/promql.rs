@@ -196,6 +196,8 @@ fn floats(random: &mut Random, depth: u32) -> Query {
         }
         12..15 => {
             let operator = one_of(random, &["sum", "avg", "min", "max", "count", "group", "stddev"]);
+            // Prometheus 2.42 gives 0 for a single NaN or infinity, and Prometheus 3 gives NaN. Selectors are finite.
+            let depth = if operator == "stddev" { 1 } else { depth };
             Query::new(
                 Kind::Floats,
                 format!("{operator}{} (?)", grouping(random)),

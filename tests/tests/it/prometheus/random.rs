@@ -11,8 +11,8 @@ use tests::wire::{Buckets, Series, histogram, v1};
 
 /// Default number of expressions. `SARSEN_TEST_QUERIES` overrides it.
 const QUERIES: u64 = 300;
-/// Minimum percentage of the expressions for which both servers return series.
-const NONEMPTY_PERCENT_MIN: u64 = 50;
+/// Minimum percentage of the expressions for which both servers return series. About 80 is typical.
+const NONEMPTY_PERCENT_MIN: u64 = 60;
 /// Interval between the samples of a series.
 const INTERVAL_MS: i64 = 15_000;
 /// Number of samples per series, which covers two hours.
