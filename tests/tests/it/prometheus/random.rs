@@ -145,6 +145,8 @@ fn compare(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Result<us
         {
             Ok(0)
         }
+        // Series of two metrics that lose their names and never overlap are merged by Prometheus 3; 2.42 rejects them.
+        [Ok(_), Err(theirs)] if text.contains(" or ") && error_kind(&theirs) == Some(ERRORS[0]) => Ok(0),
         [Err(ours), Err(theirs)]
             if error_kind(&ours).is_some() && error_kind(&ours) == error_kind(&theirs) =>
         {
