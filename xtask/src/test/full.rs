@@ -1,9 +1,9 @@
 //! The builds and runs that only `cargo xtask test --full` does.
 
-use super::Runner;
 use super::catalog::Test;
 use super::needs::Environment;
 use super::tally::Tally;
+use super::{FEATURES_PACKAGE, Runner};
 use crate::process::{Missing, must, output};
 use crate::{sim, workspace};
 use anyhow::{Context, Result};
@@ -13,6 +13,8 @@ use std::process::Command;
 
 /// The commit of the latest release. Its nodes must run in one cluster with those of this build.
 const PREVIOUS_RELEASE: &str = "5c43fb3";
+/// Number of random histories that the operator's planner goes through.
+const HISTORIES: &str = "10000";
 /// Prefix of the tests that run again with the release build.
 const RELEASE_TESTS: &str = "tests::manual::";
 
@@ -28,6 +30,7 @@ pub fn run(
             tests.iter().filter(|test| test.name.starts_with(RELEASE_TESTS)).cloned().collect();
         runner.run(&again, &environment, tally)?;
     }
+    tally.follow(&mut histories(), Some(1))?;
     tally.count("the build of the fuzz targets", build_fuzz_targets());
     tally.count("fresh seeds of the simulator", sim::run_fresh_seeds());
     Ok(())
@@ -37,6 +40,21 @@ pub fn run(
 pub fn build_release() -> Result<PathBuf> {
     must(workspace::cargo().args(["build", "--release", "--locked", "--package", "sarsen"]))?;
     workspace::sarsen()
+}
+
+/// Returns the command that runs the random histories. For this many, optimising the operator saves time.
+fn histories() -> Command {
+    let mut cargo = workspace::cargo();
+    cargo.args([
+        "test",
+        "--config=profile.dev.package.operator.opt-level=1",
+        "-p",
+        "operator",
+        "-p",
+        FEATURES_PACKAGE,
+    ]);
+    cargo.args(["--tests", "plan::tests::histories::", "--", "--nocapture"]).env("HISTORIES", HISTORIES);
+    cargo
 }
 
 /// Builds without instrumentation, which needs no nightly compiler.

@@ -18,7 +18,7 @@ use tally::Tally;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Run all slow tests too; without a package or name, also the release build, fuzz targets and fresh seeds
+    /// Run all slow tests too; without a package or name, also the release build, fuzz targets and long random runs
     #[arg(long)]
     full: bool,
     /// Build and test only this package; `ui` is the web page
@@ -60,9 +60,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         ensure!(!tests.is_empty(), "no test has {name:?} in its name");
     }
     let listed = tests.len();
-    if options.full {
-        environment.set("HISTORIES", tiers::HISTORIES_FULL);
-    } else if name.is_none() {
+    if !options.full && name.is_none() {
         let turn = tiers::turn();
         tests = tiers::default_tier(tests, is_whole.then_some(turn));
         environment.set("CRASH_SHARE", tiers::crash_share(turn));

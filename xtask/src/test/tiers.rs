@@ -9,8 +9,6 @@ use crate::workspace;
 use anyhow::{Result, ensure};
 use std::process::Command;
 
-/// Number of random histories of the operator in the full tier.
-pub const HISTORIES_FULL: &str = "10000";
 /// Number of consecutive commits that together run every slow test.
 const SHARES: usize = 8;
 /// Number of consecutive commits that together try every crash point of `storage`.
