@@ -760,7 +760,8 @@ impl Repair {
     }
 
     /// Returns the most urgent work that can start: damage, then copies of moving shards, then reported differences
-    /// (newest first), then the longest-overdue recent round, then the longest-overdue old round.
+    /// (newest first), then the longest-overdue recent round, then the longest-overdue old round. A recent round that
+    /// is a whole interval overdue comes before reported differences.
     fn most_urgent(&self, now: Now) -> Option<Wish> {
         let view = self.view.as_deref()?;
         for wound in self.wounds.values().filter(|wound| !wound.mending) {
@@ -780,19 +781,23 @@ impl Repair {
                 return Some(Wish::Copy(*shard, peer, copying.since));
             }
         }
-        let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
-        // Reports with fewer failed attempts come first.
-        if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
-            return Some(Wish::Suspect(at));
-        }
-        let due = |of: fn(&Pair) -> u64| {
-            let due = self.pairs.iter().filter(|(_, pair)| of(pair) <= now.ms);
+        let due_by = |ms: u64, of: fn(&Pair) -> u64| {
+            let due = self.pairs.iter().filter(|(_, pair)| of(pair) <= ms);
             due.filter(|((shard, peer), _)| self.is_ready(now, *shard, *peer))
                 .min_by_key(|(_, pair)| of(pair))
                 .map(|(key, _)| *key)
         };
-        let recent = due(|pair| pair.recent_due_ms).map(|(shard, peer)| Wish::Recent(shard, peer));
-        recent.or_else(|| due(|pair| pair.old_due_ms).map(|(shard, peer)| Wish::Old(shard, peer)))
+        let recent =
+            |ms| due_by(ms, |pair| pair.recent_due_ms).map(|(shard, peer)| Wish::Recent(shard, peer));
+        let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
+        // Reports with fewer failed attempts come first.
+        if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
+            // Reads beside writes report differences without end, and only for the ranges that they read.
+            let overdue = now.ms.checked_sub(self.options.recent_interval_ms).and_then(recent);
+            return overdue.or(Some(Wish::Suspect(at)));
+        }
+        let old = || due_by(now.ms, |pair| pair.old_due_ms).map(|(shard, peer)| Wish::Old(shard, peer));
+        recent(now.ms).or_else(old)
     }
 
     /// Creates or resumes the pull for `wish`, and returns it with its first action.

@@ -13,7 +13,8 @@
 //! Every node pulls, so all replicas converge on the union of their data. A replica that is asked for a window's series
 //! learns that the two copies differ, and starts its own comparison. The order of priority is: local damage, shards
 //! moving to this node, observed differences, recent windows, older windows. Within a pull, the newest data comes
-//! first. A long pull yields to more urgent work between two windows.
+//! first. A long pull yields to more urgent work between two windows. Observed differences delay a round of the recent
+//! windows by at most one interval.
 //!
 //! [`Repair`] does no I/O. It takes the time, the view, responses and the results of [`perform`], and returns
 //! [`Effect`]s. `docs/format/repair.md` describes the messages.

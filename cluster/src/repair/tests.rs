@@ -677,19 +677,20 @@ struct Alone {
     repair: Repair,
     effects: Vec<Effect>,
     digest: fn(TimeRange) -> Digest,
+    now: Now,
 }
 
 impl Alone {
     fn new(options: Options, view: View, digest: fn(TimeRange) -> Digest) -> Alone {
         let (mut repair, mut effects) = (Repair::new(options, 0), Vec::new());
         repair.step(Alone::NOW, Event::View(Arc::new(view)), &mut effects);
-        Alone { repair, effects, digest }
+        Alone { repair, effects, digest, now: Alone::NOW }
     }
 
     const NOW: Now = Now { ms: 0, wall: Timestamp(WALL) };
 
     fn step(&mut self, event: Event) {
-        self.repair.step(Alone::NOW, event, &mut self.effects);
+        self.repair.step(self.now, event, &mut self.effects);
     }
 
     /// Performs local work until the machine sends a request, and returns that request.
@@ -762,6 +763,25 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
     );
     let progress = alone.repair.progress(Alone::NOW);
     assert_eq!((progress.running, progress.waiting, progress.unlike), (0, 0, 0));
+}
+
+#[test]
+fn a_stream_of_reported_differences_does_not_starve_the_recent_round() {
+    let options = Options { pulls_max: 1, ..options() };
+    let mut alone = Alone::new(options, testing::view(1, 2, 2, 1), |_| Digest::default());
+    let reported = TimeRange::new(WALL - 3_600_000, WALL - 3_600_000 + 1);
+    let mut rounds = Vec::new();
+    for second in 0..=300 {
+        let (token, request) = alone.next().unwrap();
+        if request.ask != Ask::Digests(vec![reported]) {
+            rounds.push(alone.now.ms);
+        }
+        alone.now.ms = second * 1_000;
+        alone.step(Event::Notice(Notice::Suspect { shard: Shard(0), range: reported, peer: None }));
+        alone.answer(token, &request.ask);
+    }
+    // A round is due after one interval, and takes precedence after a second one.
+    assert_eq!(rounds, [0, 120_000, 241_000]);
 }
 
 #[test]
