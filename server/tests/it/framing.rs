@@ -1,0 +1,1 @@
+//! The framing of HTTP requests and responses.

@@ -1,0 +1,1 @@
+//! Start timestamps in queries.
