@@ -76,6 +76,7 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
         log_level: wanted.log_level,
         http_cors_origins: wanted.http_cors_origins.clone(),
         http_delete_series: wanted.http_delete_series,
+        query_start_timestamps: wanted.query_start_timestamps,
         limits: Limits {
             body_rate_min: limits.body_rate_min,
             write_decoded_bytes_max: limits.write_decoded_bytes_max,

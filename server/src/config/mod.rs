@@ -174,6 +174,9 @@ settings! {
         /// Running time between hiding expired samples and deleting them. Until then a longer retention or a corrected clock brings them
         /// back; `sarsen ns purge` does not wait.
         retention_grace: Duration = "1d",
+        /// Whether `rate`, `irate`, `increase` and `resets` use the start timestamps of remote write 2.0, as Prometheus does with
+        /// `use-start-timestamps`. They are stored either way.
+        query_start_timestamps: bool = "no",
         /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; a power cut can lose 200 ms).
         /// `auto`: follow the namespace `default`, initially `fsync`. Applies only to a single node.
         durability: Auto<Durability> = "auto",

@@ -177,7 +177,7 @@ pub fn query_options(config: &Config) -> query::Options {
         threads: crate::app::cpus() as usize,
         lookback_ms: 5 * 60_000,
         subquery_step_ms: 60_000,
-        start_timestamps: false,
+        start_timestamps: config.query_start_timestamps,
         delayed_name_removal: false,
     }
 }
