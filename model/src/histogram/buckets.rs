@@ -86,6 +86,14 @@ impl Buckets {
         (spans, counts)
     }
 
+    /// Removes the empty buckets.
+    pub fn compact(&mut self) {
+        if self.counts.contains(&0.0) {
+            self.indexes = self.iter().map(|(index, _)| index).collect();
+            self.counts.retain(|count| *count != 0.0);
+        }
+    }
+
     /// Returns whether the counts are bitwise equal, treating empty and missing buckets alike.
     pub fn has_same_counts(&self, other: &Buckets) -> bool {
         let bits = |(index, count): (i32, f64)| (index, count.to_bits());
@@ -161,6 +169,10 @@ impl<N: Amount> Buckets<N> {
 
     /// Inserts an empty bucket for each of `indexes` that is missing.
     fn make_room(&mut self, indexes: &Arc<[i32]>) {
+        let mut known = self.indexes.iter();
+        if indexes.iter().all(|index| known.find(|own| *own >= index) == Some(index)) {
+            return;
+        }
         let (mut all, mut counts) = (Vec::with_capacity(self.len() + indexes.len()), Vec::new());
         let mut mine = self.indexes.iter().copied().zip(self.counts.iter().copied()).peekable();
         for &index in indexes.iter() {
@@ -172,9 +184,6 @@ impl<N: Amount> Buckets<N> {
                 all.push(index);
                 counts.push(N::default());
             }
-        }
-        if all.len() + mine.len() == self.len() {
-            return;
         }
         all.extend(mine.clone().map(|(index, _)| index));
         counts.extend(mine.map(|(_, count)| count));
@@ -222,6 +231,9 @@ mod tests {
             let mut coarse = buckets(&a);
             coarse.rearrange(|index| index >> by);
             prop_assert!(coarse.has_same_counts(&buckets(&moved)));
+
+            coarse.compact();
+            prop_assert_eq!(coarse.len(), moved.values().filter(|count| **count != 0.0).count());
 
             let (spans, counts) = coarse.to_spans();
             prop_assert!(Buckets::from_spans(&spans, counts, None).has_same_counts(&coarse));

@@ -4,7 +4,7 @@
 //! and on a linear scale in custom buckets and the zero bucket. If all other buckets are on one side of zero, the
 //! observations in the zero bucket are assumed to be on that side too.
 
-use super::float::{Bucket, FloatHistogram, Scale};
+use super::float::{Bucket, Ends, FloatHistogram, Scale};
 
 /// The side of a value that [`FloatHistogram::part`] keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,12 @@ impl Bucket {
     fn value_at(&self, share: f64) -> f64 {
         if self.scale == Scale::Logarithmic {
             let (lower, upper) = (self.lower.abs().log2(), self.upper.abs().log2());
-            return (lower + (upper - lower) * share).exp2().copysign(self.upper);
+            // Start from the bound nearer to zero, because the other bound may be infinite.
+            return if self.lower > 0.0 {
+                (lower + (upper - lower) * share).exp2()
+            } else {
+                -(upper + (lower - upper) * (1.0 - share)).exp2()
+            };
         }
         match (self.lower.is_finite(), self.upper.is_finite()) {
             (true, false) => self.lower,
@@ -78,9 +83,29 @@ impl FloatHistogram {
         bucket
     }
 
-    /// Like [`FloatHistogram::buckets`], but with the zero bucket from `likely_zero`.
+    fn is_zero_bucket(&self, bucket: &Bucket) -> bool {
+        bucket.ends == Ends::Both && !self.layout.is_custom()
+    }
+
+    /// Returns the buckets that estimates use. As in Prometheus, the zero bucket counts only if its count is positive.
+    fn counted_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
+        self.buckets().filter(|bucket| bucket.count > 0.0 || !self.is_zero_bucket(bucket))
+    }
+
+    /// Like `counted_buckets`, but with the zero bucket from `likely_zero`.
     fn likely_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
-        self.buckets().map(|bucket| if bucket == self.zero_bucket() { self.likely_zero() } else { bucket })
+        self.counted_buckets()
+            .map(|bucket| if self.is_zero_bucket(&bucket) { self.likely_zero() } else { bucket })
+    }
+
+    /// Returns the number of observations that are not NaN.
+    fn count_without_nans(&self) -> f64 {
+        if self.sum.is_nan() { self.counted_buckets().map(|bucket| bucket.count).sum() } else { self.count }
+    }
+
+    /// Returns whether NaN was observed. A sum of NaN alone does not prove that: it may be the sum of +Inf and -Inf.
+    pub fn has_nan_observations(&self) -> bool {
+        self.count_without_nans() < self.count
     }
 
     /// Estimates the `q`-quantile. NaN observations are included in the count and rank above all buckets.
@@ -109,14 +134,18 @@ impl FloatHistogram {
         } else {
             self.likely_buckets().rev().any(&mut search);
         }
-        let Some(bucket) = found else { return f64::NAN };
         // Rounding errors can push the running sum above the total count.
-        let reached = reached.min(self.count);
+        let reached = at_most(reached, self.count);
         if reached < rank && self.sum.is_nan() {
             return f64::NAN;
         }
+        // The buckets of a float histogram may hold fewer observations than its count.
+        let Some(bucket) = found else { return 0.0 };
+        if reached < rank {
+            return if bucket.scale == Scale::Linear { bucket.value_at(1.0) } else { bucket.upper };
+        }
         let inside = if from_below { rank - (reached - bucket.count) } else { reached - rank };
-        bucket.value_at((inside / bucket.count).min(1.0))
+        bucket.value_at(at_most(inside / bucket.count, 1.0))
     }
 
     /// Estimates the fraction of observations in `(lower, upper]`.
@@ -127,10 +156,20 @@ impl FloatHistogram {
         if lower >= upper {
             return 0.0;
         }
+        let total = self.count_without_nans();
         let below = |value: f64| {
-            let buckets = self.likely_buckets().take_while(|bucket| bucket.lower < value);
-            let rank: f64 = buckets.map(|bucket| bucket.count * bucket.share_below(value)).sum();
-            rank.min(self.count)
+            let mut rank = 0.0;
+            for bucket in self.likely_buckets() {
+                if bucket.lower >= value {
+                    return at_most(rank, total);
+                }
+                if bucket.upper > value {
+                    return at_most(rank + bucket.count * bucket.share_below(value), total);
+                }
+                rank += bucket.count;
+            }
+            // The buckets of a rate add up to its count only approximately.
+            total
         };
         (below(upper) - below(lower)) / self.count
     }
@@ -145,11 +184,11 @@ impl FloatHistogram {
             };
             bucket.count * (value - mean) * (value - mean)
         };
-        self.buckets().map(square).sum::<f64>() / self.count
+        self.counted_buckets().map(square).sum::<f64>() / self.count
     }
 
     /// Returns a histogram of the observations on one side of `value`. If any are dropped, the sum is estimated from
-    /// the buckets.
+    /// the buckets. As in Prometheus, this uses the nominal bounds of the buckets.
     pub fn part(&self, part: KeptSide, value: f64) -> FloatHistogram {
         let (mut count, mut sum, mut is_whole) = (0.0, 0.0, true);
         let mut keep = |bucket: Bucket| {
@@ -169,12 +208,19 @@ impl FloatHistogram {
             kept
         };
         let mut rest = self.clone();
-        rest.zero = keep(self.likely_zero());
+        rest.compact();
+        rest.zero = keep(rest.likely_zero());
         rest.negative.each(|index, count| *count = keep(self.bucket_below(index, *count)));
         rest.positive.each(|index, count| *count = keep(self.bucket_above(index, *count)));
         if is_whole {
             return self.clone();
         }
+        rest.compact();
         FloatHistogram { count, sum, ..rest }
     }
+}
+
+/// Like [`f64::min`], but keeps a `value` of NaN.
+fn at_most(value: f64, max: f64) -> f64 {
+    if value > max { max } else { value }
 }

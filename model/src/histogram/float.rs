@@ -42,7 +42,7 @@ pub struct Bucket {
 /// The scale on which a bucket's observations are assumed to be uniformly distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// For custom buckets and the zero bucket.
+    /// For custom buckets, and for buckets that reach zero.
     Linear,
     /// For exponential buckets.
     Logarithmic,
@@ -118,8 +118,28 @@ impl FloatHistogram {
         }
     }
 
-    /// Iterates over the non-empty buckets, from lowest to highest.
+    /// Removes the empty buckets. Estimates then no longer take them as evidence of observations on their side of zero.
+    pub fn compact(&mut self) {
+        self.positive.compact();
+        self.negative.compact();
+    }
+
+    /// Iterates over the non-empty buckets, from lowest to highest. If the zero threshold lies inside a bucket, that
+    /// bucket ends at the threshold.
     pub fn buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
+        let threshold = self.zero_threshold;
+        self.nominal_buckets().map(move |mut bucket| {
+            if bucket.lower > 0.0 {
+                bucket.lower = bucket.lower.max(threshold);
+            } else if bucket.upper < 0.0 {
+                bucket.upper = bucket.upper.min(-threshold);
+            }
+            bucket
+        })
+    }
+
+    /// Like [`Self::buckets`], but with the bounds of the layout, even where they overlap the zero bucket.
+    pub fn nominal_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
         let negative = self.negative.iter().rev().map(|(index, count)| self.bucket_below(index, count));
         let zero = (self.zero != 0.0).then(|| self.zero_bucket());
         let positive = self.positive.iter().map(|(index, count)| self.bucket_above(index, count));
@@ -129,15 +149,16 @@ impl FloatHistogram {
     /// Returns the positive bucket `index`.
     pub(super) fn bucket_above(&self, index: i32, count: f64) -> Bucket {
         let (lower, upper) = (self.layout.lower(index), self.layout.upper(index));
-        let scale = if self.layout.is_custom() { Scale::Linear } else { Scale::Logarithmic };
+        // The lowest exponential bounds underflow to zero.
+        let scale = if self.layout.is_custom() || lower == 0.0 { Scale::Linear } else { Scale::Logarithmic };
         let ends = if lower == f64::NEG_INFINITY { Ends::Both } else { Ends::Upper };
         Bucket { lower, upper, ends, scale, count }
     }
 
     /// Returns the negative bucket `index`.
     pub(super) fn bucket_below(&self, index: i32, count: f64) -> Bucket {
-        let (lower, upper) = (-self.layout.upper(index), -self.layout.lower(index));
-        Bucket { lower, upper, ends: Ends::Lower, scale: Scale::Logarithmic, count }
+        let mirror = self.bucket_above(index, count);
+        Bucket { lower: -mirror.upper, upper: -mirror.lower, ends: Ends::Lower, ..mirror }
     }
 
     pub(super) fn zero_bucket(&self) -> Bucket {

@@ -38,6 +38,23 @@ fn found(histogram: &FloatHistogram) -> f64 {
     histogram.buckets().map(|bucket| bucket.count).sum()
 }
 
+/// Returns whether no bucket overlaps the zero bucket.
+fn is_apart(histogram: &FloatHistogram) -> bool {
+    histogram.buckets().eq(histogram.nominal_buckets())
+}
+
+#[test]
+fn a_zero_bucket_that_grows_to_any_bound_is_no_reset() {
+    for schema in EXPONENTIAL_SCHEMAS {
+        for index in -60..60 {
+            let before = sample(schema, index, &[60.0, 40.0], 0.0, 0.0);
+            let bound = before.layout.upper(index);
+            assert!(!sample(schema, index + 1, &[41.0], 60.0, bound).was_reset_since(&before));
+            assert!(sample(schema, index + 1, &[41.0], 60.0, bound.next_up()).was_reset_since(&before));
+        }
+    }
+}
+
 #[test]
 fn a_counter_was_reset_if_any_bucket_fell() {
     let before = sample(1, 0, &[1.0, 2.0, 3.0], 1.0, 0.001);
@@ -48,7 +65,8 @@ fn a_counter_was_reset_if_any_bucket_fell() {
     assert!(is_reset(&sample(1, 1, &[2.0, 9.0], 1.0, 0.001)), "a bucket is gone");
     assert!(!is_reset(&sample(0, 0, &[1.0, 5.0], 1.0, 0.001)), "counters may get coarser");
     assert!(is_reset(&sample(2, 0, &[9.0, 9.0], 1.0, 0.001)), "but not finer");
-    assert!(!is_reset(&sample(1, 2, &[3.0], 4.0, 2f64.sqrt())), "the zero bucket may take others in");
+    let bound = Layout::Exponential(1).upper(1);
+    assert!(!is_reset(&sample(1, 2, &[3.0], 4.0, bound)), "the zero bucket may take others in");
     assert!(is_reset(&sample(1, 2, &[3.0], 4.0, 1.2)), "but not halves");
     assert!(is_reset(&sample(CUSTOM_BUCKETS_SCHEMA, 0, &[9.0], 0.0, 0.0)));
 }
@@ -86,15 +104,14 @@ proptest! {
     fn both_parts_make_the_whole(h in any_histogram(), at in 0.01f64..20.0) {
         let (below, above) = (h.part(KeptSide::Below, at), h.part(KeptSide::Above, at));
         prop_assert!((below.count + above.count - h.count).abs() < 1e-9);
-        if h.count > 0.0 {
+        if h.count > 0.0 && is_apart(&h) {
             prop_assert!((h.fraction(f64::NEG_INFINITY, at) * h.count - below.count).abs() < 1e-9);
         }
     }
 
     #[test]
     fn a_quantile_has_its_share_below_it(h in any_histogram(), q in 0.001f64..0.999) {
-        let is_apart = |bucket: Bucket| bucket.scale == Scale::Linear || bucket.lower >= h.zero_threshold;
-        prop_assume!(h.count > 0.0 && h.buckets().all(is_apart));
+        prop_assume!(h.count > 0.0 && h.buckets().all(|bucket| bucket.lower < bucket.upper));
         let value = h.quantile(q);
         let below = h.fraction(f64::NEG_INFINITY, value);
         // Compare fractions rather than values: all values in a run of empty buckets have the same fraction.

@@ -1,5 +1,6 @@
 //! Bucket boundaries.
 
+use super::bounds::exponential;
 use std::sync::Arc;
 
 /// The bucket boundaries of a histogram. A bucket excludes its lower bound and includes its upper bound.
@@ -15,7 +16,7 @@ impl Layout {
     /// Returns the upper bound of bucket `index`.
     pub fn upper(&self, index: i32) -> f64 {
         match self {
-            Layout::Exponential(schema) => exponential(i64::from(index), *schema),
+            Layout::Exponential(schema) => exponential(index, *schema),
             Layout::Custom(bounds) => match usize::try_from(index) {
                 Err(_) => f64::NEG_INFINITY,
                 Ok(index) => bounds.get(index).copied().unwrap_or(f64::INFINITY),
@@ -61,35 +62,9 @@ impl Layout {
     }
 }
 
-/// Computes 2^(index / 2^schema). The integer part of the exponent is split off, so that powers of two are exact.
-fn exponential(index: i64, schema: i32) -> f64 {
-    let (whole, part) = if schema <= 0 {
-        (index << -schema.max(-20), 0.0)
-    } else {
-        let per_power = 1i64 << schema.min(20);
-        (index.div_euclid(per_power), index.rem_euclid(per_power) as f64 / per_power as f64)
-    };
-    if whole == 1024 && part == 0.0 {
-        // This is the last finite bucket. The next bucket holds infinity.
-        return f64::MAX;
-    }
-    part.exp2() * (whole.clamp(-1100, 1100) as f64).exp2()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_finer_schema_hits_whole_powers_exactly() {
-        let upper = |schema, index| Layout::Exponential(schema).upper(index);
-        assert_eq!((upper(3, 8), upper(3, -16), upper(-2, 1)), (2.0, 0.25, 16.0));
-        assert_eq!(upper(1, 1), std::f64::consts::SQRT_2);
-        assert_eq!(
-            (upper(0, 1023), upper(0, 1024), upper(0, 1025)),
-            (2f64.powi(1023), f64::MAX, f64::INFINITY)
-        );
-    }
 
     #[test]
     fn custom_bounds_end_at_infinity() {

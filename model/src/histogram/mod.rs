@@ -4,6 +4,7 @@
 //! could do only up to 2^53.
 
 mod arithmetic;
+mod bounds;
 mod buckets;
 mod bytes;
 mod estimate;

@@ -63,6 +63,34 @@ mod tests {
     }
 
     #[test]
+    fn buckets_have_the_bounds_of_prometheus_and_end_at_the_zero_threshold() {
+        let histogram = Histogram {
+            schema: 1,
+            zero_threshold: 1.25,
+            counts: Counts::Integer { count: 3, zero: 0, positive: vec![1], negative: vec![2] },
+            positive_spans: vec![Span { offset: 1, length: 1 }],
+            negative_spans: vec![Span { offset: 1, length: 1 }],
+            ..exponential()
+        };
+        assert_eq!(
+            print(&histogram),
+            r#"{"count":"3","sum":"18.4","buckets":[[1,"-1.414213562373095","-1.25","2"],[0,"1.25","1.414213562373095","1"]]}"#
+        );
+    }
+
+    /// A deliberate difference: Prometheus omits this bucket.
+    #[test]
+    fn a_zero_bucket_with_a_negative_count_is_listed() {
+        let histogram = Histogram {
+            counts: Counts::Float { count: -2.0, zero: -2.0, positive: vec![], negative: vec![] },
+            positive_spans: vec![],
+            negative_spans: vec![],
+            ..exponential()
+        };
+        assert_eq!(print(&histogram), r#"{"count":"-2","sum":"18.4","buckets":[[3,"-0.001","0.001","-2"]]}"#);
+    }
+
+    #[test]
     fn custom_bounds_end_at_infinity() {
         let histogram = Histogram {
             schema: CUSTOM_BUCKETS_SCHEMA,
