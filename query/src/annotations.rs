@@ -16,7 +16,7 @@ pub struct Annotations {
 }
 
 /// A condition found in samples during evaluation. [`Annotations::note`] turns it into a warning or an info.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Note {
     /// Floats and histograms were mixed where that is not allowed, so there is no result.
     Mixed,
@@ -36,10 +36,12 @@ pub enum Note {
     BoundsReconciled(Merging),
     /// The counter reset hints of the combined histograms contradict each other.
     ResetsConflict(Merging),
+    /// The quantile at `span`, given as the bits of a float, is outside `0..=1`.
+    InvalidQuantile { bits: u64, span: Span },
 }
 
 /// The operation that combined histograms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Merging {
     /// `+`
     Addition,
@@ -51,13 +53,11 @@ pub enum Merging {
 
 /// The deduplicated notes for one series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Notes(Vec<Note>);
+pub struct Notes(BTreeSet<Note>);
 
 impl Notes {
     pub fn add(&mut self, note: Note) {
-        if !self.0.contains(&note) {
-            self.0.push(note);
-        }
+        self.0.insert(note);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -110,14 +110,15 @@ impl Annotations {
             };
             match note {
                 Note::Mixed => {
-                    self.warn(span, for_metric("encountered a mix of histograms and floats", metric))
+                    let text = "encountered a mix of histograms and floats";
+                    self.warn(span, format!("{text} for metric name {metric:?}"));
                 }
                 Note::MixedGroup => {
                     self.warn(span, "encountered a mix of histograms and floats for aggregation");
                 }
                 Note::HistogramsIgnored => {
                     let text = "ignored histograms in a range containing both floats and histograms";
-                    self.info(span, for_metric(text, metric));
+                    self.info(span, format!("{text} for metric name {metric:?}"));
                 }
                 Note::StartsOverlap => {
                     let text =
@@ -127,7 +128,7 @@ impl Annotations {
                 Note::MixedLayouts => {
                     let text =
                         "vector contains a mix of histograms with exponential and custom buckets schemas";
-                    self.warn(span, for_metric(text, metric));
+                    self.warn(span, format!("{text} for metric name {metric:?}"));
                 }
                 Note::NotCounter => {
                     self.warn(span, format!("this native histogram metric is not a counter: {metric:?}"));
@@ -142,6 +143,10 @@ impl Annotations {
                 Note::ResetsConflict(merging) => {
                     let text = "conflicting counter resets during histogram";
                     self.warn(span, format!("{text} {}", during(merging)));
+                }
+                Note::InvalidQuantile { bits, span } => {
+                    let text = "quantile value should be between 0 and 1, got";
+                    self.warn(*span, format!("{text} {}", number::general(f64::from_bits(*bits))));
                 }
             }
         }

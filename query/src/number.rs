@@ -67,7 +67,7 @@ pub fn scientific(value: f64) -> String {
 /// Formats a histogram, as in `{count:4, sum:5, [-0.001,0.001]:1, (1,2]:3}`.
 pub fn histogram(histogram: &FloatHistogram) -> String {
     let mut text = format!("{{count:{}, sum:{}", general(histogram.count), general(histogram.sum));
-    for bucket in histogram.buckets() {
+    for bucket in histogram.nominal_buckets() {
         let (open, close) = match bucket.ends {
             Ends::Upper => ('(', ']'),
             Ends::Lower => ('[', ')'),

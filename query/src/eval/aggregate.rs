@@ -7,7 +7,8 @@
 use super::groups::{Groups, Histograms, State, state};
 use super::matching::LabelChoice;
 use super::order::is_ordered;
-use super::select::{Collector, Pick};
+use super::scan::Collector;
+use super::select::Pick;
 use super::{Column, Evaluator, Output, Series, Steps, bare, fail, is_absent, ratio};
 use crate::ast::{Aggregate, AggregateOp, Kind};
 use crate::engine::{Error, Point};
@@ -106,9 +107,7 @@ impl Evaluator<'_> {
         if all.histograms_seen && A::HISTOGRAMS == Histograms::Ignored {
             self.ignored_histograms(aggregate);
         }
-        let (vector, notes) = all.finish();
-        self.annotations.lock().note(aggregate.expr.span, "", &notes);
-        Ok(vector)
+        Ok(all.finish(|metric, notes| self.annotations.lock().note(aggregate.expr.span, metric, notes)))
     }
 
     fn ignored_histograms(&self, aggregate: &Aggregate) {
@@ -202,11 +201,15 @@ impl Evaluator<'_> {
         }
         let mut vector = self.eval_vector(&aggregate.expr, steps)?;
         let limit = aggregate.op == AggregateOp::Limitk;
-        if !limit && vector.iter().any(|s| !s.column.histograms.is_empty()) {
-            self.ignored_histograms(aggregate);
+        if !limit {
+            // A step that selects nothing ignores nothing.
+            let mut histograms = vector.iter().flat_map(|s| &s.column.histograms);
+            if histograms.any(|(step, _)| parameter[*step as usize] >= 1.0) {
+                self.ignored_histograms(aggregate);
+            }
             vector.iter_mut().for_each(|s| s.column.histograms.clear());
         }
-        // Ties go to the earlier series, so sort by labels to make the result independent of the source's order.
+        // Ties go to the earlier series: by labels, unless the argument defines an order.
         if steps.count > 1 || !is_ordered(&aggregate.expr) {
             vector.sort_by(|a, b| a.labels.cmp(&b.labels));
         }

@@ -101,26 +101,30 @@ impl Evaluator<'_> {
     }
 
     /// Applies the operator to two samples that may be histograms. Incompatible operands yield an annotation.
-    fn apply_to_histograms(&self, operator: Operator, span: Span, a: &Point, b: &Point) -> Option<Point> {
+    fn apply_to_histograms(
+        &self,
+        operator: Operator,
+        span: Span,
+        a: &Point,
+        b: &Point,
+    ) -> Result<Option<Point>, Unfit> {
         let op = operator.op;
         let mut notes = Notes::default();
-        let result = match histograms::apply(op, a, b, &mut notes) {
-            Ok(result) if operator.returns_bool => Some(Point::Float(f64::from(u8::from(result.is_some())))),
-            Ok(result) => result,
-            Err(Unfit::Types) => {
-                self.incompatible(op, span, a, b);
-                None
-            }
-            Err(Unfit::Layouts) => {
+        let result = histograms::apply(op, a, b, &mut notes).inspect_err(|unfit| match unfit {
+            Unfit::Types => self.incompatible(op, span, a, b),
+            Unfit::Layouts => {
                 let text = "incompatible bucket layout encountered for binary operator";
                 self.annotations.lock().warn(span, format!("{text} {}", op.symbol()));
-                None
             }
-        };
+        })?;
         if !notes.is_empty() {
             self.annotations.lock().note(span, "", &notes);
         }
-        result
+        Ok(if operator.returns_bool {
+            Some(Point::Float(f64::from(u8::from(result.is_some()))))
+        } else {
+            result
+        })
     }
 
     fn incompatible(&self, op: BinaryOp, span: Span, lhs: &Point, rhs: &Point) {
@@ -169,7 +173,7 @@ impl Evaluator<'_> {
                 let scalar = Point::Float(scalar[step as usize]);
                 let histogram = Point::Histogram(histogram);
                 let (a, b) = if scalar_first { (&scalar, &histogram) } else { (&histogram, &scalar) };
-                if let Some(point) = self.apply_to_histograms(operator, span, a, b) {
+                if let Ok(Some(point)) = self.apply_to_histograms(operator, span, a, b) {
                     series.column.set(step as usize, point);
                 }
             }
@@ -345,51 +349,50 @@ impl Matcher<'_> {
             if !self.active[step] {
                 continue;
             }
-            let mut one = None;
-            for &i in group.one.iter().filter(|i| self.one[**i].column.has(step)) {
-                if let Some(other) = one.replace(i) {
-                    return self.duplicate(i, other);
-                }
+            let mut ones = group.one.iter().copied().filter(|i| self.one[*i].column.has(step));
+            let one = ones.next();
+            if ones.next().is_some() {
+                return self.duplicate(group, step);
             }
             let mut met = false;
             for &i in group.many.iter().filter(|i| self.many[**i].column.has(step)) {
-                let is_second = std::mem::replace(&mut met, true);
-                let one = match (one, self.fill_one) {
-                    (Some(one), _) => Side::Series(one),
-                    (None, Some(_)) => Side::Filled,
+                let pair = match (one, self.fill_one) {
+                    (Some(one), _) => (Side::Series(i), Side::Series(one)),
+                    (None, Some(_)) => (Side::Series(i), Side::Filled),
                     (None, None) => continue,
                 };
-                if one_to_one && is_second {
+                // Operands that the operator does not take are no match.
+                let Ok(result) = self.apply(step, pair) else { continue };
+                if std::mem::replace(&mut met, true) && one_to_one {
                     // Fail even if a comparison would filter out one match, so that the error is independent of values.
                     return fail(
                         "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)",
                     );
                 }
-                self.pair(number, &mut slots, step, Side::Series(i), one)?;
+                if let Some(result) = result {
+                    self.store(number, &mut slots, step, pair, result)?;
+                }
             }
             if let (false, Some(one), true) = (met, one, self.fill_many.is_some()) {
-                self.pair(number, &mut slots, step, Side::Filled, Side::Series(one))?;
+                let pair = (Side::Filled, Side::Series(one));
+                if let Ok(Some(result)) = self.apply(step, pair) {
+                    self.store(number, &mut slots, step, pair, result)?;
+                }
             }
         }
         Ok(())
     }
 
-    /// Applies the operator to one sample from each side and stores the result.
-    fn pair(
-        &mut self,
-        number: usize,
-        slots: &mut HashMap<(Side, Side), usize>,
-        step: usize,
-        many: Side,
-        one: Side,
-    ) -> Result<(), Error> {
+    /// Applies the operator to one sample from each side. Returns `Ok(None)` if a comparison is false.
+    #[inline]
+    fn apply(&self, step: usize, (many, one): (Side, Side)) -> Result<Option<Point>, Unfit> {
         let value = |side: Side, series: &[Series], fill: Option<f64>| match side {
             Side::Series(i) => series[i].column.floats[step],
             Side::Filled => fill.unwrap_or(f64::NAN),
         };
         let many_float = value(many, self.many, self.fill_many);
         let one_float = value(one, self.one, self.fill_one);
-        let result = if is_absent(many_float) || is_absent(one_float) || self.operator.op.is_trim() {
+        if is_absent(many_float) || is_absent(one_float) || self.operator.op.is_trim() {
             let point = |side: Side, series: &[Series], float: f64| match side {
                 Side::Series(i) => series[i].column.point(step).unwrap_or(Point::Float(float)),
                 Side::Filled => Point::Float(float),
@@ -399,9 +402,19 @@ impl Matcher<'_> {
             self.evaluator.apply_to_histograms(self.operator, self.span, a, b)
         } else {
             let (a, b) = if self.swapped { (one_float, many_float) } else { (many_float, one_float) };
-            self.operator.apply(a, b).map(Point::Float)
-        };
-        let Some(result) = result else { return Ok(()) };
+            Ok(self.operator.apply(a, b).map(Point::Float))
+        }
+    }
+
+    /// Stores the result of a match in the group `number`.
+    fn store(
+        &mut self,
+        number: usize,
+        slots: &mut HashMap<(Side, Side), usize>,
+        step: usize,
+        (many, one): (Side, Side),
+        result: Point,
+    ) -> Result<(), Error> {
         let slot = match slots.get(&(many, one)) {
             Some(slot) => *slot,
             None => {
@@ -448,16 +461,19 @@ impl Matcher<'_> {
         (labels, self.operator.returns_bool || drop_name && !renamed)
     }
 
-    /// Returns the error for two series of the "one" side in the same match group.
-    fn duplicate(&self, first: usize, second: usize) -> Result<(), Error> {
+    /// Returns the error for a group with several series of the "one" side at `step`. It names the first two by labels.
+    fn duplicate(&self, group: &MatchGroup, step: usize) -> Result<(), Error> {
         let side = if self.swapped { "left" } else { "right" };
-        let group = self.choice.labels(&self.one[first].labels);
+        let present = group.one.iter().map(|i| &self.one[*i]).filter(|series| series.column.has(step));
+        let mut labels: Vec<&Labels> = present.map(|series| &series.labels).collect();
+        labels.select_nth_unstable(1);
+        let group = self.choice.labels(labels[0]);
         fail(format!(
             "found duplicate series for the match group {} on the {side} hand-side of the operation: [{}, {}];\
              many-to-many matching not allowed: matching labels must be unique on one side",
             Braced(&group),
-            Braced(&self.one[first].labels),
-            Braced(&self.one[second].labels),
+            Braced(labels[1]),
+            Braced(labels[0]),
         ))
     }
 }

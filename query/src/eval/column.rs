@@ -91,7 +91,12 @@ impl Column {
 
     /// Returns whether no step has a value.
     pub fn is_empty(&self) -> bool {
-        self.histograms.is_empty() && self.floats.iter().all(|v| is_absent(*v))
+        self.histograms.is_empty() && !self.has_floats()
+    }
+
+    /// Returns whether any step has a float.
+    pub fn has_floats(&self) -> bool {
+        self.floats.iter().any(|v| !is_absent(*v))
     }
 
     /// Returns the memory usage, measured in float samples.

@@ -2,7 +2,7 @@
 //!
 //! For example, `histogram_count(sum(rate(x[5m])))` uses no buckets, so the evaluator skips the bucket arithmetic.
 
-use crate::ast::{BinaryOp, Expr, Kind, Span};
+use crate::ast::{AggregateOp, BinaryOp, Expr, Kind, Span};
 use std::collections::HashSet;
 
 /// The parts of a histogram that an expression needs.
@@ -50,6 +50,8 @@ impl TotalsOnly {
                 }
                 return;
             }
+            // `count_values` prints the buckets into a label.
+            Kind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues => Detail::Whole,
             Kind::Paren(_) | Kind::Unary(..) | Kind::Aggregate(_) => asked,
             Kind::Binary(binary) if matches!(binary.op, Add | Sub | Mul | Div | And | Or | Unless) => asked,
             Kind::Call(call) => match call.function.asks {

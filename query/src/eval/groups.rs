@@ -2,9 +2,9 @@
 
 use super::budget::{Budget, Held};
 use super::matching::LabelChoice;
-use super::select::Collector;
+use super::scan::Collector;
 use super::{ABSENT, Column, Series, column, is_absent};
-use crate::annotations::{Merging, Note, Notes};
+use crate::annotations::{Note, Notes};
 use crate::engine::Error;
 use crate::functions::HistogramSum;
 use model::Labels;
@@ -39,8 +39,33 @@ struct Group<A> {
     drop_name: bool,
     slots: Vec<Option<A>>,
     /// The histogram sum at each step. Empty until the first histogram is added.
-    histograms: Vec<Option<Box<HistogramSum>>>,
+    histograms: Vec<Option<Box<Summed>>>,
     held: Held,
+}
+
+/// The histograms of one group at one step.
+#[derive(Clone)]
+struct Summed {
+    sum: HistogramSum,
+    /// Metric name of the first histogram.
+    first: Arc<str>,
+    /// Metric name of the first histogram whose kind of buckets differs from those before it.
+    incompatible: Option<Arc<str>>,
+}
+
+impl Summed {
+    fn add(&mut self, histogram: &FloatHistogram, metric: &Arc<str>) {
+        if self.sum.add(histogram).is_err() {
+            self.incompatible.get_or_insert_with(|| metric.clone());
+        }
+    }
+
+    /// Merges in the sum of later series.
+    fn merge(&mut self, other: Summed) {
+        let incompatible =
+            if self.sum.merge(&other.sum).is_ok() { other.incompatible } else { Some(other.first) };
+        self.incompatible = self.incompatible.take().or(incompatible);
+    }
 }
 
 /// The groups accumulated by one thread.
@@ -97,7 +122,7 @@ impl<'a, A: State> Groups<'a, A> {
                     }
                     for (a, b) in mine.histograms.iter_mut().zip(group.histograms) {
                         match (a, b) {
-                            (Some(a), Some(b)) => a.merge(&b),
+                            (Some(a), Some(b)) => a.merge(*b),
                             (a @ None, b) => *a = b,
                             (Some(_), None) => {}
                         }
@@ -111,28 +136,32 @@ impl<'a, A: State> Groups<'a, A> {
         }
     }
 
-    /// Returns the result series and the notes from summing histograms.
-    pub fn finish(self) -> (Vec<Series>, Notes) {
-        let mut notes = Notes::default();
+    /// Returns the result series. Calls `report` with a metric name and the notes from summing histograms.
+    pub fn finish(self, report: impl Fn(&str, &Notes)) -> Vec<Series> {
         let finish = |group: Group<A>| {
             let mut column = Column {
                 floats: group.slots.into_iter().map(|slot| slot.map_or(ABSENT, A::finish)).collect(),
                 histograms: Vec::new(),
                 held: group.held,
             };
-            for (step, sum) in group.histograms.into_iter().enumerate() {
-                let Some(sum) = sum else { continue };
+            for (step, summed) in group.histograms.into_iter().enumerate() {
+                let Some(summed) = summed else { continue };
+                let mut notes = Notes::default();
                 if !is_absent(std::mem::replace(&mut column.floats[step], ABSENT)) {
                     notes.add(Note::MixedGroup);
-                } else if let Some(histogram) = sum.finish(Merging::Aggregation, &mut notes) {
+                } else if let Some(mut histogram) = summed.sum.finish(&mut notes) {
+                    histogram.compact();
                     column.histograms.push((step as u32, Arc::new(histogram)));
+                }
+                if !notes.is_empty() {
+                    report(summed.incompatible.as_deref().unwrap_or(""), &notes);
                 }
             }
             Series { labels: group.labels, drop_name: group.drop_name, column }
         };
         let mut series: Vec<Series> = self.groups.into_iter().map(finish).collect();
         series.retain(|s| !s.column.is_empty());
-        (series, notes)
+        series
     }
 }
 
@@ -149,17 +178,18 @@ impl<A: State> Group<A> {
         &mut self,
         step: usize,
         histogram: &FloatHistogram,
+        metric: &Arc<str>,
         is_mean: bool,
         steps: usize,
         budget: &Arc<Budget>,
     ) -> Result<(), Error> {
         self.histograms.resize(steps, None);
         match &mut self.histograms[step] {
-            Some(sum) => sum.add(histogram),
+            Some(summed) => summed.add(histogram, metric),
             empty => {
                 let sum = HistogramSum::new(histogram, is_mean);
                 self.held.join(budget.hold(sum.size())?);
-                *empty = Some(Box::new(sum));
+                *empty = Some(Box::new(Summed { sum, first: metric.clone(), incompatible: None }));
             }
         }
         Ok(())
@@ -194,16 +224,20 @@ impl<A: State> Collector for Groups<'_, A> {
                 group.add(step, *value);
             }
         }
+        if column.histograms.is_empty() {
+            return Ok(());
+        }
+        self.histograms_seen = true;
+        let metric = Arc::from(if dropped { "" } else { column::metric_name(&labels) });
         for (step, histogram) in &column.histograms {
             match A::HISTOGRAMS {
                 Histograms::Counted => group.add(*step as usize, 0.0),
                 Histograms::Summed { is_mean } => {
                     let at = *step as usize;
-                    group.add_histogram(at, histogram, is_mean, self.steps, self.budget)?;
+                    group.add_histogram(at, histogram, &metric, is_mean, self.steps, self.budget)?;
                 }
                 Histograms::Ignored => {}
             }
-            self.histograms_seen = true;
         }
         Ok(())
     }

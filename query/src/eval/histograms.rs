@@ -20,7 +20,7 @@ pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Op
     let changed = |histogram: &Arc<FloatHistogram>, change: &dyn Fn(&mut FloatHistogram)| {
         let mut histogram = FloatHistogram::clone(histogram);
         change(&mut histogram);
-        Ok(Some(Point::Histogram(Arc::new(histogram))))
+        Ok(compacted(histogram))
     };
     let mut merged = |merging, result: Result<Combined, Incompatible>| {
         let combined = result.map_err(|Incompatible| Unfit::Layouts)?;
@@ -45,17 +45,22 @@ pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Op
         (BinaryOp::Add, Point::Histogram(a), Point::Histogram(b)) => {
             let mut sum = FloatHistogram::clone(a);
             merged(Merging::Addition, sum.add(b))?;
-            Ok(Some(Point::Histogram(Arc::new(sum))))
+            Ok(compacted(sum))
         }
         (BinaryOp::Sub, Point::Histogram(a), Point::Histogram(b)) => {
             let mut difference = FloatHistogram::clone(a);
             merged(Merging::Subtraction, difference.subtract(b))?;
             difference.reset_hint = ResetHint::Gauge;
-            Ok(Some(Point::Histogram(Arc::new(difference))))
+            Ok(compacted(difference))
         }
         (BinaryOp::Equal | BinaryOp::NotEqual, Point::Histogram(x), Point::Histogram(y)) => {
             Ok((x.is_same(y) == (op == BinaryOp::Equal)).then(|| a.clone()))
         }
         _ => Err(Unfit::Types),
     }
+}
+
+fn compacted(mut histogram: FloatHistogram) -> Option<Point> {
+    histogram.compact();
+    Some(Point::Histogram(Arc::new(histogram)))
 }

@@ -3,8 +3,9 @@
 //! An expression is evaluated for all steps at once: each node is visited once and yields a [`Value`] made of columns
 //! with one slot per step. Range vectors are not materialized. Instead, a range function slides a window over the
 //! decoded samples of one series at a time ([`rollup`]). Aggregations that need only a running state consume each
-//! series as soon as it is computed ([`aggregate`]). Series are processed in parallel ([`Evaluator::for_each`]), with
-//! a fixed assignment to threads so that results do not depend on scheduling.
+//! series as soon as it is computed ([`aggregate`]). Series are processed in parallel ([`Evaluator::in_parts`]), with
+//! a fixed order ([`scan`]) and a fixed assignment to threads, so that results depend on neither the source's order
+//! nor scheduling.
 //!
 //! Step-invariant subtrees (`@`, literals) are evaluated once, and the value is copied to all steps.
 
@@ -26,6 +27,7 @@ pub mod output;
 mod ratio;
 pub mod rollup;
 mod samples;
+mod scan;
 mod select;
 mod subquery;
 #[cfg(test)]
@@ -260,27 +262,18 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Calls `each(state, index)` for every index in `0..count`, in parallel if `work` (an estimate in samples) is
-    /// large enough. Each thread gets a contiguous index range and its own state. Returns the states in index order.
-    pub fn for_each<S: Send>(
+    /// Splits `0..count` into one contiguous range per thread and calls `run` for each. Uses several threads only if
+    /// `work` (an estimate in samples) is large enough. Returns the results in index order.
+    pub fn in_parts<S: Send>(
         &self,
         count: usize,
         work: u64,
-        state: impl Fn() -> S + Sync,
-        each: impl Fn(&mut S, usize) -> Result<(), Error> + Sync,
+        run: impl Fn(Range<usize>) -> Result<S, Error> + Sync,
     ) -> Result<Vec<S>, Error> {
         /// Minimum number of samples per thread. Below this, spawning a thread costs more than it saves.
         const WORK_PER_THREAD: u64 = 20_000;
         let threads = (work / WORK_PER_THREAD).clamp(1, self.options.threads.max(1) as u64) as usize;
         let threads = threads.min(count.max(1));
-        let run = |part: Range<usize>| -> Result<S, Error> {
-            let mut state = state();
-            for index in part {
-                self.check_canceled()?;
-                each(&mut state, index)?;
-            }
-            Ok(state)
-        };
         if threads == 1 {
             return Ok(vec![run(0..count)?]);
         }

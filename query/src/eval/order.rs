@@ -1,7 +1,7 @@
 //! The order of the series in an instant query result.
 //!
 //! `sort` and `topk` define an order, and enclosing expressions preserve it, as in Prometheus. All other results,
-//! including all range query results, are sorted by labels so that they do not depend on the order of the source.
+//! including all range query results, are sorted by labels.
 
 use super::Series;
 use crate::ast::{AggregateOp, Binary, BinaryOp, Cardinality, Expr, Kind};

@@ -3,7 +3,8 @@
 //! Both ends of the window only move forward, so a series costs O(samples + steps) plus the cost of the function
 //! itself. See [`crate::functions::range`].
 
-use super::select::{Collect, Collector, estimated_samples};
+use super::scan::{Collect, Collector};
+use super::select::estimated_samples;
 use super::{
     Arguments, Column, Detail, Evaluator, Samples, Series, Steps, bare, column, fail, is_absent, output,
 };
@@ -27,14 +28,6 @@ pub struct Rollup<'e> {
 enum RangeVector<'e> {
     Matrix(&'e MatrixSelector),
     Subquery(&'e Subquery),
-}
-
-/// Scratch buffers reused across series.
-#[derive(Default)]
-struct Buffers {
-    read: model::Samples,
-    samples: Samples,
-    column: Column,
 }
 
 /// The windows of a range vector.
@@ -139,27 +132,24 @@ impl<'a> Evaluator<'a> {
         let detail = self.totals_only.detail(rollup.span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + 2 * estimated_samples(range) + steps.count as u64);
-        let states = self.for_each(
-            set.len(),
+        let state = || (model::Samples::default(), Samples::default(), (rollup.factory)());
+        self.scan(
+            &*set,
             work,
-            || (Buffers::default(), (rollup.factory)(), sink()),
-            |(Buffers { read, samples, column }, function, sink), index| {
+            rollup.drops_name(),
+            state,
+            sink,
+            |(read, samples, function), index, column| {
                 let _held = self.read(&*set, index, range, read)?;
-                if read.is_empty() {
-                    return Ok(());
-                }
-                samples.take(read, detail);
                 column.reset(steps.count);
-                let notes = self.slide(windows, samples, &mut **function, column)?;
-                if column.is_empty() && notes.is_empty() {
-                    return Ok(());
+                if !read.is_empty() {
+                    samples.take(read, detail);
+                    let notes = self.slide(windows, samples, &mut **function, column)?;
+                    self.note(rollup, &set.labels(index), &notes, column);
                 }
-                let labels = set.labels(index);
-                self.note(rollup, &labels, &notes, column);
-                if column.is_empty() { Ok(()) } else { sink.push(labels, rollup.drops_name(), column) }
+                Ok(())
             },
-        )?;
-        Ok(states.into_iter().map(|(_, _, sink)| sink).collect())
+        )
     }
 
     fn scan_subquery<S: Collector>(
@@ -174,23 +164,21 @@ impl<'a> Evaluator<'a> {
         let (inner, series) = self.subquery(subquery, ends, width)?;
         let windows = Windows { ends, width, lookback: self.lookback, extension: Extension::None, steps };
         let work = series.len() as u64 * (inner.count as u64 + steps.count as u64);
-        let states = self.for_each(
-            series.len(),
-            work,
-            || (Buffers::default(), (rollup.factory)(), sink()),
-            |(Buffers { samples, column, .. }, function, sink), index| {
-                let series = &series[index];
-                to_samples(inner, &series.column, samples);
+        self.in_parts(series.len(), work, |part| {
+            let (mut samples, mut column) = (Samples::default(), Column::default());
+            let (mut function, mut sink) = ((rollup.factory)(), sink());
+            for series in &series[part] {
+                self.check_canceled()?;
+                to_samples(inner, &series.column, &mut samples);
                 column.reset(steps.count);
-                let notes = self.slide(windows, samples, &mut **function, column)?;
-                self.note(rollup, &series.labels, &notes, column);
-                if column.is_empty() {
-                    return Ok(());
+                let notes = self.slide(windows, &samples, &mut *function, &mut column)?;
+                self.note(rollup, &series.labels, &notes, &column);
+                if !column.is_empty() {
+                    sink.push(series.labels.clone(), rollup.drops_name() || series.drop_name, &mut column)?;
                 }
-                sink.push(series.labels.clone(), rollup.drops_name() || series.drop_name, column)
-            },
-        )?;
-        Ok(states.into_iter().map(|(_, _, sink)| sink).collect())
+            }
+            Ok(sink)
+        })
     }
 
     /// Runs the function over all windows of one series.
@@ -246,10 +234,11 @@ impl<'a> Evaluator<'a> {
         if !notes.is_empty() {
             self.annotations.lock().note(rollup.span, name, notes);
         }
+        // The names of native histograms have no suffix.
         if rollup.function.wants_counter
             && !name.is_empty()
             && !looks_like_counter(name)
-            && !column.is_empty()
+            && column.has_floats()
         {
             let text = "metric might not be a counter, name does not end in _total/_sum/_count/_bucket:";
             self.annotations.lock().info(rollup.span, format!("{text} {name:?}"));

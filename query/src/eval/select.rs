@@ -1,13 +1,14 @@
-//! Instant selectors, and the fetching and streaming of series.
+//! Instant selectors, and the fetching of series.
 
 use super::samples::histogram_at;
+use super::scan::{Collect, Collector};
 use super::{ABSENT, Column, Detail, Evaluator, Samples, Series, Steps, Track, is_absent, metric_name};
 use crate::annotations::{Note, Notes};
 use crate::ast::{Extension, Span, VectorSelector};
 use crate::engine::{Error, Point};
 use crate::functions::{Level, between};
 use model::histogram::{FloatHistogram, Incompatible, ResetHint};
-use model::{Labels, Matcher, Selection, SeriesSet, TimeRange};
+use model::{Matcher, Selection, SeriesSet, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,41 +27,6 @@ pub enum Pick {
     Time,
     /// The start timestamp in seconds.
     Start,
-}
-
-/// Receives series one at a time as they are computed.
-pub trait Collector: Send {
-    /// Consumes one series. `column` is the caller's scratch buffer; take its contents to keep them.
-    fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error>;
-}
-
-/// A collector that keeps all series.
-pub struct Collect<'a> {
-    evaluator: &'a Evaluator<'a>,
-    series: Vec<Series>,
-}
-
-impl<'a> Collect<'a> {
-    pub fn new(evaluator: &'a Evaluator<'a>) -> Collect<'a> {
-        Collect { evaluator, series: Vec::new() }
-    }
-
-    /// Concatenates the series of several collectors in order.
-    pub fn join(sinks: Vec<Collect<'_>>) -> Vec<Series> {
-        let mut sinks = sinks.into_iter().map(|s| s.series);
-        let mut all = sinks.next().unwrap_or_default();
-        sinks.for_each(|series| all.extend(series));
-        all
-    }
-}
-
-impl Collector for Collect<'_> {
-    fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
-        let mut column = std::mem::take(column);
-        column.held = self.evaluator.budget.hold(column.size())?;
-        self.series.push(Series { labels, drop_name, column });
-        Ok(())
-    }
 }
 
 /// In-memory size of a float sample: a timestamp and a value.
@@ -145,30 +111,21 @@ impl Evaluator<'_> {
         let detail = self.totals_only.detail(span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + estimated_samples(range) + steps.count as u64 / 4);
-        let states = self.for_each(
-            set.len(),
-            work,
-            || (model::Samples::default(), Column::default(), sink()),
-            |(read, column, sink), index| {
-                let _held = self.read(&*set, index, range, read)?;
-                column.reset(steps.count);
-                if smoothed {
-                    let mut samples = Samples::default();
-                    samples.take(read, detail);
-                    let notes = smooth(&samples, moments, self.lookback, column);
-                    if !notes.is_empty() {
-                        self.annotations.lock().note(span, metric_name(&set.labels(index)), &notes);
-                    }
-                } else {
-                    latest(read, moments, self.lookback, pick, detail, column);
+        self.scan(&*set, work, pick != Pick::Value, model::Samples::default, sink, |read, index, column| {
+            let _held = self.read(&*set, index, range, read)?;
+            column.reset(steps.count);
+            if smoothed {
+                let mut samples = Samples::default();
+                samples.take(read, detail);
+                let notes = smooth(&samples, moments, self.lookback, column);
+                if !notes.is_empty() {
+                    self.annotations.lock().note(span, metric_name(&set.labels(index)), &notes);
                 }
-                if column.is_empty() {
-                    return Ok(());
-                }
-                sink.push(set.labels(index), pick != Pick::Value, column)
-            },
-        )?;
-        Ok(states.into_iter().map(|(_, _, sink)| sink).collect())
+            } else {
+                latest(read, moments, self.lookback, pick, detail, column);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -161,18 +161,22 @@ impl Rate {
         let levels = &track.values;
         let restarts = restarts(&self.restarts);
         let mut resets = restarts.within(first + 1..inside.end);
-        // A reset right after the first sample makes its value irrelevant, so its bucket layout may differ.
-        let is_first_lost =
-            resets.first() == Some(&(first + 1)) && !levels[first].has_layout_of(&levels[first + 1]);
-        if !L::are_comparable(&levels[inside.clone()], self.counter, is_first_lost, notes) {
+        // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave its
+        // schema, its zero threshold or a sum of NaN in the result.
+        let origin = if resets.first() == Some(&(first + 1)) { levels[first + 1].emptied() } else { None };
+        if origin.is_some() {
+            resets = &resets[1..];
+        }
+        // Unlike `idelta`, `delta` does not also report the histograms as counters.
+        if !self.counter && !levels[first].is_of_kind(&levels[last]) {
+            notes.add(Note::MixedLayouts);
+            return None;
+        }
+        if !L::are_comparable(&levels[inside.clone()], self.counter, origin.is_some(), notes) {
             return None;
         }
         let mut result = levels[last].clone();
-        if is_first_lost {
-            resets = &resets[1..];
-        } else {
-            noted(result.subtract(&levels[first]), Merging::Subtraction, notes)?;
-        }
+        noted(result.subtract(origin.as_ref().unwrap_or(&levels[first])), Merging::Subtraction, notes)?;
         for &i in resets {
             noted(result.add(&levels[i - 1]), Merging::Addition, notes)?;
         }

@@ -62,13 +62,12 @@ pub fn fraction(args: &Arguments) -> Result<Vec<Series>, Error> {
     each_step(args, 2, &histograms(args, 2)?, |labels, step, histogram| match histogram {
         Histogram::Classic(buckets) => buckets::fraction(lower[step], upper[step], buckets),
         Histogram::Native(histogram) => {
-            let fraction = histogram.fraction(lower[step], upper[step]);
-            if histogram.sum.is_nan() && !fraction.is_nan() {
+            if lower[step] < upper[step] && histogram.has_nan_observations() {
                 let text =
                     "input to histogram_fraction has NaN observations, which are excluded from all fractions";
                 inform(args, 2, labels, text);
             }
-            fraction
+            histogram.fraction(lower[step], upper[step])
         }
     })
 }
@@ -88,7 +87,7 @@ fn histograms(args: &Arguments, index: usize) -> Result<Vec<Distribution>, Error
         let le = labels.get("le").unwrap_or("");
         let Ok(bound) = le.parse() else {
             let text = format!("bucket label \"le\" is missing or has a malformed value of {le:?}");
-            let text = for_metric(text, metric_name(&labels));
+            let text = for_metric(text, reported_name(args, &labels));
             args.evaluator.annotations.lock().warn(args.expr(index).span, text);
             continue;
         };
@@ -148,7 +147,7 @@ fn each_step(
             if !is_absent(*slot) {
                 *slot = ABSENT;
                 let text = "vector contains a mix of classic and native histograms";
-                let text = for_metric(text, metric_name(labels));
+                let text = for_metric(text, reported_name(args, labels));
                 args.evaluator.annotations.lock().warn(args.expr(index).span, text);
                 continue;
             }
@@ -173,7 +172,7 @@ fn quantiles_of(
             Histogram::Native(histogram) => {
                 let q = quantile[step];
                 let value = histogram.quantile(q);
-                if histogram.sum.is_nan() && histogram.count != 0.0 && (0.0..=1.0).contains(&q) {
+                if histogram.has_nan_observations() && (0.0..=1.0).contains(&q) {
                     let result = if value.is_nan() { "result is NaN" } else { "result is skewed higher" };
                     let text = format!("input to histogram_quantile has NaN observations, {result}");
                     inform(args, index, labels, &text);
@@ -191,14 +190,19 @@ fn quantiles_of(
                 count: 1,
             };
             let mut annotations = args.evaluator.annotations.lock();
-            annotations.forced_monotonicity(args.expr(index).span, metric_name(labels), forced);
+            annotations.forced_monotonicity(args.expr(index).span, reported_name(args, labels), forced);
         }
         value
     })
 }
 
+/// Returns the metric name for annotations. As in Prometheus, they have none unless name removal is delayed.
+fn reported_name<'a>(args: &Arguments, labels: &'a Labels) -> &'a str {
+    if args.evaluator.options.delayed_name_removal { metric_name(labels) } else { "" }
+}
+
 fn inform(args: &Arguments, index: usize, labels: &Labels, text: &str) {
-    let text = for_metric(text, metric_name(labels));
+    let text = for_metric(text, reported_name(args, labels));
     args.evaluator.annotations.lock().info(args.expr(index).span, text);
 }
 

@@ -41,22 +41,25 @@ impl HistogramSum {
         HistogramSum { total, count: is_mean.then_some(1.0), noticed: Ok(Combined::default()), hints }
     }
 
-    pub fn add(&mut self, histogram: &FloatHistogram) {
+    /// Adds a histogram. An error is also remembered for [`Self::finish`].
+    pub fn add(&mut self, histogram: &FloatHistogram) -> Result<Combined, Incompatible> {
         let factor = if self.count.is_some() { HEADROOM } else { 1.0 };
         let result = self.total.add_scaled(histogram, factor);
         self.notice(result);
         self.hints.add(histogram.reset_hint);
         self.count = self.count.map(|count| count + 1.0);
+        result
     }
 
-    /// Merges in an accumulator from another thread.
-    pub fn merge(&mut self, other: &HistogramSum) {
+    /// Merges in an accumulator from another thread. Fails like adding the first histogram of `other` would.
+    pub fn merge(&mut self, other: &HistogramSum) -> Result<Combined, Incompatible> {
         let result = self.total.merge(&other.total);
         self.notice(other.noticed);
         self.notice(result);
         self.hints.reset |= other.hints.reset;
         self.hints.no_reset |= other.hints.no_reset;
         self.count = self.count.zip(other.count).map(|(a, b)| a + b);
+        result
     }
 
     /// Returns the memory usage, measured in float samples.
@@ -73,10 +76,10 @@ impl HistogramSum {
     }
 
     /// Returns the sum or mean, or `None` if exponential and custom buckets were mixed.
-    pub fn finish(&self, merging: Merging, notes: &mut Notes) -> Option<FloatHistogram> {
-        super::level::noted(self.noticed, merging, notes)?;
+    pub fn finish(&self, notes: &mut Notes) -> Option<FloatHistogram> {
+        super::level::noted(self.noticed, Merging::Aggregation, notes)?;
         if self.hints.reset && self.hints.no_reset {
-            notes.add(Note::ResetsConflict(merging));
+            notes.add(Note::ResetsConflict(Merging::Aggregation));
         }
         Some(self.total.map(|sum| match self.count {
             Some(count) => sum.total() / count / HEADROOM,

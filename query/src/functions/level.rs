@@ -18,11 +18,11 @@ pub trait Level: Clone {
     /// Returns the float itself or the histogram's count. Used to stop extrapolating a counter at zero.
     fn amount(&self) -> f64;
 
-    /// Converts the value to a result point, marking a histogram as a gauge.
+    /// Converts the value to a result point, marking a histogram as a gauge and removing its empty buckets.
     fn into_point(self) -> Point;
 
-    /// Returns whether both values have the same bucket layout.
-    fn has_layout_of(&self, other: &Self) -> bool;
+    /// Returns an empty histogram with the same bucket layout, or `None` for a float.
+    fn emptied(&self) -> Option<Self>;
 
     /// Returns whether the values can be subtracted: both have exponential buckets, or both have custom buckets.
     fn is_of_kind(&self, other: &Self) -> bool;
@@ -66,8 +66,8 @@ impl Level for f64 {
     }
 
     #[inline]
-    fn has_layout_of(&self, _other: &f64) -> bool {
-        true
+    fn emptied(&self) -> Option<f64> {
+        None
     }
 
     #[inline]
@@ -103,12 +103,14 @@ impl Level for Arc<FloatHistogram> {
     }
 
     fn into_point(mut self) -> Point {
-        Arc::make_mut(&mut self).reset_hint = ResetHint::Gauge;
+        let histogram = Arc::make_mut(&mut self);
+        histogram.reset_hint = ResetHint::Gauge;
+        histogram.compact();
         Point::Histogram(self)
     }
 
-    fn has_layout_of(&self, other: &Self) -> bool {
-        self.layout == other.layout
+    fn emptied(&self) -> Option<Self> {
+        Some(Arc::new(FloatHistogram { zero_threshold: 0.0, count: 0.0, sum: 0.0, ..self.totals() }))
     }
 
     fn is_of_kind(&self, other: &Self) -> bool {

@@ -2,11 +2,10 @@
 
 use super::histogram_sum::HistogramSum;
 use super::math::{self, Mean, Sum};
-use crate::annotations::{Merging, Note, Notes};
+use crate::annotations::{Note, Notes};
 use crate::ast::Span;
 use crate::engine::{Error, Point};
 use crate::eval::{Arguments, Evaluator, Samples, fail};
-use crate::number;
 use model::histogram::FloatHistogram;
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,9 +103,14 @@ pub fn sliding<S: Slide + 'static>(state: impl Fn() -> S + Sync + 'static) -> Pr
 
 /// Adds a warning for each quantile outside `0..=1`.
 pub fn warn_quantiles(evaluator: &Evaluator, quantiles: &[f64], span: Span) {
-    for q in quantiles.iter().filter(|q| !(0.0..=1.0).contains(*q)) {
-        let text = format!("quantile value should be between 0 and 1, got {}", number::general(*q));
-        evaluator.annotations.lock().warn(span, text);
+    let mut notes = Notes::default();
+    quantiles.iter().for_each(|q| check_quantile(*q, span, &mut notes));
+    evaluator.annotations.lock().note(span, "", &notes);
+}
+
+fn check_quantile(q: f64, span: Span, notes: &mut Notes) {
+    if !(0.0..=1.0).contains(&q) {
+        notes.add(Note::InvalidQuantile { bits: q.to_bits(), span });
     }
 }
 
@@ -154,11 +158,17 @@ pub fn count(window: &Window, _notes: &mut Notes) -> Option<Point> {
     float((window.floats.len() + window.histograms.len()) as f64)
 }
 
-/// `quantile_over_time`
+/// `quantile_over_time`. The quantile is validated only for windows that contain floats.
 pub fn quantile(args: &Arguments) -> Prepared {
-    let quantile = args.scalar(0)?;
-    warn_quantiles(args.evaluator, &quantile, args.expr(0).span);
-    floats(move |w| Some(math::quantile(quantile[w.step], &mut w.values().to_vec())))
+    let (quantile, span) = (args.scalar(0)?, args.expr(0).span);
+    plain(move |window, notes| {
+        if window.floats.is_empty() {
+            return None;
+        }
+        check_quantile(quantile[window.step], span, notes);
+        window.ignore_histograms(notes);
+        float(math::quantile(quantile[window.step], &mut window.values().to_vec()))
+    })
 }
 
 /// `deriv`: the per-second slope of a linear regression.
@@ -177,7 +187,7 @@ pub fn predict_linear(args: &Arguments) -> Prepared {
 
 pub fn double_exponential_smoothing(args: &Arguments) -> Prepared {
     let (smoothing, trend): (Arc<[f64]>, Arc<[f64]>) = (args.scalar(1)?.into(), args.scalar(2)?.into());
-    sliding(move || Smoothing { smoothing: smoothing.clone(), trend: trend.clone(), problem: None })
+    sliding(move || Smoothing { smoothing: smoothing.clone(), trend: trend.clone(), has_failed: false })
 }
 
 /// Returns the first or last sample of the window.
@@ -224,8 +234,12 @@ fn histograms(window: &Window, is_mean: bool, notes: &mut Notes) -> Option<Point
         return Some(Point::Histogram(first.clone()));
     }
     let mut sum = HistogramSum::new(first, is_mean);
-    others.iter().for_each(|histogram| sum.add(histogram));
-    sum.finish(Merging::Aggregation, notes).map(|sum| Point::Histogram(Arc::new(sum)))
+    for histogram in others {
+        if sum.add(histogram).is_err() {
+            break;
+        }
+    }
+    sum.finish(notes).map(|sum| Point::Histogram(Arc::new(sum)))
 }
 
 /// `sum_over_time`
@@ -317,29 +331,35 @@ fn regression(window: &Window, origin: i64) -> Option<(f64, f64)> {
 struct Smoothing {
     smoothing: Arc<[f64]>,
     trend: Arc<[f64]>,
-    problem: Option<String>,
+    has_failed: bool,
+}
+
+impl Smoothing {
+    /// Returns the error message if a factor is invalid at `step`.
+    fn problem(&self, step: usize) -> Option<String> {
+        let factors = [("smoothing", "sf", self.smoothing[step]), ("trend", "tf", self.trend[step])];
+        let (what, letter, factor) =
+            factors.into_iter().find(|(.., factor)| *factor <= 0.0 || *factor >= 1.0)?;
+        Some(format!("invalid {what} factor. Expected: 0 < {letter} < 1, got: {factor:.6}"))
+    }
 }
 
 impl Slide for Smoothing {
     fn at(&mut self, window: &Window, notes: &mut Notes) -> Option<Point> {
-        let (smoothing, trend) = (self.smoothing[window.step], self.trend[window.step]);
-        for (what, letter, factor) in [("smoothing", "sf", smoothing), ("trend", "tf", trend)] {
-            if factor <= 0.0 || factor >= 1.0 {
-                self.problem.get_or_insert_with(|| {
-                    format!("invalid {what} factor. Expected: 0 < {letter} < 1, got: {factor:.6}")
-                });
-                return None;
-            }
-        }
-        if window.floats.is_empty() {
+        self.has_failed = self.has_failed || self.problem(window.step).is_some();
+        if self.has_failed || window.floats.is_empty() {
             return None;
         }
         window.ignore_histograms(notes);
-        smoothed(window.values(), smoothing, trend).map(Point::Float)
+        smoothed(window.values(), self.smoothing[window.step], self.trend[window.step]).map(Point::Float)
     }
 
     fn end(&mut self) -> Result<(), Error> {
-        self.problem.take().map_or(Ok(()), fail)
+        if !self.has_failed {
+            return Ok(());
+        }
+        // Name the query's first invalid factor, which is the same whichever series is read first.
+        (0..self.smoothing.len()).find_map(|step| self.problem(step)).map_or(Ok(()), fail)
     }
 }
 

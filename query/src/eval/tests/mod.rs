@@ -4,8 +4,10 @@ mod functions;
 mod naive;
 mod operators;
 mod order;
+mod permuted;
 mod queries;
 
+use crate::parser::series;
 use crate::{Answer, Engine, Error, Options, Params, Point, Value};
 use model::{
     LabelQuery, Labels, Limited, Metadata, Samples, Selection, SeriesId, SeriesSet, Source, TimeRange,
@@ -29,6 +31,24 @@ impl Memory {
             }
         }
         self.0.push((Labels::from_pairs(pairs).unwrap(), samples));
+        self
+    }
+
+    /// Adds a series in the notation of test scripts, with one value per minute from time 0.
+    fn load(mut self, line: &str) -> Memory {
+        let series = series::parse(line).unwrap();
+        let mut samples = Samples::default();
+        for (time, value) in (0..).step_by(60_000).zip(series.values) {
+            match value {
+                series::Value::Gap => {}
+                series::Value::Float(value) => {
+                    samples.timestamps.push(time);
+                    samples.values.push(value);
+                }
+                series::Value::Histogram(histogram, _) => samples.histograms.push((time, 0, histogram)),
+            }
+        }
+        self.0.push((series.labels, samples));
         self
     }
 }
@@ -79,6 +99,7 @@ impl SeriesSet for Memory {
                 into.values.push(*value);
             }
         }
+        into.histograms.extend(samples.histograms.iter().filter(|row| range.contains(row.0)).cloned());
         Ok(())
     }
 }

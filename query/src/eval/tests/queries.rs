@@ -56,9 +56,7 @@ fn annotations_say_where_and_why() {
     let warnings = instant(&counter(), "histogram_quantile(0.5, c)", 0).unwrap().warnings;
     assert_eq!(
         warnings,
-        [
-            "PromQL warning: bucket label \"le\" is missing or has a malformed value of \"\" for metric name \"c\" (1:25)"
-        ]
+        ["PromQL warning: bucket label \"le\" is missing or has a malformed value of \"\" (1:25)"]
     );
 }
 
@@ -73,7 +71,7 @@ fn buckets_that_fall_are_reported_once_for_all_steps() {
     assert_eq!(
         answer.infos,
         ["PromQL info: input to histogram_quantile needed to be fixed for monotonicity (see \
-          https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile) for metric name \"h\", \
+          https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile), \
           from buckets 2 to 2, with a max diff of 3, over 2 samples from 1970-01-01T00:00:00Z to 1970-01-01T00:01:00Z \
           (1:25)"]
     );

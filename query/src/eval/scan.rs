@@ -1,0 +1,108 @@
+//! Streams the series of a selection in an order that depends only on their labels.
+//!
+//! A [`model::Source`] returns series in any order, which typically follows from their ids. That order would show in
+//! the rounding of sums, in the buckets of summed histograms, and in the series that messages name. All series enter
+//! the evaluator here, so nothing else needs to care.
+//!
+//! A source is fastest when it is read in its own order. Series are therefore computed in batches: in the source's
+//! order within a batch, and then passed on in sorted order.
+
+use super::budget::Held;
+use super::{Column, Evaluator, Series};
+use crate::engine::Error;
+use model::{Labels, SeriesSet};
+
+/// Maximum number of series in a batch. With 64 shards, this still reads 64 adjacent series from each block.
+const BATCH_SERIES_MAX: usize = 4096;
+
+/// Target size of a batch's columns in samples, small enough to stay in the CPU's cache.
+const BATCH_SAMPLES: usize = 1 << 17;
+
+/// Receives series one at a time as they are computed.
+pub trait Collector: Send {
+    /// Consumes one series. `column` is the caller's scratch buffer; take its contents to keep them.
+    fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error>;
+}
+
+/// A collector that keeps all series.
+pub struct Collect<'a> {
+    evaluator: &'a Evaluator<'a>,
+    series: Vec<Series>,
+}
+
+impl<'a> Collect<'a> {
+    pub fn new(evaluator: &'a Evaluator<'a>) -> Collect<'a> {
+        Collect { evaluator, series: Vec::new() }
+    }
+
+    /// Concatenates the series of several collectors in order.
+    pub fn join(sinks: Vec<Collect<'_>>) -> Vec<Series> {
+        let mut sinks = sinks.into_iter().map(|s| s.series);
+        let mut all = sinks.next().unwrap_or_default();
+        sinks.for_each(|series| all.extend(series));
+        all
+    }
+}
+
+impl Collector for Collect<'_> {
+    fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
+        let mut column = std::mem::take(column);
+        column.held = self.evaluator.budget.hold(column.size())?;
+        self.series.push(Series { labels, drop_name, column });
+        Ok(())
+    }
+}
+
+impl Evaluator<'_> {
+    /// Computes a column for each series of `set`, and streams the non-empty ones into one collector per thread.
+    ///
+    /// `compute(state, index, column)` must overwrite `column`. `work` is an estimate in samples.
+    pub fn scan<T, S: Collector>(
+        &self,
+        set: &dyn SeriesSet,
+        work: u64,
+        drop_name: bool,
+        state: impl Fn() -> T + Sync,
+        sink: impl Fn() -> S + Sync,
+        compute: impl Fn(&mut T, usize, &mut Column) -> Result<(), Error> + Sync,
+    ) -> Result<Vec<S>, Error> {
+        let mut series: Vec<(Labels, usize)> =
+            (0..set.len()).map(|index| (set.labels(index), index)).collect();
+        // Any fixed order will do. For 3,200 series with 7 labels, sorting by bytes took 0.1 µs per series, and sorting
+        // label by label 0.7 µs.
+        series.sort_unstable_by(|a, b| a.0.as_bytes().cmp(b.0.as_bytes()));
+        let batch_samples = BATCH_SAMPLES.min((self.options.samples_max / 64) as usize);
+        self.in_parts(series.len(), work, |part| {
+            let (mut state, mut sink) = (state(), sink());
+            let (mut columns, mut reads) = (Vec::new(), Vec::new());
+            let (mut rest, mut batch_len, mut size_max) = (&series[part], 1, 1);
+            while let Some(batch) =
+                rest.split_off(..batch_len.min(rest.len())).filter(|batch| !batch.is_empty())
+            {
+                columns.resize_with(batch.len(), Column::default);
+                reads.clear();
+                reads.extend(batch.iter().enumerate().map(|(at, (_, index))| (*index, at)));
+                reads.sort_unstable();
+                let mut held = Held::default();
+                for &(index, at) in &reads {
+                    self.check_canceled()?;
+                    let column = &mut columns[at];
+                    compute(&mut state, index, column)?;
+                    size_max = size_max.max(column.size());
+                    // Histograms can be far larger than those that determined the batch's length.
+                    if batch.len() > 1 && !column.histograms.is_empty() {
+                        held.join(self.budget.hold(column.size())?);
+                    }
+                }
+                drop(held);
+                for ((labels, _), column) in batch.iter().zip(&mut columns) {
+                    if !column.is_empty() {
+                        sink.push(labels.clone(), drop_name, column)?;
+                    }
+                }
+                batch_len = (batch_samples / size_max).clamp(1, BATCH_SERIES_MAX.min(8 * batch_len));
+            }
+            Ok(sink)
+        })
+    }
+}
