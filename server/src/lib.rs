@@ -26,4 +26,5 @@ pub mod self_scrape;
 pub mod stderr;
 pub mod surroundings;
 mod systemd;
+pub mod terminal;
 pub mod time;

@@ -8,6 +8,7 @@
 
 use crate::config::{LogFormat, LogLevel};
 use crate::stderr::{self, Stderr};
+use crate::terminal;
 use std::fmt::{self, Write};
 use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
@@ -123,8 +124,8 @@ impl Fields {
 
 /// Quotes and escapes `value` unless it is already a single logfmt token.
 fn quoted(value: &str) -> String {
-    let plain =
-        !value.is_empty() && value.chars().all(|c| c > ' ' && !matches!(c, '"' | '=' | '\\' | '\u{7f}'));
+    let is_special = |c| terminal::is_control(c) || matches!(c, ' ' | '"' | '=' | '\\');
+    let plain = !value.is_empty() && !value.contains(is_special);
     if plain { value.to_string() } else { model::labels::Quoted(value).to_string() }
 }
 

@@ -143,6 +143,9 @@ fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
 
 fn check_web_config(file: &std::path::Path) -> anyhow::Result<()> {
     let web = Web::read(file, &mut Files::default())?;
+    for warning in &web.warnings {
+        stderr::say(&format!("warning: {warning}"));
+    }
     let clients = if web.is_open() { "without" } else { "with" };
     println!("{} is valid: {}, {clients} authentication", file.display(), web.scheme());
     Ok(())

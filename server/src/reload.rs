@@ -7,6 +7,7 @@ use crate::app::App;
 use crate::config::{Config, Error, Limits, Sources};
 use crate::log;
 use crate::security::Loaded;
+use model::Timestamp;
 use parking_lot::RwLock;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub struct InForce {
     now: RwLock<&'static Config>,
     sources: OnceLock<Sources>,
+    last_load: RwLock<(bool, Timestamp)>,
 }
 
 /// The configuration keys whose values changed in a reload.
@@ -40,7 +42,16 @@ impl Deref for InForce {
 
 impl InForce {
     pub fn new(config: Config) -> InForce {
-        InForce { now: RwLock::new(Box::leak(Box::new(config))), sources: OnceLock::new() }
+        InForce {
+            now: RwLock::new(Box::leak(Box::new(config))),
+            sources: OnceLock::new(),
+            last_load: RwLock::new((true, crate::time::now())),
+        }
+    }
+
+    /// Returns whether the last load succeeded, and the time of the last one that did.
+    pub fn last_load(&self) -> (bool, Timestamp) {
+        *self.last_load.read()
     }
 
     /// Records the sources that [`InForce::reload`] reads. Panics if called twice.
@@ -58,9 +69,13 @@ impl InForce {
         };
         let mut reloaded = Reloaded { changed: differ(before, &next), restart: differ(&next, &wanted) };
         // Tokens are printed redacted, so the text comparison above misses a change from one token to another.
-        let token = "join_token".to_string();
-        if next.join_token != wanted.join_token && !reloaded.restart.contains(&token) {
-            reloaded.restart.push(token);
+        for (key, is_changed) in [
+            ("join_token", next.join_token != wanted.join_token),
+            ("join_token_previous", next.join_token_previous != wanted.join_token_previous),
+        ] {
+            if is_changed && !reloaded.restart.iter().any(|listed| listed == key) {
+                reloaded.restart.push(key.to_string());
+            }
         }
         if !reloaded.changed.is_empty() {
             *self.now.write() = Box::leak(Box::new(next));
@@ -76,6 +91,7 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
         log_level: wanted.log_level,
         http_cors_origins: wanted.http_cors_origins.clone(),
         http_delete_series: wanted.http_delete_series,
+        retention_bytes: wanted.retention_bytes,
         query_start_timestamps: wanted.query_start_timestamps,
         limits: Limits {
             body_rate_min: limits.body_rate_min,
@@ -109,11 +125,13 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
 pub fn run(app: &App) -> anyhow::Result<Reloaded> {
     let read = Loaded::read(&app.config).and_then(|credentials| Ok((credentials, app.config.reload()?)));
     let (credentials, reloaded) = read.inspect_err(|error| {
+        app.config.last_load.write().0 = false;
         tracing::error!(
             error = format!("{error:#}"),
             "the configuration was read again and has a mistake: nothing is changed"
         );
     })?;
+    *app.config.last_load.write() = (true, crate::time::now());
     app.security.apply(credentials);
     log::set_level(app.config.log_level);
     tracing::info!(changed = reloaded.changed.join(", "), "the configuration was read again");
@@ -139,6 +157,21 @@ pub fn at_signals(app: Arc<App>) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_changed_secret_is_named_as_needing_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("sarsen.yaml");
+        for line in crate::config::entries().filter(|line| line.secret) {
+            let write = |value: &str| std::fs::write(&file, format!("{}: {value}", line.key)).unwrap();
+            write("one");
+            let sources = Sources { file: Some(file.clone()), ..Sources::default() };
+            let config = InForce::new(Config::load(&sources).unwrap());
+            config.read_from(sources);
+            write("other");
+            assert_eq!(config.reload().unwrap().restart, [line.key]);
+        }
+    }
 
     #[test]
     fn what_can_change_does_and_the_rest_is_named() {

@@ -1,8 +1,9 @@
 //! Writes to standard error, which may be closed, on a full disk, or a pipe that is never read.
 //!
 //! Lines that cannot be written are dropped and counted. Unlike `eprintln!`, this never panics and never blocks
-//! indefinitely on a stalled reader.
+//! indefinitely on a stalled reader. Control characters are escaped, because a line may quote text from anywhere.
 
+use crate::terminal::escaped;
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, Write};
@@ -25,20 +26,21 @@ pub fn dropped() -> u64 {
 
 /// Writes `text` and a newline, without log formatting.
 pub fn say(text: &str) {
-    put(format!("{text}\n").as_bytes());
+    let line = line(text);
+    if !LINES.lock().put(&mut io::stderr(), &line) {
+        DROPPED.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// Writes the final line before exit. Anything that other threads log afterwards is discarded.
 pub fn conclude(text: &str) {
     let mut lines = LINES.lock();
-    lines.put(&mut io::stderr(), format!("{text}\n").as_bytes());
+    lines.put(&mut io::stderr(), &line(text));
     lines.is_over = true;
 }
 
-fn put(lines: &[u8]) {
-    if !LINES.lock().put(&mut io::stderr(), lines) {
-        DROPPED.fetch_add(1, Ordering::Relaxed);
-    }
+fn line(text: &str) -> Vec<u8> {
+    format!("{}\n", escaped(text)).into_bytes()
 }
 
 /// A writer for standard error that never fails. Each `write` call must contain one complete line.
@@ -47,7 +49,7 @@ pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        put(line);
+        say(String::from_utf8_lossy(line).trim_end_matches('\n'));
         Ok(line.len())
     }
 

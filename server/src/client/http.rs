@@ -1,6 +1,9 @@
 //! HTTP client for a node's API.
 
 use super::profile::Profile;
+use super::tls;
+use crate::security::trust;
+use crate::terminal::escaped;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::time::Duration;
@@ -52,14 +55,12 @@ fn exchange(
         bail!("--url {url:?} is not a URL; write it with its scheme, such as http://127.0.0.1:7420");
     }
     let profile = Profile::current();
-    let tls = if base.starts_with("https://") { profile.tls()? } else { Default::default() };
-    let agent: ureq::Agent = ureq::Agent::config_builder()
-        .tls_config(tls)
+    let config = ureq::Agent::config_builder()
         .timeout_global(Some(within))
         .http_status_as_error(false)
         .allow_non_standard_methods(true)
-        .build()
-        .into();
+        .build();
+    let agent = if base.starts_with("https://") { tls::agent(config, profile.tls()?) } else { config.into() };
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs(params);
     let query = query.finish();
@@ -75,17 +76,23 @@ fn exchange(
             .headers_mut()
             .insert("Authorization", value.parse().context("the bearer token must be one line")?);
     }
-    let mut response = agent.run(request).map_err(|error| match error {
-        ureq::Error::Timeout(_) => anyhow::anyhow!(
-            "{base} did not answer within {} s: its process is frozen or has too much to do, or the network between is cut; --url names another node",
-            within.as_secs()
-        ),
-        ureq::Error::Io(error) if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) => anyhow::anyhow!(
-            "no TLS connection to {base}: {error}; SARSEN_CA_FILE names the node's authority, SARSEN_CERT_FILE and SARSEN_KEY_FILE a client certificate"
-        ),
-        error => anyhow::Error::new(error).context(format!(
-            "no answer from {base}; is a node running there? `sarsen server` starts one, --url names another"
-        )),
+    let mut response = agent.run(request).map_err(|error| {
+        if let ureq::Error::Io(error) = &error
+            && let Some(cause) = trust::explain_io(error)
+        {
+            return anyhow::anyhow!(
+                "no TLS connection to {base}: {cause}. SARSEN_CA_FILE names the node's authority, SARSEN_CERT_FILE and SARSEN_KEY_FILE a client certificate"
+            );
+        }
+        match error {
+            ureq::Error::Timeout(_) => anyhow::anyhow!(
+                "{base} did not answer within {} s: its process is frozen or has too much to do, or the network between is cut; --url names another node",
+                within.as_secs()
+            ),
+            error => anyhow::Error::new(error).context(format!(
+                "no answer from {base}; is a node running there? `sarsen server` starts one, --url names another"
+            )),
+        }
     })?;
     let status = response.status();
     if status == ureq::http::StatusCode::NO_CONTENT {
@@ -96,7 +103,7 @@ fn exchange(
         .map_err(|_| anyhow::anyhow!("{base}{path} answered {status} without JSON; is it a Sarsen?"))?;
     for (key, label) in [("warnings", "warning"), ("infos", "info")] {
         for note in body[key].as_array().into_iter().flatten() {
-            eprintln!("{label}: {}", note.as_str().unwrap_or_default());
+            eprintln!("{label}: {}", escaped(note.as_str().unwrap_or_default()));
         }
     }
     if body["status"] != "success" {

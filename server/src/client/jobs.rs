@@ -3,6 +3,7 @@
 use super::{Output, cluster, http, operation, query, read, table};
 use crate::args::{JobsCommand, OneJob, Remote};
 use crate::config::{Bytes, Setting};
+use crate::terminal::escaped;
 use crate::time::print_rfc3339;
 use anyhow::{Context, bail};
 use api::{Job, JobState};
@@ -37,7 +38,9 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
     let bytes = match rate {
         "default" => None,
         rate => {
-            let rate = Bytes::parse(rate.strip_suffix("/s").unwrap_or(rate));
+            let rate = rate.strip_suffix("/s").unwrap_or(rate);
+            Bytes::check_unit(rate, 1 << 10).map_err(|fix| anyhow::anyhow!("the rate {fix}"))?;
+            let rate = Bytes::parse(rate);
             Some(rate.with_context(|| format!("the rate is {} a second, or `default`", Bytes::EXPECTS))?.0)
         }
     };
@@ -149,7 +152,7 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
             .data;
         let job: Job = read(&data)?;
         let line = match remote.output {
-            Output::Json => data.to_string(),
+            Output::Json => escaped(&data.to_string()).into_owned(),
             Output::Table => progress(&job),
         };
         let mut out = std::io::stdout().lock();

@@ -2,15 +2,17 @@
 
 use crate::config;
 use crate::security::files::Files;
+use crate::security::trust::Trust;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rustls::ClientConfig;
+use rustls::sign::SingleCertAndKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::env;
 use std::path::PathBuf;
-use std::sync::OnceLock;
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+use std::sync::{Arc, OnceLock};
 
 /// Default URL of a node.
 const URL: &str = "http://127.0.0.1:7420";
@@ -81,52 +83,48 @@ impl Profile {
         })
     }
 
-    fn secret(&self, text: &Option<String>, file: &Option<String>) -> Result<Option<String>> {
+    fn secret(&self, key: &str, text: &Option<String>, file: &Option<String>) -> Result<Option<String>> {
         let (None, Some(file)) = (text, file) else { return Ok(text.clone()) };
-        Ok(Some(config::read(&self.dir.join(file))?.trim_end_matches(['\r', '\n']).to_owned()))
+        Ok(Some(Files::default().named(key, &self.dir.join(file))?.trim_end_matches(['\r', '\n']).to_owned()))
     }
 
     /// Returns the value of the `Authorization` header, if there are credentials.
     pub(super) fn authorization(&self) -> Result<Option<String>> {
-        let token = self.secret(&self.bearer_token, &self.bearer_token_file)?;
-        Ok(match (token, &self.username, self.secret(&self.password, &self.password_file)?) {
-            (None, None, None) => None,
-            (Some(token), None, None) => Some(format!("Bearer {}", token.trim())),
-            (None, Some(name), Some(password)) => {
-                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
-            }
-            _ => bail!(
-                "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
-            ),
-        })
+        let token = self.secret("bearer_token_file", &self.bearer_token, &self.bearer_token_file)?;
+        Ok(
+            match (token, &self.username, self.secret("password_file", &self.password, &self.password_file)?)
+            {
+                (None, None, None) => None,
+                (Some(token), None, None) => Some(format!("Bearer {}", token.trim())),
+                (None, Some(name), Some(password)) => {
+                    Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
+                }
+                _ => bail!(
+                    "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
+                ),
+            },
+        )
     }
 
     /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.
-    pub(super) fn tls(&self) -> Result<TlsConfig> {
-        let pem = |file: &str| Files::default().pem(&self.dir.join(file));
-        let convert = |all: Vec<rustls::pki_types::CertificateDer>| -> Vec<Certificate<'static>> {
-            all.iter().map(|one| Certificate::from_der(one).to_owned()).collect()
-        };
-        let roots = match &self.ca_file {
-            Some(file) => pem(file)?.certificates()?,
+    pub(super) fn tls(&self) -> Result<ClientConfig> {
+        let pem = |key, file: &str| Files::default().pem(key, &self.dir.join(file));
+        let trusted = match &self.ca_file {
+            Some(file) => pem("ca_file", file)?.certificates()?,
             None => rustls_native_certs::load_native_certs().certs,
         };
-        let own = match (&self.cert_file, &self.key_file) {
+        let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Trust::new(trusted)));
+        Ok(match (&self.cert_file, &self.key_file) {
             (Some(chain), Some(key)) => {
-                let (chain, key) = (pem(chain)?, pem(key)?);
-                Files::default().certified_key(&chain, &key)?;
-                Some(ClientCert::new_with_certs(
-                    &convert(chain.certificates()?),
-                    PrivateKey::from_pem(key.text.as_bytes())?,
-                ))
+                let own =
+                    Files::default().certified_key(&pem("cert_file", chain)?, &pem("key_file", key)?)?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
-            (None, None) => None,
+            (None, None) => builder.with_no_client_auth(),
             _ => bail!("a client certificate needs both `cert_file` and `key_file`"),
-        };
-        Ok(TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
-            .root_certs(RootCerts::new_with_certs(&convert(roots)))
-            .client_cert(own)
-            .build())
+        })
     }
 }

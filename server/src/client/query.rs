@@ -2,6 +2,7 @@
 
 use super::{Output, http, table};
 use crate::args::{Between, QueryCommand, Remote};
+use crate::terminal::escaped;
 use crate::time::{self, parse_human_time, parse_span_ms, print_rfc3339};
 use anyhow::{Context, bail};
 use model::{Labels, Timestamp};
@@ -164,7 +165,7 @@ fn print_list(
 /// Prints `data` as one line of JSON.
 pub fn print_json(data: &Value) -> anyhow::Result<()> {
     use std::io::Write;
-    Ok(writeln!(std::io::stdout().lock(), "{data}")?)
+    Ok(writeln!(std::io::stdout().lock(), "{}", escaped(&data.to_string()))?)
 }
 
 fn print_result(data: &Value, output: Output) -> anyhow::Result<()> {

@@ -21,8 +21,8 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     }
     let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?.data;
     if let Some(to) = to {
-        let from = read::<api::Snapshot>(&taken)?.path;
-        put(Path::new(&from), to).with_context(|| format!("the snapshot stays in {from}"))?;
+        let from = taken["path"].as_str().context("the answer names no path; is it a Sarsen?")?;
+        put(Path::new(from), to).with_context(|| format!("the snapshot stays in {from}"))?;
         taken["path"] = std::path::absolute(to)?.to_string_lossy().into();
     }
     if remote.output == Output::Json {

@@ -1,23 +1,27 @@
 //! Formats tables, sizes and durations for terminal output.
 
+use crate::terminal::escaped;
 use std::io::{self, Write};
 
 /// Columns that are always left-aligned, because a name such as the node id `15871855` can look like a number.
 const NAMES: [&str; 6] = ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"];
+
+/// Maximum width of a column, in characters. A longer cell sticks out instead of padding every other row.
+const WIDTH_MAX: usize = 1000;
 
 /// Prints a table to standard output.
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     io::stdout().lock().write_all(render(header, rows).as_bytes())
 }
 
-/// Formats a table with aligned columns. Numeric columns are right-aligned.
+/// Formats a table with aligned columns. Numeric columns are right-aligned, and control characters are escaped.
 pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = header.len();
     let numeric = |c: usize| !NAMES.contains(&header[c]) && rows.iter().all(|r| r[c].parse::<f64>().is_ok());
     let right: Vec<bool> = (0..columns).map(|c| !rows.is_empty() && numeric(c)).collect();
     let width = |c: usize| {
-        let cells = rows.iter().map(|r| r[c].chars().count());
-        cells.chain([header[c].chars().count()]).max().unwrap_or(0)
+        let cells = rows.iter().map(|r| r[c].as_str()).chain([header[c]]);
+        cells.map(|cell| escaped(cell).chars().count()).filter(|&width| width <= WIDTH_MAX).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut text = String::new();
@@ -25,7 +29,7 @@ pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     for row in std::iter::once(&header).chain(rows) {
         let mut line = String::new();
         for (c, cell) in row.iter().enumerate() {
-            let width = widths[c];
+            let (cell, width) = (escaped(cell), widths[c]);
             line.push_str(&if right[c] { format!("{cell:>width$}") } else { format!("{cell:<width$}") });
             line.push_str("  ");
         }

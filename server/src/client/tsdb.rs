@@ -4,6 +4,7 @@ use super::{Output, http, query, table};
 use crate::args::{Offline, TsdbCommand};
 use crate::config::Config;
 use crate::http::json::put_float;
+use crate::terminal::escaped;
 use crate::{node, time};
 use anyhow::{Context, bail};
 use cluster::view::Namespace;
@@ -87,7 +88,7 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
     let (stats, mut damage) = (engine.stats(), engine.stats().suspect);
     damage.extend(engine.verify().iter().map(ToString::to_string));
     for place in &damage {
-        println!("{place}");
+        println!("{}", escaped(place));
     }
     if !damage.is_empty() {
         bail!("{} damaged places in {}", damage.len(), data.data_dir.display());
@@ -116,7 +117,8 @@ fn print_cardinality(data: &Value, output: Output) -> anyhow::Result<()> {
         return query::print_json(data);
     }
     let head = &data["headStats"];
-    println!("{} series, {} label pairs\n", head["numSeries"], head["numLabelPairs"]);
+    let [series, pairs] = ["numSeries", "numLabelPairs"].map(|key| head[key].as_u64().unwrap_or(0));
+    println!("{series} series, {pairs} label pairs\n");
     for (key, header) in [
         ("seriesCountByMetricName", ["METRIC", "SERIES"]),
         ("labelValueCountByLabelName", ["LABEL", "VALUES"]),

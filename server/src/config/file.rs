@@ -1,6 +1,6 @@
 //! Reads YAML files and flattens them to dotted keys with scalar values.
 
-use super::Error;
+use super::{Error, closest, is_word};
 use encoding_rs::{Encoding, UTF_8};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_saphyr::Spanned;
@@ -35,10 +35,11 @@ fn text(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Parses YAML. `name` is the file name for error messages. Errors never quote a line, because it may hold a secret.
+/// Parses YAML. `name` is the file name for error messages. Errors quote no text from the file, except for a
+/// misspelled key, because any other text may be a secret.
 pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
     serde_saphyr::from_str(text).map_err(|e| {
-        let mut what = what(&e.to_string());
+        let mut what = describe(&e);
         // A no-break space looks like a normal space, and the parser's error does not point to it.
         if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
             what += &format!("; line {} has a no-break space, type a normal one", line + 1);
@@ -53,6 +54,13 @@ pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
 /// Deserializes a key without a value as the default. This happens when its last entry is commented out.
 pub fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// Deserializes a key as `Some`, with the default if it has no value. Tells an emptied key from a missing one.
+pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    or_default(from).map(Some)
 }
 
 /// Parses YAML and returns all its scalar entries.
@@ -71,13 +79,36 @@ pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
     Ok(out)
 }
 
-/// Returns the first line of a parser error without its location, which the caller already prints.
-fn what(message: &str) -> String {
-    let first = message.lines().next().unwrap_or_default();
-    let first = first.strip_prefix("error: ").unwrap_or(first);
-    let told = first.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-    let told = told.filter(|(place, _)| place.bytes().all(|b| b.is_ascii_digit() || b" column".contains(&b)));
-    told.map_or(first, |(_, what)| what).to_string()
+/// Describes a parser error. Most of the parser's own messages quote the input, so only listed parts are used.
+fn describe(error: &serde_saphyr::Error) -> String {
+    use serde_saphyr::Error as Yaml;
+    match error.without_snippet() {
+        Yaml::AliasError { error, .. } => describe(error),
+        // Syntax errors, which quote at most one punctuation mark.
+        Yaml::ExternalMessage { msg, .. } => msg.clone(),
+        Yaml::SerdeUnknownField { field, expected, .. } => {
+            match closest(field, expected.iter().copied(), 2) {
+                Some(known) if is_word(field) => format!("unknown key `{field}`; did you mean `{known}`?"),
+                _ if field.contains(':') => "unknown key; put a space after the colon".to_owned(),
+                _ => format!("unknown key; expected one of {}", expected.join(", ")),
+            }
+        }
+        Yaml::SerdeUnknownVariant { expected, .. } => {
+            let words: Vec<&str> = expected.iter().copied().filter(|word| !word.is_empty()).collect();
+            format!("unknown value; expected one of {}", words.join(", "))
+        }
+        Yaml::SerdeMissingField { field, .. } => format!("the key `{field}` is missing"),
+        Yaml::SerdeInvalidType { expected, .. } | Yaml::SerdeInvalidValue { expected, .. } => {
+            format!("expected {expected}")
+        }
+        Yaml::Unexpected { expected, .. } => format!("expected {expected}"),
+        Yaml::InvalidScalar { ty, .. } => format!("invalid {ty}"),
+        Yaml::NullIntoString { .. } => "a value is missing; write `key: value`, with the space".to_owned(),
+        Yaml::DuplicateMappingKey { .. } => "duplicate key; remove one".to_owned(),
+        Yaml::MultipleDocuments { .. } => "more than one YAML document; remove the `---`".to_owned(),
+        Yaml::Eof { .. } => "the file ends too early".to_owned(),
+        _ => "invalid YAML; quote a value that begins with a symbol such as `!`, `*` or `&`".to_owned(),
+    }
 }
 
 fn flatten(prefix: &str, entries: Vec<(Spanned<String>, Node)>, out: &mut Vec<Scalar>) {
@@ -87,6 +118,8 @@ fn flatten(prefix: &str, entries: Vec<(Spanned<String>, Node)>, out: &mut Vec<Sc
         match node {
             Node::Scalar(value) => out.push(Scalar { key, value, line }),
             Node::Map(entries) => flatten(&format!("{key}."), entries, out),
+            // In braces, `key:value` without a space is a key without a value. Keep it, so that it is refused.
+            Node::Empty if key.contains(':') => out.push(Scalar { key, value: String::new(), line }),
             Node::Empty => {}
         }
     }

@@ -9,7 +9,7 @@ mod file;
 mod flags;
 mod values;
 
-pub use file::{Scalar, or_default, parse, read, scalars};
+pub use file::{Scalar, or_default, parse, present, read, scalars};
 pub use flags::{Flags, others};
 pub use values::{
     Auto, Bytes, ClusterTls, Durability, FilePath, Listen, LogFormat, LogLevel, Origins, PathPrefix, Peers,
@@ -23,23 +23,23 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// An invalid configuration. The message gives the location, the key and the fix.
+///
+/// It quotes a value only from a flag. Files and the environment hold secrets, which a typo can put under any key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{place}: unknown key `{key}`{}", hint(key))]
+    #[error("{place}: {}", unknown(key))]
     UnknownKey {
         /// The file and line, or the environment.
         place: String,
         key: String,
     },
-    #[error("{place}: `{key}` is set to `{value}`, but takes {expects}")]
+    #[error("{place}: `{key}` {what}")]
     BadValue {
         /// File and line, the flag, or the variable.
         place: String,
         key: String,
-        /// The rejected text, redacted for secrets.
-        value: String,
-        /// Description of the accepted values.
-        expects: &'static str,
+        /// The rest of the sentence, which says what the key takes.
+        what: String,
     },
     /// The file is unreadable, is not valid YAML, or has the wrong structure.
     #[error("{place}: {what}")]
@@ -51,12 +51,40 @@ pub enum Error {
     },
 }
 
-fn hint(key: &str) -> String {
+/// Describes an unknown key. It is quoted only if it cannot contain a value.
+fn unknown(key: &str) -> String {
+    let is_below = |line: &Line| key.strip_prefix(line.key).is_some_and(|rest| rest.starts_with('.'));
+    if let Some(line) = entries().find(is_below) {
+        return format!("`{}` takes a single value", line.key);
+    }
+    if !is_word(key) {
+        return "unknown key; write `key: value`, with the space".to_string();
+    }
     match nearest(key) {
-        Some(known) => format!("; did you mean `{known}`?"),
-        None => "; `sarsen server --print-config` lists all keys".to_string(),
+        Some(known) => format!("unknown key `{key}`; did you mean `{known}`?"),
+        None => format!("unknown key `{key}`; `sarsen server --print-config` lists all keys"),
     }
 }
+
+/// Returns whether `text` has only the characters of keys and flags.
+fn is_word(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'))
+}
+
+/// Sizes for which a forgotten unit loses data or cripples the node, each with the smallest number that needs no unit.
+/// Other sizes can be small on purpose, and a request that exceeds one is told so.
+const UNIT_NEEDED_BELOW: [(&str, u64); 10] = [
+    ("retention_bytes", 1 << 20),
+    ("limits.wal_bytes_max", 16 << 10),
+    ("limits.block_cache_bytes_max", 16 << 10),
+    ("limits.disk_free_min", 16 << 10),
+    ("limits.hint_bytes_max", 16 << 10),
+    ("limits.write_bytes_in_flight_max", 1 << 10),
+    ("limits.write_batch_bytes_max", 1 << 10),
+    ("limits.query_fetch_bytes_max", 1 << 10),
+    ("limits.write_body_bytes_max", 100),
+    ("limits.write_decoded_bytes_max", 100),
+];
 
 /// Metadata that `settings!` generates for one setting, without its group prefix.
 struct Entry {
@@ -169,7 +197,7 @@ settings! {
         /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
         retention: Auto<Retention> = "auto",
         /// Disk space for blocks, such as `200GiB`. Above it the oldest are deleted, regardless of the retention. `0`: no limit. Applies
-        /// only to a single node, because other copies would restore the data.
+        /// only to a single node, because other copies would restore the data. A lower limit applies after `retention_grace`.
         retention_bytes: Bytes = "0",
         /// Running time between hiding expired samples and deleting them. Until then a longer retention or a corrected clock brings them
         /// back; `sarsen ns purge` does not wait.
@@ -275,7 +303,7 @@ settings! {
         write_queue_timeout: Duration = "10s",
         /// How long a write waits for its fsync before the answer is 503.
         write_timeout: Duration = "30s",
-        /// Length of one line of a text import. Its body has the limits of a write.
+        /// Length of one line of an import. The number of lines is unlimited.
         import_line_bytes_max: Bytes = "10MiB",
         /// Labels of one series.
         labels_per_series_max: u64 = "64",
@@ -381,11 +409,11 @@ impl Config {
         for Line { key, .. } in entries() {
             let name = variable(key);
             if let Some(value) = variable_of(&name) {
-                config.apply(&format!("environment variable {name}"), key, value)?;
+                config.apply(&format!("environment variable {name}"), key, value, false)?;
             }
         }
         for (key, value) in &sources.flags {
-            config.apply(&format!("flag --{}", key.replace(['_', '.'], "-")), key, value)?;
+            config.apply(&format!("flag --{}", key.replace(['_', '.'], "-")), key, value, true)?;
         }
         Ok(config)
     }
@@ -402,20 +430,22 @@ impl Config {
 
     fn apply_yaml(&mut self, name: &str, text: &str) -> Result<(), Error> {
         for scalar in file::scalars(name, text)? {
-            self.apply(&format!("{name}:{}", scalar.line), &scalar.key, &scalar.value)?;
+            self.apply(&format!("{name}:{}", scalar.line), &scalar.key, &scalar.value, false)?;
         }
         Ok(())
     }
 
-    fn apply(&mut self, place: &str, key: &str, value: &str) -> Result<(), Error> {
-        let (place, key) = (place.to_string(), key.to_string());
-        match self.set(&key, value) {
-            None => Err(Error::UnknownKey { place, key }),
-            Some(Err(expects)) => {
-                let secret = entries().any(|line| line.key == key && line.secret);
-                let value = if secret { values::REDACTED } else { value }.to_string();
-                Err(Error::BadValue { place, key, value, expects })
+    fn apply(&mut self, place: &str, key: &str, value: &str, is_flag: bool) -> Result<(), Error> {
+        let bad = |what| Error::BadValue { place: place.to_string(), key: key.to_string(), what };
+        if let Some((_, below)) = UNIT_NEEDED_BELOW.iter().find(|(size, _)| *size == key) {
+            Bytes::check_unit(value, *below).map_err(bad)?;
+        }
+        match self.set(key, value) {
+            None => Err(Error::UnknownKey { place: place.to_string(), key: key.to_string() }),
+            Some(Err(expects)) if is_flag && entries().any(|line| line.key == key && !line.secret) => {
+                Err(bad(format!("is set to `{value}`, but takes {expects}")))
             }
+            Some(Err(expects)) => Err(bad(format!("takes {expects}"))),
             Some(Ok(())) => Ok(()),
         }
     }
@@ -553,13 +583,35 @@ mod tests {
     fn a_bad_value_is_refused_with_what_the_key_takes() {
         assert_eq!(
             yaml("limits:\n  write_body_bytes_max: lots\n").unwrap_err(),
-            "sarsen.yaml:2: `limits.write_body_bytes_max` is set to `lots`, but takes a number of bytes such as 64KiB, 16MiB or 2GiB"
+            "sarsen.yaml:2: `limits.write_body_bytes_max` takes a size such as 64KiB, 16MiB or 1.5TB"
         );
         assert!(yaml("limits: 5\n").unwrap_err().contains("unknown key `limits`"));
         assert!(yaml("data_dir: [a, b]\n").unwrap_err().contains("sarsen.yaml:1"));
         assert!(yaml("data_dir: a\ndata_dir: b\n").is_err(), "a key twice is a mistake");
         assert!(yaml("- a\n").is_err());
         assert!(yaml("a: b: c\n").unwrap_err().starts_with("sarsen.yaml"));
+    }
+
+    #[test]
+    fn a_size_that_has_lost_its_unit_is_refused() {
+        assert_eq!(
+            yaml("retention_bytes: 50").unwrap_err(),
+            "sarsen.yaml:1: `retention_bytes` would be only 50 bytes; add a unit, as in 50MiB or 50GiB, or write 50B"
+        );
+        for (key, below) in UNIT_NEEDED_BELOW {
+            let set = |value: &str| Config::default().apply("here", key, value, false).is_ok();
+            assert!(!set("1") && !set("+50") && !set(&(below - 1).to_string()), "{key}");
+            assert!(set("0") && set("50B") && set("50Gi") && set(&below.to_string()), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_duration_that_has_lost_its_unit_is_refused() {
+        let durations: Vec<Line> = entries().filter(|line| line.form == Duration::FORM).collect();
+        assert!(durations.iter().any(|line| line.key == "retention"));
+        for Line { key, .. } in durations {
+            assert!(Config::default().apply("here", key, "30", false).is_err(), "{key}");
+        }
     }
 
     #[test]
@@ -610,9 +662,30 @@ mod tests {
     fn a_token_is_never_shown() {
         let config = yaml("join_token: squeamish-ossifrage\n").unwrap();
         assert!(matches!(&config.join_token, Auto::Set(token) if token.reveal() == "squeamish-ossifrage"));
-        let told = [format!("{config:?}"), config.to_yaml(), yaml("join_token: ossi frage\n").unwrap_err()];
+        let told = [format!("{config:?}"), config.to_yaml()];
         for text in told {
             assert!(!text.contains("ossi") && text.contains(values::REDACTED), "{text}");
+        }
+        for typo in [
+            "join_token: ossi frage",
+            "join: ossifrage",
+            "{join_token:ossifrage}",
+            "join_token: {ossifrage: x}",
+            "join_token=ossifrage: x",
+            "join_token: [ossifrage]",
+            "join_token: *ossifrage",
+            "zone: a\n  join_token:ossifrage",
+        ] {
+            let error = yaml(typo).unwrap_err();
+            assert!(error.starts_with("sarsen.yaml:1: ") && !error.contains("ossi"), "{typo}: {error}");
+        }
+        let environment = vec![("SARSEN_JOIN".to_string(), "ossifrage".to_string())];
+        let flags = vec![("join_token", "ossi frage".to_string())];
+        for sources in
+            [Sources { environment, ..Sources::default() }, Sources { flags, ..Sources::default() }]
+        {
+            let error = Config::load(&sources).unwrap_err().to_string();
+            assert!(!error.contains("ossi"), "{error}");
         }
         assert!(yaml(&config.to_yaml()).is_err(), "what is printed instead of a token is none");
     }

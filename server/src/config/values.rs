@@ -25,35 +25,50 @@ pub trait Setting: Sized {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
 
-const BYTE_UNITS: [(&str, u64); 8] = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("TB", 1_000_000_000_000),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("KB", 1_000),
-];
+/// The units in which sizes are printed.
+const BYTE_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+
+impl Bytes {
+    /// Refuses a number without a unit that is positive and less than `below`. The error continues a sentence whose
+    /// subject is the setting.
+    pub fn check_unit(text: &str, below: u64) -> Result<(), String> {
+        match text.trim().parse::<u64>() {
+            Ok(n) if (1..below).contains(&n) => {
+                Err(format!("would be only {n} bytes; add a unit, as in {n}MiB or {n}GiB, or write {n}B"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the bytes in a unit such as `GB` or `G` (powers of 1000), or `GiB` or `Gi` (powers of 1024), in any case.
+fn byte_unit(unit: &str) -> Option<u128> {
+    // A lone `m` means minutes or thousandths elsewhere.
+    let unit = (unit != "m").then(|| unit.to_ascii_lowercase())?;
+    let prefix = unit.strip_suffix('b').unwrap_or(&unit);
+    let (prefix, base) = prefix.strip_suffix('i').map_or((prefix, 1000_u128), |prefix| (prefix, 1024));
+    let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == prefix)?;
+    (power > 0 || base == 1000).then(|| base.pow(power as u32))
+}
 
 impl Setting for Bytes {
     const FORM: &'static str = "SIZE";
-    const EXPECTS: &'static str = "a number of bytes such as 64KiB, 16MiB or 2GiB";
+    const EXPECTS: &'static str = "a size such as 64KiB, 16MiB or 1.5TB";
 
     fn parse(text: &str) -> Option<Self> {
-        let (number, unit) = BYTE_UNITS
-            .iter()
-            .find_map(|(name, unit)| {
-                let cut = text.len().checked_sub(name.len())?;
-                let (number, suffix) = text.split_at_checked(cut)?;
-                suffix.eq_ignore_ascii_case(name).then_some((number, *unit))
-            })
-            .unwrap_or((text.strip_suffix('B').unwrap_or(text), 1));
-        number.trim().parse::<u64>().ok()?.checked_mul(unit).map(Bytes)
+        let text = text.trim();
+        let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        let (number, unit) = (number.trim_end(), byte_unit(unit)?);
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(unit)?;
+        let bytes = scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+        // A fraction needs a unit, and must not be rounded to `0`, which turns some limits off.
+        let is_exact_enough = fraction.is_empty() || unit > 1 && (bytes > 0 || scaled == 0);
+        u64::try_from(bytes).ok().filter(|_| is_exact_enough).map(Bytes)
     }
 
     fn print(&self) -> String {
-        match BYTE_UNITS[..4].iter().find(|(_, unit)| self.0 != 0 && self.0.is_multiple_of(*unit)) {
+        match BYTE_UNITS.iter().find(|(_, unit)| self.0 != 0 && self.0.is_multiple_of(*unit)) {
             Some((name, unit)) => format!("{}{name}", self.0 / unit),
             None => self.0.to_string(),
         }
@@ -250,7 +265,7 @@ impl Setting for ServerName<'static> {
     }
 }
 
-/// `HOST:PORT` to listen on.
+/// `HOST:PORT` to listen on. `:PORT` is read as every address of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen(pub String);
 
@@ -264,17 +279,29 @@ impl Listen {
 
 impl Setting for Listen {
     const FORM: &'static str = "HOST:PORT";
-    const EXPECTS: &'static str = "HOST:PORT, such as 127.0.0.1:7420 or [::]:7420";
+    const EXPECTS: &'static str = "HOST:PORT, such as 127.0.0.1:7420, or :7420 for all addresses";
 
     fn parse(text: &str) -> Option<Self> {
-        let (host, port) = text.rsplit_once(':')?;
-        let plain = !host.contains(':') || (host.starts_with('[') && host.ends_with(']'));
-        (!host.is_empty() && plain && port.parse::<u16>().is_ok()).then(|| Listen(text.to_string()))
+        let host = if text.starts_with(':') && !text.starts_with("::") { any_host() } else { "" };
+        Some(format!("{host}{text}")).filter(|address| is_host_and_port(address)).map(Listen)
     }
 
     fn print(&self) -> String {
         self.0.clone()
     }
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    text.rsplit_once(':').is_some_and(|(host, port)| {
+        let plain = !host.contains(':') || (host.starts_with('[') && host.ends_with(']'));
+        !host.is_empty() && plain && port.parse::<u16>().is_ok()
+    })
+}
+
+/// Returns the wildcard host: that of IPv6 if such a socket also accepts IPv4 on this machine, otherwise that of IPv4.
+fn any_host() -> &'static str {
+    let is_v6_only = std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|flag| flag.starts_with(b"1"));
+    if !is_v6_only && tokio::net::TcpSocket::new_v6().is_ok() { "[::]" } else { "0.0.0.0" }
 }
 
 /// Cluster addresses of other nodes, each as `HOST:PORT`.
@@ -290,8 +317,9 @@ impl Setting for Peers {
         if text.trim() == "none" {
             return Some(Peers(Vec::new()));
         }
-        let addresses = text.split(',').map(|address| Listen::parse(address.trim()).map(|listen| listen.0));
-        addresses.collect::<Option<Vec<String>>>().map(Peers)
+        let addresses = text.split(',').map(|address| address.trim().to_string());
+        Some(Peers(addresses.collect()))
+            .filter(|peers| peers.0.iter().all(|address| is_host_and_port(address)))
     }
 
     fn print(&self) -> String {
@@ -509,7 +537,15 @@ mod tests {
         assert_eq!(Bytes::parse("5MB"), Some(Bytes(5_000_000)));
         assert_eq!(Bytes::parse("12"), Some(Bytes(12)));
         assert_eq!(Bytes::parse("12B"), Some(Bytes(12)));
-        assert_eq!(Bytes::parse("12MX"), None);
+        assert_eq!(Bytes::parse("50Gi"), Some(Bytes(50 << 30)));
+        assert_eq!(Bytes::parse("50G"), Some(Bytes(50_000_000_000)));
+        assert_eq!(Bytes::parse("1.5TB"), Some(Bytes(1_500_000_000_000)));
+        assert_eq!(Bytes::parse("0.1 KiB"), Some(Bytes(102)));
+        for bad in
+            ["", "GB", ".GB", "12MX", "6m", "5iB", "1.5", "1.5B", "0.0001KB", "1,5TB", "1.2.3GB", "-1GB"]
+        {
+            assert_eq!(Bytes::parse(bad), None, "{bad:?}");
+        }
         assert_eq!(Bytes::parse("99999999999TiB"), None);
         assert_eq!(Bytes(16 << 20).print(), "16MiB");
         assert_eq!(Bytes(1500).print(), "1500");
@@ -545,6 +581,7 @@ mod tests {
         assert!(Listen::parse("localhost:80").is_some());
         assert!(Listen::parse("127.0.0.1").is_none());
         assert!(Listen::parse("::1:99").is_none());
-        assert!(Listen::parse(":7420").is_none());
+        assert!(["[::]:7420", "0.0.0.0:7420"].contains(&&*Listen::parse(":7420").unwrap().0));
+        assert!(Listen::parse(":").is_none() && Peers::parse(":7421").is_none());
     }
 }

@@ -3,10 +3,10 @@
 use super::open::reached_at;
 use super::token::Token;
 use crate::app::VERSION;
-use crate::config::Config;
+use crate::config::{self, Config};
 use cluster::view::View;
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 /// Prints the banner to standard output.
 pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) {
@@ -16,7 +16,10 @@ pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, to
 }
 
 fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) -> String {
-    let url = format!("{scheme}://{address}");
+    let url = match address.ip() == Ipv6Addr::UNSPECIFIED {
+        true => format!("{scheme}://localhost:{}", address.port()),
+        false => format!("{scheme}://{address}"),
+    };
     let mut text = format!(
         "Sarsen {VERSION} is ready. Data: {}\n\n  \
          write    {url}/api/v1/write            (remote_write of Prometheus, vmagent, …)\n  \
@@ -31,12 +34,14 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     };
     let (nodes, wanted) = (view.nodes.len(), usize::from(view.replication_factor));
     if nodes < wanted {
-        let (cluster, http) = (other_port(&reached), other_port(&address.to_string()));
+        let [join, cluster, http] =
+            [&reached, &other_port(&reached), &other_port(&address.to_string())].map(|word| shell_word(word));
         text.push_str(&format!(
             "  nodes    {nodes} of the {wanted} that {wanted} copies need. The next one:\n\n  \
-             sarsen server --join {reached} --join-token {} --cluster-listen {cluster} --http-listen {http} --data-dir ./sarsen-data-{}\n\n",
+             sarsen server --join {join} --join-token {} --cluster-listen {cluster} --http-listen {http} --data-dir ./sarsen-data-{}{}\n\n",
             token.argument(&config.data_dir),
-            nodes + 1
+            nodes + 1,
+            protection(config)
         ));
         if config.cluster_listen.is_loopback() {
             text.push_str("           (on another machine only after a restart of this one with --cluster-listen ADDRESS:PORT)\n");
@@ -46,6 +51,28 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     }
     text.push_str("  stop     Ctrl-C\n");
     text
+}
+
+/// Returns the flags that protect another node as this one is protected, each with a leading space.
+fn protection(config: &Config) -> String {
+    let mut flags = String::new();
+    for (line, (key, mut value)) in config::entries().zip(config.values()) {
+        if (key == "web_config_file" || key.starts_with("cluster_tls")) && value != line.default {
+            if key.ends_with("_file") {
+                value = std::path::absolute(&value).map_or(value, |path| path.display().to_string());
+            }
+            flags.push_str(&format!(" --{} {}", line.flag, shell_word(&value)));
+        }
+    }
+    flags
+}
+
+/// Quotes `text` if a shell would not read it as one literal word.
+pub(super) fn shell_word(text: &str) -> String {
+    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
 }
 
 /// Suggests an address for another node on the same host. The port differs by ten, so that the new node's cluster and

@@ -4,8 +4,10 @@
 //! <data>/join-token    one line, readable by its owner only
 //! ```
 
+use super::banner::shell_word;
 use crate::config::{Auto, Config, Secret, Setting};
 use anyhow::{Context, bail};
+use disk::{RealVfs, Vfs};
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -39,7 +41,9 @@ impl Token {
     pub fn argument(&self, dir: &Path) -> String {
         match self {
             // A configured token is saved to the file too, and another shell would not have this one's variables.
-            Token::Given(_) | Token::Kept(_) => format!("\"$(cat '{}')\"", path(dir).display()),
+            Token::Given(_) | Token::Kept(_) => {
+                format!("\"$(cat {})\"", shell_word(&path(dir).to_string_lossy()))
+            }
             Token::Drawn(secret) => secret.reveal().to_string(),
         }
     }
@@ -82,16 +86,19 @@ pub fn is_kept(dir: &Path, token: &Secret) -> bool {
     fs::read_to_string(path(dir)).is_ok_and(|text| text.trim_end() == token.reveal())
 }
 
-/// Saves the token for the next start, and for the user to add more nodes with.
+/// Saves the token for the next start, and for the user to add more nodes with. A crash leaves the old or the new token.
 pub fn keep(dir: &Path, token: &Secret) -> anyhow::Result<()> {
     let path = path(dir);
+    let temporary = path.with_extension("tmp");
     let write = || {
         let mut file =
-            fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&path)?;
+            fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&temporary)?;
         // `mode` applies only on creation, and an existing file may have other permissions.
         file.set_permissions(fs::Permissions::from_mode(0o600))?;
         file.write_all(format!("{}\n", token.reveal()).as_bytes())?;
-        file.sync_all()
+        file.sync_all()?;
+        RealVfs.rename(&temporary, &path)?;
+        anyhow::Ok(RealVfs.sync_dir(dir)?)
     };
     write().with_context(|| format!("keeping the join token in {}", path.display()))
 }
@@ -122,6 +129,18 @@ mod tests {
         keep(dir.path(), given.secret()).unwrap();
         config.join_token = Auto::Auto;
         assert_eq!(choose(&config, true, || 8).unwrap().secret(), given.secret());
+    }
+
+    #[test]
+    fn a_kept_token_is_replaced_and_never_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|text| Secret::parse(text).unwrap());
+        keep(dir.path(), &old).unwrap();
+        // A second name for the file shows whether it is modified in place.
+        fs::hard_link(path(dir.path()), dir.path().join("link")).unwrap();
+        keep(dir.path(), &new).unwrap();
+        assert!(is_kept(dir.path(), &new));
+        assert_eq!(fs::read_to_string(dir.path().join("link")).unwrap(), "old\n");
     }
 
     #[test]

@@ -84,17 +84,17 @@ impl Accounts {
     pub fn add_user(&mut self, name: String, hash: String, roles: Roles) -> Result<()> {
         ensure!(
             hash.parse::<bcrypt::HashParts>().is_ok(),
-            "the password of {name:?} is no bcrypt hash; `htpasswd -nBC 10 {name}` makes one"
+            "the password is not a bcrypt hash; `htpasswd -nBC 10 USER` makes one"
         );
         self.users.insert(name, (hash, roles));
         Ok(())
     }
 
-    pub fn add_token(&mut self, name: &str, token: &str, roles: Roles) -> Result<()> {
+    pub fn add_token(&mut self, token: &str, roles: Roles) -> Result<()> {
         let token = token.trim();
         ensure!(
             !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
-            "the token {name:?} must be one word of ASCII; `openssl rand -hex 24` makes one"
+            "the token must be one word of ASCII; `openssl rand -hex 24` makes one"
         );
         let known = self.tokens.entry(fingerprint(token.as_bytes())).or_default();
         *known = *known | roles;

@@ -1,5 +1,8 @@
 //! Reads certificates, keys and secrets, and hashes their contents to detect changes.
+//!
+//! Errors leave out the messages of the PEM and certificate parsers, which quote their input.
 
+use super::trust;
 use crate::config;
 use anyhow::{Context, Result, anyhow, ensure};
 use ring::digest;
@@ -25,7 +28,7 @@ impl Pem {
     /// Parses the certificates. Fails if there are none.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.text.as_bytes()).collect();
-        let all = all.with_context(|| format!("{} is damaged", self.origin))?;
+        let all = all.map_err(|_| self.damaged())?;
         ensure!(
             !all.is_empty(),
             "{} has no certificate; it needs PEM (-----BEGIN CERTIFICATE-----)",
@@ -38,9 +41,13 @@ impl Pem {
     pub fn roots(&self) -> Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
-            roots.add(certificate).with_context(|| format!("{} is damaged", self.origin))?;
+            roots.add(certificate).map_err(|_| self.damaged())?;
         }
         Ok(roots)
+    }
+
+    fn damaged(&self) -> anyhow::Error {
+        anyhow!("{} is damaged or incomplete; it needs PEM, with its line breaks", self.origin)
     }
 }
 
@@ -85,25 +92,38 @@ impl Files {
         Ok(text)
     }
 
-    pub fn pem(&mut self, path: &Path) -> Result<Pem> {
-        Ok(Pem { origin: path.display().to_string(), text: self.text(path)? })
+    /// Reads the file that `key` names in a configuration. The error for a missing file omits the path, which may be
+    /// a secret that was put under the wrong key.
+    pub fn named(&mut self, key: &str, path: &Path) -> Result<String> {
+        std::fs::metadata(path).with_context(|| format!("the file that `{key}` names cannot be read"))?;
+        self.text(path)
+    }
+
+    /// Like [`Files::named`], for a PEM file.
+    pub fn pem(&mut self, key: &str, path: &Path) -> Result<Pem> {
+        Ok(Pem { origin: path.display().to_string(), text: self.named(key, path)? })
     }
 
     /// Loads a certificate chain and its private key, checks that they match, and records the expiry.
     pub fn certified_key(&mut self, chain: &Pem, key: &Pem) -> Result<Arc<CertifiedKey>> {
         let certificates = chain.certificates()?;
-        let (_, leaf) = x509_parser::parse_x509_certificate(&certificates[0])
-            .with_context(|| format!("{} is damaged", chain.origin))?;
+        let leaf = trust::parse(&certificates[0]).map_err(|_| chain.damaged())?;
         let at_s = leaf.validity().not_after.timestamp();
         let life_s = at_s - leaf.validity().not_before.timestamp();
         self.expiries.push(Expiry { at_s, life_s, origin: chain.origin.clone() });
         let private = PrivateKeyDer::from_pem_slice(key.text.as_bytes())
             .map_err(|_| anyhow!("{} has no private key; it needs PEM without a passphrase", key.origin))?;
-        let certified =
-            CertifiedKey::from_der(certificates, private, &rustls::crypto::ring::default_provider());
-        certified.map(Arc::new).with_context(|| {
-            format!("the key in {} cannot be used with the certificate in {}", key.origin, chain.origin)
-        })
+        let private = rustls::crypto::ring::sign::any_supported_type(&private).map_err(|_| {
+            anyhow!("the key in {} must be RSA of 2048 bits or more, P-256, P-384 or Ed25519", key.origin)
+        })?;
+        // rustls would compare the keys too, but it cannot read X.509 v1.
+        ensure!(
+            private.public_key().is_none_or(|public| *public == *leaf.public_key().raw),
+            "the key in {} does not belong to the first certificate in {}",
+            key.origin,
+            chain.origin
+        );
+        Ok(Arc::new(CertifiedKey::new(certificates, private)))
     }
 
     /// Returns the digest of all files read, and the earliest certificate expiry.

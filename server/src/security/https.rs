@@ -1,9 +1,9 @@
 //! The `tls_server_config` section of the web configuration, with the same keys and values as in Prometheus.
 
 use super::files::{Files, Pem};
+use super::trust::{self, Clients, Trust};
 use crate::config;
 use anyhow::{Context, Result, bail, ensure};
-use cluster::transport::tls::KeyOnly;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -27,8 +27,8 @@ pub(super) struct Section {
     client_ca: String,
     client_ca_file: String,
     client_auth_type: ClientAuth,
-    #[serde(deserialize_with = "config::or_default")]
-    client_allowed_sans: Vec<String>,
+    #[serde(deserialize_with = "config::present")]
+    client_allowed_sans: Option<Vec<String>>,
     min_version: Option<Version>,
     max_version: Option<Version>,
     #[serde(deserialize_with = "config::or_default")]
@@ -63,7 +63,10 @@ enum Version {
 pub struct Https {
     pub config: Arc<ServerConfig>,
     client_auth: ClientAuth,
-    allowed_names: Vec<String>,
+    /// The names of which a client's certificate needs one. `None` allows all, and an empty list allows none.
+    allowed_names: Option<Vec<String>>,
+    /// Settings that are valid, but keep clients out.
+    pub(super) warnings: Vec<&'static str>,
 }
 
 /// Connection-level information about a client. Added to every request as an extension.
@@ -82,7 +85,7 @@ impl Section {
         let mut pem = |key: &str, text: &str, path: &str| match (text, path) {
             ("", "") => Ok(None),
             (_, "") => Ok(Some(Pem { origin: format!("`{key}`"), text: text.to_owned() })),
-            _ => files.pem(&dir.join(path)).map(Some),
+            _ => files.pem(&format!("{key}_file"), &dir.join(path)).map(Some),
         };
         let authority = pem("client_ca", &self.client_ca, &self.client_ca_file)?;
         let own = match (pem("cert", &self.cert, &self.cert_file)?, pem("key", &self.key, &self.key_file)?) {
@@ -97,18 +100,23 @@ impl Section {
         let versions: Vec<_> =
             versions.iter().filter(|(name, _)| wanted.contains(name)).map(|pair| pair.1).collect();
         ensure!(!versions.is_empty(), "`min_version` and `max_version` must allow TLS12 or TLS13");
+        let mut warnings = Vec::from_iter(server_warning(&own.cert[0]));
         let mut config = ServerConfig::builder_with_provider(self.provider()?.into())
             .with_protocol_versions(&versions)?
             .with_client_cert_verifier(self.verifier(authority)?)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
         config.ignore_client_order = self.prefer_server_cipher_suites.unwrap_or(true);
-        let https = Https {
-            config: config.into(),
-            client_auth: self.client_auth_type,
-            allowed_names: self.client_allowed_sans,
-        };
+        // As in Prometheus, an empty list has no effect if clients are not asked for certificates.
+        let asks = self.client_auth_type != ClientAuth::NoClientCert;
+        let allowed_names = self.client_allowed_sans.filter(|names| asks || !names.is_empty());
+        if allowed_names.as_ref().is_some_and(Vec::is_empty) {
+            warnings
+                .push("`client_allowed_sans` is empty and admits no client; add a name, or remove the key");
+        }
+        let https =
+            Https { config: config.into(), client_auth: self.client_auth_type, allowed_names, warnings };
         ensure!(
-            https.allowed_names.is_empty() || https.verifies_clients(),
+            https.allowed_names.is_none() || https.verifies_clients(),
             "`client_allowed_sans` needs `client_auth_type: RequireAndVerifyClientCert`"
         );
         Ok(Some(https))
@@ -143,9 +151,11 @@ impl Section {
     }
 
     fn verifier(&self, authority: Option<Pem>) -> Result<Arc<dyn ClientCertVerifier>> {
-        let verifying = || {
+        let trust = || {
             let authority = authority.as_ref().context("this `client_auth_type` needs `client_ca_file`")?;
-            anyhow::Ok(WebPkiClientVerifier::builder(authority.roots()?.into()))
+            // Refuse a damaged certificate, which `Trust` would skip.
+            authority.roots()?;
+            anyhow::Ok(Some(Trust::new(authority.certificates()?)))
         };
         Ok(match self.client_auth_type {
             ClientAuth::NoClientCert if authority.is_some() => {
@@ -154,12 +164,25 @@ impl Section {
                 )
             }
             ClientAuth::NoClientCert => WebPkiClientVerifier::no_client_auth(),
-            ClientAuth::RequestClientCert => Arc::new(KeyOnly { is_mandatory: false }),
-            ClientAuth::RequireAnyClientCert => Arc::new(KeyOnly { is_mandatory: true }),
-            ClientAuth::VerifyClientCertIfGiven => verifying()?.allow_unauthenticated().build()?,
-            ClientAuth::RequireAndVerifyClientCert => verifying()?.build()?,
+            ClientAuth::RequestClientCert => Arc::new(Clients::new(None, false)),
+            ClientAuth::RequireAnyClientCert => Arc::new(Clients::new(None, true)),
+            ClientAuth::VerifyClientCertIfGiven => Arc::new(Clients::new(trust()?, false)),
+            ClientAuth::RequireAndVerifyClientCert => Arc::new(Clients::new(trust()?, true)),
         })
     }
+}
+
+/// Returns why some clients refuse this server certificate, if they do.
+fn server_warning(der: &[u8]) -> Option<&'static str> {
+    let certificate = trust::parse(der).ok()?;
+    if matches!(certificate.subject_alternative_name(), Ok(None)) {
+        return Some(
+            "the server certificate has no subjectAltName, so Prometheus and the command line refuse it; reissue it as X.509 v3 with the node's names",
+        );
+    }
+    certificate.is_ca().then_some(
+        "the server certificate is marked as an authority, so the operator refuses it, and the command line needs it in its CA file; reissue it with basicConstraints=CA:FALSE",
+    )
 }
 
 impl Https {
@@ -172,23 +195,30 @@ impl Https {
 
     /// Returns whether clients must present a verified certificate.
     pub(super) fn requires_certificate(&self) -> bool {
-        self.client_auth == ClientAuth::RequireAndVerifyClientCert || !self.allowed_names.is_empty()
+        self.client_auth == ClientAuth::RequireAndVerifyClientCert || self.allowed_names.is_some()
+    }
+
+    /// Returns whether these rules lack a restriction on client certificates that `before` has.
+    pub(super) fn turns_off(&self, before: &Https) -> bool {
+        before.requires_certificate() && !self.requires_certificate()
+            || before.allowed_names.is_some() && self.allowed_names.is_none()
     }
 
     /// Returns whether `caller` meets the current client certificate rules, which may be newer than its connection.
     pub(super) fn allows(&self, caller: &Caller) -> bool {
         match &caller.names {
             None => !self.requires_certificate(),
-            Some(names) => {
-                self.allowed_names.is_empty() || names.iter().any(|name| self.allowed_names.contains(name))
-            }
+            Some(names) => self
+                .allowed_names
+                .as_ref()
+                .is_none_or(|allowed| names.iter().any(|name| allowed.contains(name))),
         }
     }
 
     /// Returns [`Caller::names`] for a connection that was established with this configuration.
     pub fn verified_names(&self, connection: &ServerConnection) -> Option<Arc<[String]>> {
         let leaf = connection.peer_certificates().filter(|_| self.verifies_clients())?.first()?;
-        let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;
+        let leaf = trust::parse(leaf).ok()?;
         let names =
             leaf.subject_alternative_name().ok()?.into_iter().flat_map(|all| &all.value.general_names);
         let text = |name: &GeneralName| match *name {

@@ -107,8 +107,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn guesses_take_turns_and_a_working_client_beside_them_does_not_wait() {
         let mut accounts = Accounts::default();
-        accounts.add_token("a", "working", Role::Write.into()).unwrap();
-        accounts.add_token("b", "guess99", Role::Admin.into()).unwrap();
+        accounts.add_token("working", Role::Write.into()).unwrap();
+        accounts.add_token("guess99", Role::Admin.into()).unwrap();
         let (logins, from) = (Arc::new(Logins::new(accounts)), IpAddr::from([192, 0, 2, 1]));
         assert_eq!(logins.check(from, b"Bearer working").await, Ok(Role::Write.into()));
         let mut guesses = tokio::task::JoinSet::new();

@@ -8,6 +8,7 @@ pub mod https;
 mod logins;
 mod peers;
 mod rate;
+pub mod trust;
 pub mod web;
 
 use crate::app::App;
@@ -17,12 +18,17 @@ use anyhow::ensure;
 use cluster::transport::tls::{Provided, Tls};
 use files::{Expiry, Files};
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use web::Web;
 
 /// Polling interval for the files.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// Minimum interval between two warnings about failed TLS handshakes with the same cause.
+const HANDSHAKE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Certificates and credentials parsed from the files.
 #[derive(Default)]
@@ -50,8 +56,10 @@ impl Loaded {
 pub struct Security {
     loaded: RwLock<Loaded>,
     peers: OnceLock<Option<Arc<Tls>>>,
-    /// The error that keeps the current files from being applied, if any.
+    /// The error that keeps the current files from being applied, if any. Only the log shows it.
     mistake: Mutex<Option<String>>,
+    /// Time of the last warning about a failed TLS handshake, by cause.
+    handshake_warnings: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
 impl Security {
@@ -73,6 +81,12 @@ impl Security {
 
     /// Activates `next` for subsequent connections and requests.
     pub fn apply(&self, next: Loaded) {
+        for warning in &next.web.warnings {
+            tracing::warn!("{warning}");
+        }
+        if next.web.turns_off(&self.web()) {
+            tracing::warn!("the reload has removed protection from the HTTP port; check `web_config_file`");
+        }
         let mut loaded = self.loaded.write();
         if let Some(Some(tls)) = self.peers.get() {
             tls.credentials.provide(next.provided.clone());
@@ -80,15 +94,26 @@ impl Security {
         *loaded = next;
     }
 
+    /// Logs why a TLS handshake with a client failed, unless the same cause was logged recently.
+    pub fn log_failed_handshake(&self, from: IpAddr, error: &std::io::Error) {
+        let Some(cause) = trust::explain_io(error) else { return };
+        let mut warned = self.handshake_warnings.lock();
+        if warned.get(cause).is_none_or(|at| at.elapsed() >= HANDSHAKE_WARNING_INTERVAL) {
+            warned.insert(cause, Instant::now());
+            drop(warned);
+            tracing::warn!(from = %from.to_canonical(), "no TLS connection with a client: {cause}");
+        }
+    }
+
     /// Applies changed files once two consecutive polls read the same content, because a partly written file may lack
-    /// users or roles. Refuses a change that would turn off TLS, authentication or user roles.
+    /// users or roles. Refuses a change that would turn off a protection.
     fn follow(&self, config: &Config, last_look: &mut Vec<u8>) -> anyhow::Result<()> {
         let next = Loaded::read(config)?;
         let is_settled = std::mem::replace(last_look, next.digest.clone()) == next.digest;
         if is_settled && next.digest != self.loaded.read().digest {
             ensure!(
                 !next.web.turns_off(&self.web()),
-                "`web_config_file` has lost its TLS, its `user_roles` or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
+                "`web_config_file` has lost its TLS, its demand for client certificates, its `client_allowed_sans`, its `user_roles` or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
             );
             self.apply(next);
             tracing::info!("certificates or credentials have changed, and are in force");
@@ -113,7 +138,13 @@ pub async fn watch(app: Arc<App>) {
             let app = app.clone();
             let look = tokio::task::spawn_blocking(move || {
                 let followed = app.security.follow(&app.config, &mut last_look);
-                *app.security.mistake.lock() = followed.err().map(|error| format!("{error:#}"));
+                let mistake = followed.err().map(|error| format!("{error:#}"));
+                if let Some(error) = &mistake
+                    && *app.security.mistake.lock() != mistake
+                {
+                    tracing::warn!(error, "changed certificates or credentials cannot be used");
+                }
+                *app.security.mistake.lock() = mistake;
                 last_look
             });
             last_look = look.await.unwrap_or_default();
@@ -143,11 +174,11 @@ pub fn conditions(app: &App) -> Conditions {
             )
         })
     };
-    let mistake = security
-        .mistake
-        .lock()
-        .as_ref()
-        .map(|why| format!("the earlier certificates and credentials stay in force: {why}"));
+    // Clients without credentials can read conditions, so the sentence is fixed.
+    let mistake = security.mistake.lock().is_some().then(|| {
+        "changed certificates or credentials cannot be used, and the earlier ones stay in force; the node's log has the cause"
+            .to_owned()
+    });
     let all = [
         (Condition::Unauthenticated, open),
         (Condition::Unencrypted, clear),

@@ -5,6 +5,7 @@ use crate::config::{ClusterTls, Config, Secret};
 use anyhow::{Result, bail, ensure};
 use cluster::transport::Token;
 use cluster::transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
+use rustls::server::ParsedCertificate;
 use std::sync::Arc;
 
 /// Minimum safe token length. A shorter token could be brute-forced from just one of the cluster's certificates.
@@ -14,13 +15,25 @@ const TOKEN_BYTES_SAFE: usize = 16;
 pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
     let own = match (&config.cluster_tls_cert_file.0, &config.cluster_tls_key_file.0) {
         (Some(chain), Some(key)) => {
-            let (chain, key) = (files.pem(chain)?, files.pem(key)?);
-            Some(files.certified_key(&chain, &key)?)
+            let (chain, key) =
+                (files.pem("cluster_tls_cert_file", chain)?, files.pem("cluster_tls_key_file", key)?);
+            let own = files.certified_key(&chain, &key)?;
+            ensure!(
+                ParsedCertificate::try_from(&own.cert[0]).is_ok(),
+                "other nodes cannot verify the certificate in {}; reissue it as X.509 v3, with `cluster_tls_name` as a subjectAltName",
+                chain.origin
+            );
+            Some(own)
         }
         (None, None) => None,
         _ => bail!("`cluster_tls_cert_file` and `cluster_tls_key_file` go together; set both"),
     };
-    let roots = config.cluster_tls_ca_file.0.as_ref().map(|path| files.pem(path)?.roots()).transpose()?;
+    let roots = config
+        .cluster_tls_ca_file
+        .0
+        .as_ref()
+        .map(|path| files.pem("cluster_tls_ca_file", path)?.roots())
+        .transpose()?;
     ensure!(
         own.is_none() || roots.is_some(),
         "`cluster_tls_cert_file` needs `cluster_tls_ca_file`, to verify other nodes by"

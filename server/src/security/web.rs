@@ -1,4 +1,6 @@
 //! The web configuration: Prometheus's `web.config.file`, extended with tokens and roles.
+//!
+//! Errors give the file and line, and quote no text that could be a misplaced secret.
 
 use super::accounts::{Accounts, Role, Roles};
 use super::files::Files;
@@ -9,6 +11,7 @@ use crate::config;
 use anyhow::{Context, Result, bail, ensure};
 use axum::http::{HeaderMap, HeaderName};
 use serde::Deserialize;
+use serde_saphyr::Spanned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -18,16 +21,19 @@ use std::path::{Path, PathBuf};
 struct File {
     tls_server_config: Option<https::Section>,
     http_server_config: Option<HttpSection>,
-    #[serde(deserialize_with = "config::or_default")]
-    basic_auth_users: BTreeMap<String, String>,
+    #[serde(deserialize_with = "config::present")]
+    basic_auth_users: Option<BTreeMap<String, Spanned<String>>>,
     rate_limit: Option<rate::Section>,
-    // The remaining keys are Sarsen extensions.
-    user_roles: Option<BTreeMap<String, Roles>>,
-    #[serde(deserialize_with = "config::or_default")]
-    bearer_tokens: BTreeMap<String, TokenSection>,
+    // The remaining keys are Sarsen extensions. Each of the optional ones turns authentication on, even if it is empty.
+    #[serde(deserialize_with = "config::present")]
+    user_roles: Option<BTreeMap<String, Spanned<Roles>>>,
+    #[serde(deserialize_with = "config::present")]
+    bearer_tokens: Option<BTreeMap<String, Spanned<TokenSection>>>,
+    #[serde(deserialize_with = "config::present")]
     bearer_tokens_dir: Option<PathBuf>,
-    #[serde(deserialize_with = "config::or_default")]
-    client_certificate_roles: BTreeMap<String, Roles>,
+    #[serde(deserialize_with = "config::present")]
+    client_certificate_roles: Option<BTreeMap<String, Roles>>,
+    #[serde(deserialize_with = "config::present")]
     anonymous_roles: Option<Roles>,
     allow_plain_http: bool,
 }
@@ -39,7 +45,7 @@ struct HttpSection {
     #[serde(rename = "http2")]
     _http2: bool,
     #[serde(deserialize_with = "config::or_default")]
-    headers: BTreeMap<String, String>,
+    headers: BTreeMap<String, Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -57,6 +63,8 @@ pub struct Web {
     pub https: Option<Https>,
     /// Headers added to every response.
     pub headers: HeaderMap,
+    /// Settings that are valid, but probably not meant.
+    pub warnings: Vec<&'static str>,
     allows_plain: bool,
     /// Whether there are users but no `user_roles`, which makes every user an admin.
     has_only_admins: bool,
@@ -93,9 +101,8 @@ pub enum Denial {
 impl Web {
     /// Reads the web configuration and the files that it refers to.
     pub fn read(path: &Path, files: &mut Files) -> Result<Web> {
-        let name = path.display().to_string();
-        let file: Option<File> = config::parse(&name, &files.text(path)?)?;
-        file.unwrap_or_default().build(path.parent().unwrap_or(path), files).context(name)
+        let file: Option<File> = config::parse(&path.display().to_string(), &files.text(path)?)?;
+        file.unwrap_or_default().build(path, files)
     }
 
     /// Returns `http` or `https`.
@@ -109,9 +116,13 @@ impl Web {
             && self.authentication.as_ref().is_none_or(|rules| rules.anonymous.allow(Role::Admin))
     }
 
-    /// Returns whether replacing `before` with these rules would disable TLS, authentication or user roles.
+    /// Returns whether replacing `before` with these rules would disable TLS, client certificate rules,
+    /// authentication or user roles.
     pub(super) fn turns_off(&self, before: &Web) -> bool {
-        self.https.is_none() && before.https.is_some()
+        before
+            .https
+            .as_ref()
+            .is_some_and(|before| self.https.as_ref().is_none_or(|now| now.turns_off(before)))
             || self.is_open() && !before.is_open()
             || before.authentication.is_some()
                 && (self.authentication.is_none() || self.has_only_admins && !before.has_only_admins)
@@ -155,74 +166,115 @@ impl Authentication {
 }
 
 impl File {
-    fn build(self, dir: &Path, files: &mut Files) -> Result<Web> {
-        let accounts = self.accounts(dir, files)?;
-        let https = self.tls_server_config.unwrap_or_default().build(dir, files)?;
-        let certificates = self.client_certificate_roles;
+    /// Builds the rules. `path` is that of this file.
+    fn build(self, path: &Path, files: &mut Files) -> Result<Web> {
+        let (dir, name) = (path.parent().unwrap_or(path), || path.display().to_string());
+        let accounts = self.accounts(path, files)?;
+        let https = self.tls_server_config.unwrap_or_default().build(dir, files).with_context(name)?;
+        let has_users = self.basic_auth_users.as_ref().is_some_and(|users| !users.is_empty());
+        let authenticates = has_users
+            || self.user_roles.is_some()
+            || self.bearer_tokens.is_some()
+            || self.bearer_tokens_dir.is_some()
+            || self.client_certificate_roles.is_some()
+            || self.anonymous_roles.is_some();
+        let certificates = self.client_certificate_roles.unwrap_or_default();
         ensure!(
             certificates.is_empty() || https.as_ref().is_some_and(Https::verifies_clients),
-            "`client_certificate_roles` needs `client_auth_type: VerifyClientCertIfGiven` or RequireAndVerifyClientCert"
+            "{}: `client_certificate_roles` needs `client_auth_type: VerifyClientCertIfGiven` or RequireAndVerifyClientCert",
+            name()
         );
-        let authenticates =
-            !(self.basic_auth_users.is_empty() && self.bearer_tokens.is_empty() && certificates.is_empty())
-                || self.bearer_tokens_dir.is_some()
-                || self.anonymous_roles.is_some();
-        let anonymous = self.anonymous_roles.unwrap_or_default();
         let mut headers = HeaderMap::new();
-        for (name, value) in self.http_server_config.unwrap_or_default().headers {
-            let header = name.parse::<HeaderName>().ok().zip(value.parse().ok());
-            headers.extend([header.with_context(|| format!("{name:?}: {value:?} is no HTTP header"))?]);
+        for (name, entry) in self.http_server_config.unwrap_or_default().headers {
+            let header = name.parse::<HeaderName>().ok().zip(entry.value.parse().ok());
+            headers
+                .extend([header.with_context(|| format!("{}: invalid HTTP header", place(path, &entry)))?]);
+        }
+        let mut warnings = https.as_ref().map(|https| https.warnings.clone()).unwrap_or_default();
+        if self.basic_auth_users.is_some() && !authenticates {
+            warnings.push(
+                "`basic_auth_users` is empty, so no password is asked for, as in Prometheus; `anonymous_roles: []` keeps clients out",
+            );
         }
         Ok(Web {
             https,
             headers,
-            has_only_admins: self.user_roles.is_none() && !self.basic_auth_users.is_empty(),
+            warnings,
+            has_only_admins: has_users && self.user_roles.is_none(),
             allows_plain: self.allow_plain_http,
-            rate: self.rate_limit.map(rate::Section::build).transpose()?,
+            rate: self.rate_limit.map(rate::Section::build).transpose().with_context(name)?,
             authentication: authenticates.then(|| Authentication {
-                anonymous,
+                anonymous: self.anonymous_roles.unwrap_or_default(),
                 certificates,
                 logins: Logins::new(accounts),
             }),
         })
     }
 
-    fn accounts(&self, dir: &Path, files: &mut Files) -> Result<Accounts> {
-        let mut accounts = Accounts::default();
-        for (name, hash) in &self.basic_auth_users {
-            // A plain Prometheus file assigns no roles, so every user is an admin.
-            let roles =
-                self.user_roles.as_ref().map_or(Some(Role::Admin.into()), |all| all.get(name).copied());
-            let roles = roles.with_context(|| {
-                format!("`user_roles` lacks the user {name:?}; add `{name}: [read]`, or other roles")
-            })?;
-            accounts.add_user(name.clone(), hash.clone(), roles)?;
-        }
-        for name in self.user_roles.iter().flat_map(BTreeMap::keys) {
+    fn accounts(&self, path: &Path, files: &mut Files) -> Result<Accounts> {
+        let (dir, mut accounts) = (path.parent().unwrap_or(path), Accounts::default());
+        for (name, hash) in self.basic_auth_users.iter().flatten() {
+            let roles = match &self.user_roles {
+                Some(all) => all.get(name).map(|roles| roles.value),
+                // A plain Prometheus file assigns no roles, so every user is an admin.
+                None => Some(Role::Admin.into()),
+            };
+            // Check the hash first: only then is the name known to be a name.
+            accounts
+                .add_user(name.clone(), hash.value.clone(), roles.unwrap_or_default())
+                .with_context(|| place(path, hash))?;
             ensure!(
-                self.basic_auth_users.contains_key(name),
-                "`user_roles` has {name:?}, and `basic_auth_users` does not"
+                roles.is_some(),
+                "{}: `user_roles` lacks the user {name:?}; add `{name}: [read]`, or other roles",
+                place(path, hash)
             );
         }
-        for (name, section) in &self.bearer_tokens {
-            let token = match (&section.token, &section.token_file) {
-                (Some(token), None) => token.clone(),
-                (None, Some(path)) => files.text(&dir.join(path))?,
-                _ => bail!("the token {name:?} needs either `token` or `token_file`"),
-            };
-            accounts.add_token(name, &token, section.roles)?;
+        for (name, roles) in self.user_roles.iter().flatten() {
+            ensure!(
+                self.basic_auth_users.as_ref().is_some_and(|users| users.contains_key(name)),
+                "{}: `user_roles` has this user, and `basic_auth_users` does not",
+                place(path, roles)
+            );
         }
-        if let Some(folder) = self.bearer_tokens_dir.as_ref().map(|folder| dir.join(folder)) {
-            for name in visible_names(&folder).with_context(|| folder.display().to_string())? {
+        for entry in self.bearer_tokens.iter().flat_map(BTreeMap::values) {
+            let token = entry.value.token(dir, files);
+            let added = token.and_then(|token| accounts.add_token(&token, entry.value.roles));
+            added.with_context(|| place(path, entry))?;
+        }
+        if let Some(folder) = self.bearer_tokens_dir.as_ref().filter(|folder| !folder.as_os_str().is_empty())
+        {
+            let folder = dir.join(folder);
+            let names = visible_names(&folder).with_context(|| {
+                format!("{}: the folder that `bearer_tokens_dir` names cannot be read", path.display())
+            })?;
+            for name in names {
                 let role = Role::ALL.into_iter().find(|role| name.split('-').next() == Some(role.word()));
                 let role = role.with_context(|| {
                     format!("{name:?} in `bearer_tokens_dir` has no role; call it read-{name}, write-{name} or admin-{name}")
                 })?;
-                accounts.add_token(&name, &files.text(&folder.join(&name))?, role.into())?;
+                let file = folder.join(&name);
+                accounts
+                    .add_token(&files.text(&file)?, role.into())
+                    .with_context(|| file.display().to_string())?;
             }
         }
         Ok(accounts)
     }
+}
+
+impl TokenSection {
+    fn token(&self, dir: &Path, files: &mut Files) -> Result<String> {
+        match (&self.token, &self.token_file) {
+            (Some(token), None) => Ok(token.clone()),
+            (None, Some(path)) => files.named("token_file", &dir.join(path)),
+            _ => bail!("a token needs either `token` or `token_file`"),
+        }
+    }
+}
+
+/// Formats the file and line of `entry`.
+fn place<T>(path: &Path, entry: &Spanned<T>) -> String {
+    format!("{}:{}", path.display(), entry.referenced.line())
 }
 
 /// Returns the sorted names in `folder`, skipping hidden entries, where Kubernetes keeps the versions of a Secret.
@@ -261,6 +313,20 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_has_lost_its_last_entry_admits_no_client() {
+        for key in ["user_roles", "bearer_tokens", "client_certificate_roles"] {
+            for empty in ["", " {}", " null", "\n  # a: b\n"] {
+                assert!(!read(&format!("{key}:{empty}")).unwrap().is_open(), "{key}:{empty}");
+            }
+        }
+        for text in ["anonymous_roles:", "bearer_tokens_dir:", "bearer_tokens_dir: ''"] {
+            assert!(!read(text).unwrap().is_open(), "{text}");
+        }
+        let error = read("basic_auth_users: {a: HASH}\nuser_roles:\n").err().unwrap();
+        assert!(error.contains("lacks the user"), "the user does not become an admin: {error}");
+    }
+
+    #[test]
     fn a_file_that_is_cut_short_counts_as_turning_protection_off() {
         let users = "basic_auth_users: {a: HASH}\n";
         let whole = read(&format!("{users}user_roles: {{a: [read]}}")).unwrap();
@@ -272,14 +338,38 @@ mod tests {
     #[test]
     fn a_mistake_is_named_and_no_secret_is() {
         for (text, named) in [
-            ("\nbasic_auth_user: {a: hunter2}", "web.yml:2: unknown field `basic_auth_user`"),
+            (
+                "\nbasic_auth_user: {a: hunter2}",
+                "web.yml:2: unknown key `basic_auth_user`; did you mean `basic_auth_users`?",
+            ),
             ("basic_auth_users: {a: hunter2}", "htpasswd"),
             ("basic_auth_users: {a: HASH, b: HASH}\nuser_roles: {a: [read]}", "lacks the user \"b\""),
             ("user_roles: {a: [read]}", "`basic_auth_users` does not"),
             ("bearer_tokens: {a: hunter2}", "web.yml:1"),
             ("bearer_tokens: {a: {token: hunter2, roles: [root]}}", "admin"),
             ("bearer_tokens: {a: {token: '', roles: [read]}}", "one word"),
-            ("bearer_tokens: {a: {token_file: absent, roles: [read]}}", "absent"),
+            (
+                "\nbearer_tokens: {a: {token_file: hunter2, roles: [read]}}",
+                "web.yml:2: the file that `token_file`",
+            ),
+            ("bearer_tokens: {a: {token:hunter2, roles: [read]}}", "web.yml:1: unknown key; put a space"),
+            ("bearer_tokens: {a: {token hunter2, roles: [read]}}", "token, token_file, roles"),
+            ("bearer_tokens: {a: {hunter2, roles: [read]}}", "web.yml:1: unknown key"),
+            ("bearer_tokens: {a: {token: a, roles: [hunter2]}}", "read, write, admin"),
+            ("bearer_tokens: {a: {token: a, roles: hunter2}}", "web.yml:1"),
+            ("bearer_tokens: {a: {token: !hunter2 , roles: [read]}}", "web.yml:1"),
+            ("bearer_tokens: {a: {token: *hunter2, roles: [read]}}", "web.yml:1"),
+            ("bearer_tokens: {hunter2: {roles: [read]}}", "web.yml:1: a token needs"),
+            ("bearer_tokens: {hunter2: {token: a, roles: []}, hunter2: {}}", "duplicate key"),
+            ("bearer_tokens_dir: hunter2", "`bearer_tokens_dir`"),
+            ("basic_auth_users: {a:hunter2}", "web.yml:1"),
+            ("basic_auth_users: {hunter2: a}\nuser_roles: {}", "web.yml:1: the password"),
+            ("basic_auth_users:\n  a:hunter2", "web.yml:2"),
+            ("allow_plain_http: hunter2", "web.yml:1"),
+            ("http_server_config: {headers: {a b: hunter2}}", "web.yml:1: invalid HTTP header"),
+            ("tls_server_config: {key_file: hunter2}", "`key_file`"),
+            ("tls_server_config: {client_auth_type: hunter2}", "RequireAndVerifyClientCert"),
+            ("tls_server_config: {cert: '-----BEGIN hunter2', key: a}", "`cert` is damaged"),
             ("bearer_tokens_dir: .", "\"web.yml\" in `bearer_tokens_dir` has no role"),
             ("client_certificate_roles: {a: [read]}", "client_auth_type"),
             ("tls_server_config: {key: hunter2}", "`cert_file` and `key_file`"),

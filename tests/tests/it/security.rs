@@ -2,13 +2,18 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
 use std::process::Command;
+use std::sync::Arc;
 use tempfile::TempDir;
 use tests::certificates::{Authority, Issued, save};
 use tests::client::Client;
 use tests::peers;
-use tests::process::{BOUND, Sarsen, binary, free_port};
+use tests::process::{BOUND, Process, Sarsen, binary, free_port};
 use tests::random::now_ms;
 use tests::until::until;
 
@@ -18,6 +23,7 @@ const TOKENS: &str = "bearer_tokens:
   b: {token: for-write, roles: [write]}
   c: {token: for-admin, roles: [admin]}
 ";
+const VERIFIED: &str = "  client_ca_file: ca.crt\n  client_auth_type: RequireAndVerifyClientCert\n";
 const QUERY: &str = "/api/v1/query?query=1";
 
 /// A node with a web configuration file. `ca.crt`, `server.crt` and `server.key` are in the same directory.
@@ -50,6 +56,58 @@ impl Case {
 
     fn basic(&self, pair: &str) -> Client {
         self.client(None, Some(&format!("Basic {}", BASE64_STANDARD.encode(pair))))
+    }
+
+    fn await_log(&self, text: &str) {
+        until(text, BOUND, || {
+            let log = self.node.process.output();
+            if log.contains(text) { Ok(()) } else { Err(log) }
+        });
+    }
+
+    /// Replaces the web configuration, and waits until the node has applied it by itself.
+    fn change(&self, config: &str) {
+        let applied = || self.node.process.output().matches("and are in force").count();
+        let before = applied();
+        save(self.path("web.yml").into(), config);
+        until(config, BOUND, || if applied() > before { Ok(()) } else { Err(self.node.process.output()) });
+    }
+
+    /// Returns whether a query with this client certificate succeeds, which must not depend on the version of TLS.
+    /// Unlike [`Client`], it sends any certificate with any key.
+    fn admits(&self, own: &Issued) -> bool {
+        let [old, new] = [&rustls::version::TLS12, &rustls::version::TLS13].map(|version| {
+            let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+            let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap();
+            let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+            let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate(&own.certificate)], key));
+            let mut roots = rustls::RootCertStore::empty();
+            roots.add(certificate(&self.authority.pem)).unwrap();
+            let config = rustls::ClientConfig::builder_with_protocol_versions(&[version])
+                .with_root_certificates(roots)
+                .with_client_cert_resolver(Arc::new(own));
+            let connection = rustls::ClientConnection::new(config.into(), "127.0.0.1".try_into().unwrap());
+            let socket = std::net::TcpStream::connect(("127.0.0.1", self.node.port)).unwrap();
+            socket.set_read_timeout(Some(BOUND)).unwrap();
+            let (mut stream, mut line) = (rustls::StreamOwned::new(connection.unwrap(), socket), [0; 12]);
+            let sent = stream.write_all(format!("GET {QUERY} HTTP/1.1\r\n\r\n").as_bytes());
+            sent.and_then(|()| stream.read_exact(&mut line)).is_ok() && line.ends_with(b"200")
+        });
+        assert_eq!(old, new);
+        new
+    }
+
+    /// Runs the command line against the node. Returns what it printed on standard error, as `Err` if it failed.
+    fn run(&self, arguments: &[&str], ca_file: &str, own: Option<&Issued>) -> Result<String, String> {
+        let mut command = Command::new(binary());
+        command.env_clear().env("SARSEN_URL", self.client(None, None).base());
+        command.env("SARSEN_CA_FILE", self.path(ca_file));
+        if let Some([certificate, key]) = own.map(|own| own.save(self.dir.path(), "client")) {
+            command.env("SARSEN_CERT_FILE", certificate).env("SARSEN_KEY_FILE", key);
+        }
+        let output = command.args(arguments).output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        if output.status.success() { Ok(said) } else { Err(said) }
     }
 }
 
@@ -154,10 +212,8 @@ fn changed_files_come_into_force_unless_they_have_a_mistake() {
     let (probe, kept) = (case.node.client.clone(), case.bearer("for-read"));
     for (text, named) in [("bearer_tokenz: {}", "web.yml:1"), ("", "confirm it")] {
         save(case.path("web.yml").into(), text);
-        until(named, BOUND, || {
-            let said = probe.await_condition("credentials_invalid", true);
-            if said.contains(named) { Ok(()) } else { Err(said) }
-        });
+        case.await_log(named);
+        probe.await_condition("credentials_invalid", true);
         assert_eq!((status(&kept, QUERY), status(&case.client(None, None), QUERY)), (200, 401));
     }
     case.authority = Authority::new("next");
@@ -171,6 +227,156 @@ fn changed_files_come_into_force_unless_they_have_a_mistake() {
     save(case.path("web.yml").into(), "");
     case.node.process.signal(libc::SIGHUP);
     until("the port to be open", BOUND, || probe.instant("1", 0.0));
+}
+
+#[test]
+fn a_list_that_loses_its_last_entry_admits_no_client() {
+    let listed = format!("{TLS}{VERIFIED}  client_allowed_sans: [reader]\n");
+    let case = Case::start(&listed);
+    let [reader, other] = ["reader", "other"].map(|name| case.authority.issue(name, 1));
+    assert!(case.admits(&reader) && !case.admits(&other));
+    // A file that is cut before the list is not applied.
+    save(case.path("web.yml").into(), &format!("{TLS}{VERIFIED}"));
+    case.await_log("confirm it");
+    assert!(case.admits(&reader) && !case.admits(&other));
+    for emptied in
+        ["  client_allowed_sans: []", "  client_allowed_sans:\n  # - reader", "client_certificate_roles:"]
+    {
+        let config = format!("{TLS}{VERIFIED}{emptied}\n");
+        if emptied.contains("sans") {
+            case.change(&config);
+        } else {
+            // Not even a confirmed reload opens the port.
+            save(case.path("web.yml").into(), &config);
+            case.node.process.signal(libc::SIGHUP);
+            case.await_log("the configuration was read again");
+        }
+        assert!(!case.admits(&reader) && !case.admits(&other), "{emptied}");
+    }
+    case.await_log("admits no client");
+}
+
+#[test]
+fn a_typo_shows_its_line_in_the_log_and_its_secret_nowhere() {
+    let case = Case::start(&format!("{TLS}{TOKENS}"));
+    let file = save(case.path("web.yml").into(), &format!("{TLS}bearer_tokens:\n  a: {{token:hunter2}}\n"));
+    let probe = case.node.client.await_condition("credentials_invalid", true);
+    assert!(!probe.contains("web.yml"), "{probe}");
+    case.await_log("web.yml:5");
+    let admin = case.bearer("for-admin");
+    case.node.process.signal(libc::SIGHUP);
+    case.await_log("nothing is changed");
+    let checked = case.run(&["check", "web-config", &file], "ca.crt", None).unwrap_err();
+    assert!(checked.contains("web.yml:5"), "{checked}");
+    let answers =
+        ["/-/ready", "/api/v1/status/node", "/", "/metrics"].map(|path| admin.get(path).unwrap().body);
+    for text in answers.into_iter().chain([checked, case.node.process.output()]) {
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+#[test]
+fn version_1_and_self_signed_client_certificates_are_accepted_if_the_ca_file_vouches_for_them() {
+    let case = Case::start(&format!("{TLS}{VERIFIED}"));
+    let [marked, unmarked, expired] = [("a", 1, true), ("b", 1, false), ("c", -1, true)]
+        .map(|(name, days, is_authority)| Authority::self_signed(name, days, is_authority));
+    save(
+        case.path("clients.crt").into(),
+        &[&*case.authority.pem, &marked.pem, &unmarked.pem, &expired.pem].concat(),
+    );
+    case.change(&format!("{TLS}{}", VERIFIED.replace("ca.crt", "clients.crt")));
+    let v1 = case.authority.issue_v1("old", 1);
+    for own in [&v1, &marked.own(), &unmarked.own()] {
+        assert!(case.admits(own), "{}", own.certificate);
+        case.run(&["status"], "ca.crt", Some(own)).unwrap();
+        let stolen = Issued { certificate: own.certificate.clone(), key: expired.own().key };
+        assert!(!case.admits(&stolen), "{}", own.certificate);
+    }
+    let unlisted = Authority::self_signed("a", 1, true).own();
+    for (what, own) in [
+        ("expired v1", &case.authority.issue_v1("old", -1)),
+        ("expired and listed", &expired.own()),
+        ("v1 from another authority of the same name", &Authority::new("test").issue_v1("old", 1)),
+        ("issued by a client", &unmarked.issue("admin", 1)),
+        ("v1 issued by a client", &unmarked.issue_v1("admin", 1)),
+        ("not listed", &unlisted),
+    ] {
+        assert!(!case.admits(own), "{what}");
+    }
+    let said = case.run(&["status"], "ca.crt", Some(&unlisted)).unwrap_err();
+    assert!(said.contains("A self-signed certificate must be in its CA file"), "{said}");
+    for cause in ["X.509 v1", "has expired", "add that certificate to the CA file"] {
+        case.await_log(cause);
+    }
+    assert_eq!(
+        case.node.process.output().matches("add that certificate").count(),
+        1,
+        "three attempts, one line"
+    );
+
+    save(case.path("web.yml").into(), &format!("{TLS}  client_auth_type: RequireAnyClientCert\n"));
+    case.node.process.signal(libc::SIGHUP);
+    case.await_log("the configuration was read again");
+    assert!(case.admits(&Authority::new("any").issue_v1("old", 1)));
+}
+
+#[test]
+fn a_self_signed_or_version_1_server_certificate_is_accepted_or_explained() {
+    let case = Case::start(TLS);
+    let check = || case.run(&["check", "web-config", &case.path("web.yml")], "ca.crt", None).unwrap();
+    assert_eq!(check(), "");
+    Authority::self_signed("127.0.0.1", 90, true).own().save(case.dir.path(), "own");
+    case.change(&TLS.replace("server.", "own."));
+    case.run(&["status"], "own.crt", None).unwrap();
+    let said = case.run(&["status"], "ca.crt", None).unwrap_err();
+    assert!(said.contains("add that certificate to the CA file") && !said.contains("Other("), "{said}");
+    assert!(check().contains("CA:FALSE"));
+
+    Authority::self_signed("elsewhere", 90, true).own().save(case.dir.path(), "foreign");
+    case.change(&TLS.replace("server.", "foreign."));
+    assert!(case.run(&["status"], "foreign.crt", None).unwrap_err().contains("not for this host"));
+
+    case.authority.issue_v1("127.0.0.1", 90).save(case.dir.path(), "old");
+    case.change(&TLS.replace("server.", "old."));
+    assert!(case.run(&["status"], "ca.crt", None).unwrap_err().contains("X.509 v1"));
+    assert!(check().contains("subjectAltName"));
+}
+
+#[test]
+fn the_printed_join_command_starts_an_equally_protected_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let (files, authority) = (dir.path().join("it's here"), Authority::new("test"));
+    let [certificate, key] = authority.issue("nodes.example", 90).save(&files, "node");
+    let (ca, web) = (save(files.join("ca.crt"), &authority.pem), save(files.join("web.yml"), TOKENS));
+    let flags = [
+        ["--web-config-file", &web],
+        ["--cluster-tls", "required"],
+        ["--cluster-tls-ca-file", &ca],
+        ["--cluster-tls-cert-file", &certificate],
+        ["--cluster-tls-key-file", &key],
+        ["--cluster-tls-name", "nodes.example"],
+    ];
+    let first = Sarsen::start_with(dir.path(), free_port(), flags.as_flattened());
+    let printed = until("the join command", BOUND, || {
+        let output = first.process.output();
+        let line = output.lines().find_map(|line| line.trim().strip_prefix("sarsen server "));
+        line.map(str::to_owned).ok_or(output)
+    });
+    assert!(flags.iter().all(|[flag, _]| printed.contains(&format!("{flag} "))), "{printed}");
+    // Replace only the suggested ports, which other tests may use.
+    let (port, mut words) = (free_port(), printed.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    for (flag, port) in [("--cluster-listen", 0), ("--http-listen", port)] {
+        let at = words.iter().position(|word| word == flag).unwrap();
+        words[at + 1] = format!("127.0.0.1:{port}");
+    }
+    let mut shell = Command::new("sh");
+    shell
+        .arg("-c")
+        .arg(format!("exec \"$0\" server {}", words.join(" ")))
+        .arg(binary())
+        .current_dir(dir.path());
+    let second = Sarsen::of(Process::start("sarsen", &mut shell, &dir.path().join("log-2")), port).ready();
+    assert_eq!(status(&second.client, QUERY), 401);
 }
 
 #[test]
