@@ -6,7 +6,7 @@
 //! retry forever. So the server sends the response, shuts down its write half, and discards incoming data until the
 //! client closes or a time or size limit is reached.
 
-use super::target::Place;
+use super::target::Framing;
 use axum::body::HttpBody;
 use axum::http::header::{CONNECTION, HeaderValue};
 use axum::response::Response;
@@ -33,14 +33,12 @@ const BYTES_MAX: usize = 256 << 20;
 pub struct Unread(Arc<AtomicBool>);
 
 impl Unread {
-    /// Wraps `body` so that reaching its end clears this flag and notifies `place`.
-    pub fn watch(&self, body: Incoming, place: Place) -> Watched {
+    /// Wraps `body` so that reaching its end clears this flag. Tells `framing` where the body begins and ends.
+    pub fn watch(&self, body: Incoming, framing: Framing) -> Watched {
         let ended = body.is_end_stream();
         self.0.store(!ended, Ordering::Relaxed);
-        if ended {
-            place.behind_request();
-        }
-        Watched { body, ended, unread: self.clone(), place }
+        framing.begin_body(body.size_hint().exact());
+        Watched { body, ended, unread: self.clone(), framing }
     }
 
     /// Adds `Connection: close` if the body is unread, so that the client does not reuse the connection.
@@ -58,7 +56,7 @@ pub struct Watched {
     body: Incoming,
     ended: bool,
     unread: Unread,
-    place: Place,
+    framing: Framing,
 }
 
 impl HttpBody for Watched {
@@ -69,12 +67,16 @@ impl HttpBody for Watched {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        // The end is reported only once, because the connection may have moved on to its next request.
+        if self.ended {
+            return Poll::Ready(None);
+        }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         // An error also ends the body.
         self.ended = !matches!(frame, Some(Ok(_))) || self.body.is_end_stream();
         if self.ended {
             self.unread.0.store(false, Ordering::Relaxed);
-            self.place.behind_request();
+            self.framing.end_body();
         }
         Poll::Ready(frame)
     }

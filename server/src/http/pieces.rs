@@ -2,6 +2,9 @@
 //!
 //! Producing a piece takes a query permit, which is released while the client reads. A long response or a slow client
 //! therefore does not block other queries, and at most two pieces are buffered per response.
+//!
+//! Neither an export nor a remote read stream has an end marker, and a proxy may hide that a connection was cut. The
+//! last bytes of each piece are therefore sent with the next, so that a stream that stops early ends inside a record.
 
 use super::error::ApiError;
 use super::gzip;
@@ -19,6 +22,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Target size of a piece.
 pub const PIECE_BYTES: usize = 1 << 20;
+
+/// Number of bytes held back from each piece. Two, because a JSON line is still valid without its line break.
+const HELD_BYTES: usize = 2;
 
 /// A producer of response pieces.
 pub trait Pieces: Send + 'static {
@@ -42,33 +48,36 @@ pub async fn respond<P: Pieces>(
     mut gzip: Option<gzip::Stream>,
     pieces: P,
 ) -> Result<Response, ApiError> {
-    let (sender, mut made) = mpsc::channel::<Result<Vec<u8>, ApiError>>(1);
+    // `None` marks the end. A channel that closes without it has lost its producer, as happens when the node stops.
+    let (sender, made) = mpsc::channel::<Result<Option<Vec<u8>>, ApiError>>(1);
     tokio::spawn(async move {
         let _needed = needed;
-        let mut left = Some(pieces);
+        let (mut left, mut held) = (Some(pieces), Vec::new());
         while let Some(pieces) = left.take() {
-            let piece = match next(&app, &db, options, pieces).await {
-                Ok((bytes, rest)) => {
-                    let is_end = rest.is_done();
-                    left = (!is_end).then_some(rest);
-                    Ok(match &mut gzip {
-                        Some(gzip) => gzip.compress(&bytes, is_end),
-                        None => bytes,
-                    })
-                }
+            let (mut bytes, rest) = match next(&app, &db, options, pieces).await {
+                Ok(next) => next,
                 Err(error) => {
                     tracing::warn!("{} broke off: {}", P::NAME, error.message);
-                    Err(error)
+                    return sender.send(Err(error)).await;
                 }
             };
-            if sender.send(piece).await.is_err() {
-                return;
+            bytes.splice(..0, held.drain(..));
+            if !rest.is_done() {
+                held = bytes.split_off(bytes.len().saturating_sub(HELD_BYTES));
+                left = Some(rest);
             }
+            if let Some(gzip) = &mut gzip {
+                bytes = gzip.compress(&bytes, left.is_none());
+            }
+            sender.send(Ok(Some(bytes))).await?;
         }
+        sender.send(Ok(None)).await
     });
-    let first = made.recv().await.unwrap_or(Ok(Vec::new()))?;
-    let rest = ReceiverStream::new(made).map(|piece| piece.map_err(|error| error.message));
-    let all = tokio_stream::once(Ok(first)).chain(rest);
+    let lost = ApiError::busy("the response was interrupted", 1);
+    let mut made =
+        ReceiverStream::new(made).chain(tokio_stream::once(Err(lost))).map_while(Result::transpose);
+    let first = made.next().await.transpose()?;
+    let all = tokio_stream::iter(first.map(Ok)).chain(made.map(|piece| piece.map_err(|error| error.message)));
     Ok(Body::from_stream(all).into_response())
 }
 

@@ -5,13 +5,15 @@
 
 use super::linger::{Lingering, Unread};
 use super::socket::{Client, Socket};
-use super::target::{Place, Targets};
+use super::target::{Framing, Targets};
 use crate::config::Config;
 use crate::security::Security;
 use crate::security::https::Caller;
 use crate::surroundings;
 use axum::Router;
-use axum::http::Request;
+use axum::body::HttpBody;
+use axum::http::{Request, Version};
+use axum::response::Response;
 use cluster::transport::{Stream, tls};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
@@ -105,7 +107,7 @@ pub async fn serve(
                     () = crowded.notified() => {}
                 }
             });
-            let (unread, client, place) = (Unread::default(), Client::default(), Place::default());
+            let (unread, client, framing) = (Unread::default(), Client::default(), Framing::default());
             let opening = timeout(options.header_timeout, open(stream, from.ip(), client.clone(), &options));
             let (socket, caller) = tokio::select! {
                 opened = opening => match opened.unwrap_or_else(|late| Err(late.into())) {
@@ -115,16 +117,23 @@ pub async fn serve(
                 () = &mut leave => return,
             };
             let (read, write) = split(Lingering::new(socket, unread.clone()));
-            let stream = join(Targets::new(read, place.clone()), write);
+            let stream = join(Targets::new(read, framing.clone()), write);
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(client.clone());
                 request.extensions_mut().insert(caller.clone());
-                if let Some(query) = place.take_query() {
+                if let Some(query) = framing.take_query() {
                     request.extensions_mut().insert(query);
                 }
-                let answering = router.call(request.map(|body| unread.watch(body, place.clone())));
-                let unread = unread.clone();
-                async move { answering.await.map(|response| unread.announce(response)) }
+                let has_chunks = request.version() != Version::HTTP_10;
+                let answering = router.call(request.map(|body| unread.watch(body, framing.clone())));
+                let (unread, client) = (unread.clone(), client.clone());
+                let finish = move |response: Response| {
+                    if !has_chunks && response.body().size_hint().exact().is_none() {
+                        client.reset_if_cut();
+                    }
+                    unread.announce(response)
+                };
+                async move { answering.await.map(finish) }
             });
             let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
             let ended = tokio::select! {
@@ -162,7 +171,8 @@ async fn open(
     let Some(https) = web.https.as_ref().filter(|_| first == [tls::FIRST_BYTE]) else {
         return Ok((Box::new(socket), Caller { address, is_encrypted: false, names: None }));
     };
-    let stream = TlsAcceptor::from(https.config.clone()).accept(socket).await?;
+    let accepted = TlsAcceptor::from(https.config.clone()).accept(socket).await;
+    let stream = accepted.inspect_err(|error| options.security.log_failed_handshake(address, error))?;
     let names = https.verified_names(stream.get_ref().1);
     Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))
 }

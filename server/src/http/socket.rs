@@ -6,6 +6,9 @@
 //! A client may shut down its write half after a request and wait for the response, as `nc -N` does. The server cannot
 //! tell this from a disconnect. Most requests are completed either way. Only queries are cancelled, because they are
 //! useless without a waiting client.
+//!
+//! HTTP/1.0 has no chunks, so a streamed response ends when the connection does. Until such a response is complete, the
+//! socket is set to close with a reset. The kernel then reports a cut as an error, even if the process is killed.
 
 use std::future::Future;
 use std::io;
@@ -21,16 +24,28 @@ use tokio::time::{Instant, Sleep};
 /// Grace period before the minimum read rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Per-connection flag that says whether a client half-close aborts the current request. Added to every request as an
-/// extension.
+/// A handle that controls how a connection's [`Socket`] ends. Added to every request as an extension.
 #[derive(Clone, Debug, Default)]
-pub struct Client(Arc<AtomicBool>);
+pub struct Client(Arc<Flags>);
+
+#[derive(Debug, Default)]
+struct Flags {
+    /// Whether a client half-close aborts the current request.
+    is_needed: AtomicBool,
+    /// Whether the end of the connection marks the end of the current response.
+    is_close_delimited: AtomicBool,
+}
 
 impl Client {
     /// Returns a guard. While it exists, the request is aborted if the client shuts down its write half.
     pub fn needed(&self) -> Needed {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.is_needed.store(true, Ordering::Relaxed);
         Needed(self.clone())
+    }
+
+    /// Makes the connection end with a reset, unless it is shut down after the response has been written completely.
+    pub fn reset_if_cut(&self) {
+        self.0.is_close_delimited.store(true, Ordering::Relaxed);
     }
 }
 
@@ -40,7 +55,7 @@ pub struct Needed(Client);
 
 impl Drop for Needed {
     fn drop(&mut self) {
-        self.0.0.store(false, Ordering::Relaxed);
+        self.0.0.is_needed.store(false, Ordering::Relaxed);
     }
 }
 
@@ -60,12 +75,23 @@ pub struct Socket {
     client: Client,
     rate_min: u64,
     held: Option<Held>,
+    /// Whether closing the socket sends a reset.
+    resets: bool,
 }
 
 impl Socket {
     /// Wraps `stream`. After a grace period, the client must read each response at `rate_min` bytes/s on average.
     pub fn new(stream: TcpStream, client: Client, rate_min: u64) -> Socket {
-        Socket { stream, client, rate_min: rate_min.max(1), held: None }
+        Socket { stream, client, rate_min: rate_min.max(1), held: None, resets: false }
+    }
+
+    /// Applies [`Client::reset_if_cut`] before the first byte of the response is written.
+    fn prepare(&mut self) -> io::Result<()> {
+        if !self.resets && self.client.0.is_close_delimited.load(Ordering::Relaxed) {
+            self.stream.set_zero_linger()?;
+            self.resets = true;
+        }
+        Ok(())
     }
 
     fn paced(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -108,6 +134,7 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.prepare()?;
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.paced(cx, written)
     }
@@ -117,6 +144,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.prepare()?;
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.paced(cx, written)
     }
@@ -129,7 +157,7 @@ impl AsyncWrite for Socket {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.held = None;
-        if self.client.0.load(Ordering::Relaxed) {
+        if self.client.0.is_needed.load(Ordering::Relaxed) {
             let mut next = [0; 5];
             if let Poll::Ready(count) = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut next))?
                 && is_goodbye(&next[..count])
@@ -140,7 +168,12 @@ impl AsyncWrite for Socket {
         Poll::Ready(Ok(()))
     }
 
+    /// hyper calls this only after a complete response. After an error it drops the socket.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.resets {
+            #[expect(deprecated, reason = "only a positive linger time blocks; this restores the default")]
+            self.stream.set_linger(None)?;
+        }
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

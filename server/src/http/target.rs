@@ -3,8 +3,21 @@
 //! Prometheus accepts any byte except control characters in a URL, and URLs of up to a megabyte. Dashboards rely on
 //! both. hyper rejects bytes such as `"` and `<`, and targets over 64 KiB. The request line is therefore rewritten
 //! before hyper sees it: such bytes are percent-encoded, and a long query string moves to a [`LongQuery`] extension.
+//!
+//! Only a request line may be rewritten, so its position must be exact. hyper alone parses the framing. It is never
+//! given a byte beyond a point where a message can end, and [`Framing`] is told what it found:
+//!
+//! | part | passed on up to | next part |
+//! |---|---|---|
+//! | request line | its line break | head |
+//! | head | an empty line | the body that hyper announces |
+//! | body with a length | that length | request line |
+//! | chunked body | each `CRLF CRLF` | request line, once hyper reports the end |
+//!
+//! If a response precedes the end of its request's body, the connection is closed (see [`super::linger`]).
 
 use axum::http::{Extensions, Uri};
+use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::io;
@@ -31,27 +44,72 @@ pub fn query<'a>(extensions: &'a Extensions, uri: &'a Uri) -> &'a str {
     }
 }
 
-/// A connection's parsing state: whether a request line comes next, and any long query taken from the last one. Shared
-/// with the body reader, which reports the end of each request.
+/// A connection's position in its current request. Shared by the stream, the service and the body reader.
 #[derive(Clone, Debug, Default)]
-pub struct Place(Arc<Mutex<State>>);
+pub struct Framing(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the current request's first line has been read, so that further bytes pass through unchanged.
-    within: bool,
+    part: Part,
+    /// The last four bytes of a head or chunked body that were passed on.
+    tail: u32,
     query: Option<LongQuery>,
 }
 
-impl Place {
-    /// Records that the current request has been read completely, so that a request line comes next.
-    pub fn behind_request(&self) {
-        self.0.lock().within = false;
+/// The part of a request that the next byte belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Part {
+    #[default]
+    Line,
+    Head,
+    /// A body with this number of bytes left, which is never zero.
+    Sized(u64),
+    Chunked,
+}
+
+impl Part {
+    fn body(length: Option<u64>) -> Part {
+        match length {
+            Some(0) => Part::Line,
+            Some(length) => Part::Sized(length),
+            None => Part::Chunked,
+        }
+    }
+}
+
+impl Framing {
+    /// Records that hyper has parsed a head. `length` is that of the body, or `None` if it is chunked.
+    pub fn begin_body(&self, length: Option<u64>) {
+        self.0.lock().part = Part::body(length);
+    }
+
+    /// Records that hyper has reached the end of the body.
+    pub fn end_body(&self) {
+        self.0.lock().part = Part::Line;
     }
 
     /// Takes the long query of the request that was just read, if it had one.
     pub fn take_query(&self) -> Option<LongQuery> {
         self.0.lock().query.take()
+    }
+
+    /// Advances over `bytes`, up to the first point where the message can end. Returns the number of bytes passed.
+    fn advance(&self, bytes: &[u8]) -> usize {
+        let State { part, tail, .. } = &mut *self.0.lock();
+        if let Part::Sized(left) = *part {
+            let count = left.min(bytes.len() as u64);
+            *part = Part::body(Some(left - count));
+            return count as usize;
+        }
+        let may_end = |&byte: &u8| {
+            *tail = *tail << 8 | u32::from(byte);
+            match tail.to_be_bytes() {
+                [b'\r', b'\n', b'\r', b'\n'] => true,
+                [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n'] => *part == Part::Head,
+                _ => false,
+            }
+        };
+        bytes.iter().position(may_end).map_or(bytes.len(), |at| at + 1)
     }
 }
 
@@ -59,46 +117,70 @@ impl Place {
 #[derive(Debug)]
 pub struct Targets<S> {
     stream: S,
-    place: Place,
-    /// The part of the request line received so far.
+    framing: Framing,
+    /// The part of the request line received so far, cut one byte after [`LINE_BYTES_MAX`].
     line: Vec<u8>,
-    /// Number of bytes discarded from an overlong request line.
-    dropped: usize,
-    /// Processed bytes that hyper has not read yet.
-    ready: io::Cursor<Vec<u8>>,
+    /// The part of the rewritten request line that hyper has not read yet.
+    rewritten: Bytes,
+    /// Bytes that were received and not yet looked at.
+    received: Bytes,
 }
 
-impl<S> Targets<S> {
-    pub fn new(stream: S, place: Place) -> Targets<S> {
-        Targets { stream, place, line: Vec::new(), dropped: 0, ready: io::Cursor::default() }
+impl<S: AsyncRead + Unpin> Targets<S> {
+    pub fn new(stream: S, framing: Framing) -> Targets<S> {
+        Targets { stream, framing, line: Vec::new(), rewritten: Bytes::new(), received: Bytes::new() }
     }
 
-    /// Buffers `bytes` until the request line is complete, and then rewrites it into `ready`. An empty slice means EOF.
-    fn take(&mut self, mut bytes: &[u8]) {
-        let is_end = bytes.is_empty();
-        if self.line.is_empty() {
+    /// Reads a request line into `line`. Stops early at EOF or at input that is not HTTP, which hyper handles.
+    fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while may_be_request(&self.line) {
+            if self.received.is_empty() {
+                let mut bytes = [0; 8 << 10];
+                let mut piece = ReadBuf::new(&mut bytes);
+                // Free the old buffer first, because there may be many idle connections.
+                self.received = Bytes::new();
+                ready!(Pin::new(&mut self.stream).poll_read(cx, &mut piece))?;
+                self.received = Bytes::copy_from_slice(piece.filled());
+                if self.received.is_empty() {
+                    break;
+                }
+            }
             // Skip the extra line break that some clients send after a body.
-            while let [b'\r' | b'\n', rest @ ..] = bytes {
-                bytes = rest;
+            while self.line.is_empty() && matches!(self.received.first(), Some(b'\r' | b'\n')) {
+                self.received.advance(1);
+            }
+            let end = self.received.iter().position(|&b| b == b'\n').map(|at| at + 1);
+            self.line.extend_from_slice(&self.received.split_to(end.unwrap_or(self.received.len())));
+            self.line.truncate(LINE_BYTES_MAX + 1);
+            if end.is_some() {
+                break;
             }
         }
-        let end = bytes.iter().position(|&b| b == b'\n').map(|at| at + 1);
-        let (line, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
-        self.line.extend_from_slice(line);
-        if self.line.len() > LINE_BYTES_MAX {
-            self.dropped += self.line.len() - LINE_BYTES_MAX;
-            self.line.truncate(LINE_BYTES_MAX);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.framing.0.lock().part == Part::Line {
+            ready!(this.poll_line(cx))?;
+            let (line, query) = rewritten(std::mem::take(&mut this.line));
+            this.rewritten = line.into();
+            *this.framing.0.lock() = State { part: Part::Head, tail: 0, query };
         }
-        // Wait for the rest of the line. On EOF or input that is not HTTP, pass it on for hyper to handle.
-        if end.is_none() && !is_end && may_be_request(&self.line) {
-            return;
+        let buffered = if this.rewritten.is_empty() { &mut this.received } else { &mut this.rewritten };
+        if buffered.is_empty() {
+            let start = buf.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            let end = start + this.framing.advance(&buf.filled()[start..]);
+            this.received = Bytes::copy_from_slice(&buf.filled()[end..]);
+            buf.set_filled(end);
+        } else {
+            let count = this.framing.advance(&buffered[..buffered.len().min(buf.remaining())]);
+            buf.put_slice(&buffered.split_to(count));
         }
-        let line = std::mem::take(&mut self.line);
-        let is_too_long = std::mem::take(&mut self.dropped) > 0;
-        let (mut line, query) = rewritten(line, is_too_long);
-        *self.place.0.lock() = State { within: true, query };
-        line.extend_from_slice(rest);
-        self.ready = io::Cursor::new(line);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -111,7 +193,8 @@ fn may_be_request(line: &[u8]) -> bool {
 
 /// Rewrites a request line such as `GET /api/v1/query?query=up HTTP/1.1`. Also returns its query string if that had to
 /// be removed for length.
-fn rewritten(line: Vec<u8>, is_too_long: bool) -> (Vec<u8>, Option<LongQuery>) {
+fn rewritten(line: Vec<u8>) -> (Vec<u8>, Option<LongQuery>) {
+    let is_too_long = line.len() > LINE_BYTES_MAX;
     let mut parts = line.splitn(3, |&b| b == b' ');
     let (Some(method), Some(target), protocol) = (parts.next(), parts.next(), parts.next()) else {
         return (line, None);
@@ -147,48 +230,28 @@ fn rewritten(line: Vec<u8>, is_too_long: bool) -> (Vec<u8>, Option<LongQuery>) {
 }
 
 /// Normalizes a path by removing repeated slashes, a trailing slash and the proxy's `prefix`.
+///
+/// An empty label value in a Pushgateway path is kept. Removing it would turn the next name into a value.
 pub fn clean<'a>(path: &'a str, prefix: &str) -> Cow<'a, str> {
     let is_clean = !path.contains("//") && (path == "/" || !path.ends_with('/'));
     if is_clean && (prefix.is_empty() || !path.get(1..).is_some_and(|path| path.starts_with(prefix))) {
         return Cow::Borrowed(path);
     }
-    let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    let under = prefix.split('/').filter(|segment| !segment.is_empty()).count();
-    if segments.len() >= under && segments[..under].join("/") == prefix {
-        segments.drain(..under);
-    }
-    Cow::Owned(format!("/{}", segments.join("/")))
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        loop {
-            let (read, all) = (self.ready.position() as usize, self.ready.get_ref().len());
-            if read < all {
-                let count = buf.remaining().min(all - read);
-                buf.put_slice(&self.ready.get_ref()[read..read + count]);
-                self.ready.set_position((read + count) as u64);
-                if read + count == all {
-                    // Free the buffer, because there may be many idle connections.
-                    self.ready = io::Cursor::default();
-                }
-                return Poll::Ready(Ok(()));
-            }
-            if self.place.0.lock().within {
-                return Pin::new(&mut self.stream).poll_read(cx, buf);
-            }
-            let mut bytes = [0; 8 << 10];
-            let mut piece = ReadBuf::new(&mut bytes);
-            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut piece))?;
-            let is_end = piece.filled().is_empty();
-            self.take(piece.filled());
-            if is_end && self.ready.get_ref().is_empty() {
-                return Poll::Ready(Ok(()));
-            }
+    let all = path.trim_end_matches('/').split('/');
+    let mut below = all.clone();
+    let mut expected = prefix.split('/').filter(|segment| !segment.is_empty());
+    let has_prefix = expected.all(|expected| below.find(|segment| !segment.is_empty()) == Some(expected));
+    let mut kept = Vec::new();
+    for segment in if has_prefix { below } else { all } {
+        if !segment.is_empty() || ends_with_label_name(&kept) {
+            kept.push(segment);
         }
     }
+    Cow::Owned(format!("/{}", kept.join("/")))
+}
+
+/// Returns whether `segments` begin a Pushgateway path and end with a label name, so that its value comes next.
+fn ends_with_label_name(segments: &[&str]) -> bool {
+    let segments = segments.strip_prefix(&["api", "v1", "import", "prometheus"]).unwrap_or(segments);
+    matches!(segments, ["metrics", "job" | "job@base64", ..]) && segments.len().is_multiple_of(2)
 }
