@@ -86,6 +86,8 @@ struct Queues {
     counts: Counts,
     /// The number of the latest deletion applied to the store.
     deleted: i64,
+    /// The number of the latest deletion for which all earlier hints are durably removed.
+    cleared: i64,
 }
 
 struct Queue {
@@ -105,16 +107,21 @@ impl Store {
     pub fn open(vfs: Arc<dyn Vfs>, options: Options) -> Result<Store, Error> {
         vfs.create_dir_all(&options.dir)?;
         let store = Store { vfs, options, queues: Mutex::default() };
-        for entry in store.vfs.list(&store.options.dir)? {
-            let node = u128::from_str_radix(&entry.name, 16).map(NodeId);
-            if let (true, Ok(node)) = (entry.is_dir, node)
-                && folder(&store.options.dir, node).file_name() == Some(entry.name.as_ref())
-            {
-                let queue = store.queue(node)?;
-                store.queues.lock().by_node.insert(node, queue);
-            }
+        for node in store.folders()? {
+            let queue = store.queue(node)?;
+            store.queues.lock().by_node.insert(node, queue);
         }
         Ok(store)
+    }
+
+    /// Returns the nodes that have a directory.
+    fn folders(&self) -> Result<Vec<NodeId>, Error> {
+        let node = |entry: &disk::Entry| {
+            let node = NodeId(u128::from_str_radix(&entry.name, 16).ok()?);
+            (entry.is_dir && folder(&self.options.dir, node).file_name() == Some(entry.name.as_ref()))
+                .then_some(node)
+        };
+        Ok(self.vfs.list(&self.options.dir)?.iter().filter_map(node).collect())
     }
 
     fn queue(&self, node: NodeId) -> Result<Queue, Error> {
@@ -138,17 +145,18 @@ impl Store {
     /// restores the other rows. From then on, hints for writes that preceded the deletion are discarded.
     ///
     /// # Errors
-    /// Fails on a disk error.
+    /// Fails on a disk error. Repeating the call removes the remaining hints.
     pub fn delete(&self, deleted: i64) -> Result<(), Error> {
         let mut queues = self.queues.lock();
-        if deleted <= queues.deleted || planted(Mistake::KeepHints) {
+        if deleted <= queues.cleared || planted(Mistake::KeepHints) {
             return Ok(());
         }
-        queues.deleted = deleted;
-        let nodes: Vec<NodeId> = queues.by_node.keys().copied().collect();
+        queues.deleted = queues.deleted.max(deleted);
         drop(queues);
-        // Removing whole logs needs no free disk space.
-        nodes.into_iter().try_for_each(|node| self.forget(node))
+        // Removing whole logs needs no free disk space. A failed attempt may have left files that have no queue.
+        self.folders()?.into_iter().try_for_each(|node| self.forget(node))?;
+        self.queues.lock().cleared = deleted;
+        Ok(())
     }
 
     /// Adds a hint, which becomes durable at the next [`Store::commit`]. Evicts the oldest hints if a size limit is
@@ -260,11 +268,16 @@ impl Store {
 
     /// Removes all hints for a node.
     pub fn forget(&self, node: NodeId) -> Result<(), Error> {
-        let Some(queue) = self.queues.lock().by_node.remove(&node) else { return Ok(()) };
-        queue.log.close();
-        drop(queue);
+        let queue = self.queues.lock().by_node.remove(&node);
+        if let Some(queue) = queue {
+            queue.log.close();
+        }
         let dir = folder(&self.options.dir, node);
-        for entry in self.vfs.list(&dir)? {
+        let entries = match self.vfs.list(&dir) {
+            Err(error) if error.is_not_found() => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
             self.vfs.remove(&dir.join(entry.name))?;
         }
         self.vfs.sync_dir(&dir)?;

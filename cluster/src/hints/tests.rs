@@ -5,7 +5,8 @@ use crate::testing::{KEY, Memory, batch, labels, view};
 use crate::view::{Health, View};
 use crate::write::{Header, Missed, Most, Received, Receiver, Reply, Session};
 use disk::crash::Exploration;
-use disk::{CrashVfs, Vfs};
+use disk::fault::{Fault, Operation, Rule};
+use disk::{CrashVfs, FaultVfs, Vfs};
 use model::{Labels, Replica, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -388,4 +389,17 @@ fn the_example_of_the_page_is_what_is_written() {
     let dir = std::path::Path::new("/data/cluster/hints/00000000000000000000000000000002");
     disk::log::Log::read(Arc::new(vfs), dir, &mut |record| found.push(record.payload.to_vec())).unwrap();
     assert_eq!(found, [written]);
+}
+
+#[test]
+fn a_deletion_that_failed_removes_the_hints_when_it_is_repeated() {
+    let disk = CrashVfs::new();
+    let faulty = FaultVfs::new(disk.clone());
+    let store = Store::open(Arc::new(faulty.clone()), options()).expect("a store");
+    add(&store, NODE, Timestamp(1), b"deleted rows");
+    store.commit().expect("a commit");
+    faulty.add(Rule::new(Operation::Remove, Fault::Eio).nth(1));
+    assert!(store.delete(1).is_err());
+    store.delete(1).expect("the disk works again");
+    assert_eq!(open(&disk).nodes(), []);
 }
