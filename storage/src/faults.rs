@@ -31,10 +31,12 @@ pub enum Mistake {
     DeleteBlocksOnly,
     /// A deletion skips the blocks.
     DeleteHeadOnly,
+    /// Compaction skips all cells from the head's oldest row on, so one sender with an old clock stops it.
+    WaitForOldestRow,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 13] = [
+    pub const ALL: [Mistake; 14] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -48,6 +50,7 @@ impl Mistake {
         Mistake::ForgetDeletions,
         Mistake::DeleteBlocksOnly,
         Mistake::DeleteHeadOnly,
+        Mistake::WaitForOldestRow,
     ];
 }
 

@@ -26,8 +26,8 @@ mod shard;
 mod wal;
 
 pub use engine::{
-    Amount, Cardinality, Compacted, Durability, Engine, Maintained, Options, Progress, ScrubProgress,
-    Shortened, Snapshot, Stats, pace,
+    Amount, Cardinality, Compacted, Durability, Engine, Lowered, Maintained, Options, Progress,
+    ScrubProgress, Shortened, Snapshot, Stats, pace,
 };
 pub use error::{Error, Result};
 pub use identity::Identity;

@@ -13,7 +13,7 @@ use crate::config::{Auto, Bytes, Config, Durability, Listen, Retention, Secret};
 use crate::{namespaces, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
-use cluster::view::Namespace;
+use cluster::view::{Namespace, View};
 use disk::{RealVfs, Vfs};
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
@@ -74,12 +74,9 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: directory.disk,
         shards: directory.shards,
     };
-    let namespace = boot.view().namespace();
     let opening = {
-        let app = app.clone();
-        // With one node or a replication factor of 1, no other node has a copy of this data.
-        let alone = boot.view().nodes.len() == 1 || boot.view().replication_factor == 1;
-        tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &namespace, alone))
+        let (app, view) = (app.clone(), boot.view());
+        tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &view))
     };
     let engine = tokio::select! {
         opened = opening => opened.context("opening the data was stopped by a bug")??,
@@ -228,11 +225,12 @@ fn open_engine(
     app: &App,
     vfs: Arc<dyn Vfs>,
     identity: storage::Identity,
-    namespace: &Namespace,
-    alone: bool,
+    view: &View,
 ) -> anyhow::Result<Arc<storage::Engine>> {
-    let mut options = storage_options(&app.config, namespace, &*vfs)?;
-    options.alone = alone;
+    let mut options = storage_options(&app.config, &view.namespace(), &*vfs)?;
+    // With one node or a replication factor of 1, no other node has a copy of this data.
+    options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
+    options.retention_bytes = retention_bytes(&app.config, view);
     options.identity = Some(identity);
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
@@ -283,6 +281,11 @@ pub fn retention_ms(retention: Retention) -> Option<i64> {
         Retention::Forever => None,
         Retention::Millis(ms) => Some(ms),
     }
+}
+
+/// Returns the engine's size limit. With several nodes there is none, because repair would restore the removed data.
+pub fn retention_bytes(config: &Config, view: &View) -> Option<u64> {
+    Some(config.retention_bytes.0).filter(|bytes| *bytes > 0 && view.nodes.len() == 1)
 }
 
 /// Converts a durability setting to the engine's type.

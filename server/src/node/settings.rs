@@ -68,17 +68,15 @@ pub struct Follower {
     cluster: Arc<Node>,
     engine: Arc<storage::Engine>,
     in_force: Namespace,
-    retention_bytes: u64,
 }
 
 impl Follower {
     /// Creates a follower and applies the current settings to the engine.
     pub fn new(config: &Config, cluster: &Arc<Node>, engine: &Arc<storage::Engine>) -> Follower {
         let in_force = cluster.view().namespace();
-        let retention_bytes = config.retention_bytes.0;
-        let follower =
-            Follower { cluster: cluster.clone(), engine: engine.clone(), in_force, retention_bytes };
+        let follower = Follower { cluster: cluster.clone(), engine: engine.clone(), in_force };
         follower.apply();
+        engine.keep_bytes(open::retention_bytes(config, &cluster.view()));
         follower
     }
 
@@ -86,12 +84,6 @@ impl Follower {
         let retention = open::retention_ms(namespaces::retention(&self.in_force));
         let durability = open::durability(namespaces::durability(&self.in_force));
         self.engine.keep(retention, durability);
-        self.bound_bytes();
-    }
-
-    fn bound_bytes(&self) {
-        let is_alone = self.cluster.view().nodes.len() == 1;
-        self.engine.keep_bytes((is_alone && self.retention_bytes > 0).then_some(self.retention_bytes));
     }
 
     /// Applies changes to the settings until `stopped` resolves.
@@ -102,7 +94,6 @@ impl Follower {
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = &mut stopped => return,
             }
-            self.bound_bytes();
             let now = self.cluster.view().namespace();
             if now != self.in_force {
                 let of = |namespace: &Namespace| {

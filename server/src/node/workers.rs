@@ -36,8 +36,11 @@ impl Workers {
                 tracing::error!(%error, "the write-ahead log failed: writes are refused, reads go on; restart on a healthy disk");
             }
         });
-        let maintaining = engine.clone();
+        let (maintaining, node) = (engine.clone(), app.clone());
         let maintain = every(app, MAINTENANCE_INTERVAL, "maintain", move || {
+            if let Some(db) = node.opened() {
+                maintaining.keep_bytes(super::open::retention_bytes(&node.config, &db.cluster.view()));
+            }
             let done = maintaining.maintain()?;
             if done != storage::Maintained::default() {
                 tracing::info!(?done, "maintained");

@@ -79,6 +79,13 @@ impl<'a> Builder<'a> {
         })
     }
 
+    /// Makes a write fail as on a full disk if it would leave less than `bytes` free.
+    pub fn keep_free(&mut self, bytes: u64) {
+        self.output.keep_free(bytes);
+        self.times.keep_free(bytes);
+        self.extras.keep_free(bytes);
+    }
+
     /// Adds the next series in [`order`]. `id` is the hash of its labels. Timestamps must be strictly ascending and
     /// within the header's range. A series without samples is skipped.
     pub fn add(&mut self, id: SeriesId, labels: &Labels, samples: &Samples) -> Result<()> {

@@ -27,14 +27,21 @@ struct Temporary<'a> {
     path: PathBuf,
     file: Option<Box<dyn File>>,
     len: u64,
+    /// Free bytes that every write must leave on the disk.
+    free_min: u64,
 }
 
 impl<'a> Temporary<'a> {
     fn new(vfs: &'a dyn Vfs, path: PathBuf) -> Temporary<'a> {
-        Temporary { vfs, path, file: None, len: 0 }
+        Temporary { vfs, path, file: None, len: 0, free_min: 0 }
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<&dyn File> {
+        let dir = self.path.parent().unwrap_or(Path::new(""));
+        if self.free_min > 0 && self.vfs.space(dir)?.free < self.free_min + bytes.len() as u64 {
+            let source = std::io::ErrorKind::StorageFull.into();
+            return Err(disk::Error::Io { op: "write", path: self.path.clone(), source }.into());
+        }
         let file = match &mut self.file {
             Some(file) => file,
             none => {
@@ -74,6 +81,11 @@ impl<'a> Output<'a> {
     pub fn new(vfs: &'a dyn Vfs, path: PathBuf, id: u128) -> Output<'a> {
         let file = Temporary::new(vfs, path);
         Output { id, file, buffer: Vec::new(), checksums: Vec::new(), unsynced: 0 }
+    }
+
+    /// See [`super::Builder::keep_free`].
+    pub fn keep_free(&mut self, bytes: u64) {
+        self.file.free_min = bytes;
     }
 
     /// Returns the length so far, including buffered bytes.
@@ -131,6 +143,11 @@ pub(super) struct Waiting<'a> {
 impl<'a> Waiting<'a> {
     pub fn new(vfs: &'a dyn Vfs, path: PathBuf) -> Waiting<'a> {
         Waiting { file: Temporary::new(vfs, path), memory: Vec::new() }
+    }
+
+    /// See [`super::Builder::keep_free`].
+    pub fn keep_free(&mut self, bytes: u64) {
+        self.file.free_min = bytes;
     }
 
     /// Appends the output of `encode` and returns its byte range in the section.

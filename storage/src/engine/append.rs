@@ -312,8 +312,7 @@ impl Engine {
             writer.histogram(number, row.timestamp, row.start, &row.histogram);
         }
         if first <= last {
-            head.saw(first);
-            head.saw(last);
+            head.saw(TimeRange::new(first, last));
             digests.changed(TimeRange::new(first, last));
         }
     }

@@ -11,10 +11,11 @@
 //! Replicas compact independently. They are compared by per-window digests, which do not depend on block boundaries.
 
 use super::blocks::Fate;
+use super::clean::Effort;
 use super::levels::{self, Candidate};
 use super::{Engine, Result};
 use crate::faults::{Mistake, planted};
-use crate::shard::{Change, ShardStore};
+use crate::shard::{Change, ShardStore, State};
 use crate::{Error, block, merge};
 use model::{Labels, Samples, TimeRange};
 use std::sync::Arc;
@@ -34,13 +35,11 @@ pub struct Compacted {
     pub bytes: u64,
 }
 
-/// Selects which blocks a compaction run processes.
+/// Whether the caller's `go_on` has stopped the work.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Due {
-    /// All merges and pending deletions, in shards that have not received a new block recently.
-    Quiet,
-    /// Only blocks with pending deletions, in all shards.
-    Unclean,
+pub(super) enum Merge {
+    Finished,
+    Cancelled,
 }
 
 /// A cursor over one input block.
@@ -79,72 +78,43 @@ impl Engine {
     /// run it on a dedicated low-priority thread. `go_on` is called before each series; returning `false` cancels the
     /// current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
-        self.compact_what_is(Due::Quiet, go_on)
-    }
-
-    /// Immediately rewrites all blocks with deleted samples.
-    pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
-        let done = self.compact_what_is(Due::Unclean, go_on)?;
-        match self.shards.iter().filter(|shard| self.to_be_freed(shard).is_some()).count() {
-            0 => Ok(done),
-            left => Err(Error::Refused {
-                dir: self.options.dir.clone(),
-                why: format!(
-                    "{left} shards still have blocks with deleted samples, which need their own size of free space to be written anew"
-                ),
-            }),
-        }
-    }
-
-    fn compact_what_is(&self, now: Due, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.compacting.lock();
         let mut done = Compacted::default();
         for shard in &self.shards {
-            while let Some(blocks) = self.due(shard, now) {
-                if let [block] = &blocks[..]
-                    && self.settle_deletions(shard, block)?
-                {
-                    continue;
+            while let Some(blocks) = self.due(shard) {
+                let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
+                if self.check_writable().is_err() || !self.has_room(bytes, self.options.disk_reserve_bytes)? {
+                    break;
                 }
-                let bytes = blocks.iter().map(|block| block.meta().bytes).sum::<u64>();
-                let free = self.vfs.space(&self.options.dir)?.free;
-                if free < bytes.saturating_add(self.options.disk_reserve_bytes)
-                    || self.check_writable().is_err()
-                {
-                    return Ok(done);
-                }
-                match self.merge_blocks(shard, &blocks, go_on) {
-                    Ok(None) => return Ok(done),
-                    Ok(Some(merged)) => {
-                        done.merged += blocks.len() as u64;
-                        done.written += u64::from(merged > 0);
-                        done.bytes += merged;
-                        self.counters.blocks_merged.fetch_add(blocks.len() as u64, Relaxed);
-                        self.counters.merged_bytes.fetch_add(merged, Relaxed);
-                    }
+                match self.merge(shard, &blocks, go_on, &mut done) {
+                    Ok(Merge::Finished) => {}
+                    Ok(Merge::Cancelled) => return Ok(done),
                     // The next maintenance run salvages the damaged block.
                     Err(Error::Corrupt { .. }) => break,
                     Err(e) => return Err(e),
                 }
             }
+            let may_clean = self.failed().is_none() && self.is_quiet(&shard.state.lock());
+            if may_clean && self.clean_shard(shard, Effort::Background, go_on, &mut done)? == Merge::Cancelled
+            {
+                break;
+            }
         }
         Ok(done)
     }
 
-    /// Returns the next blocks of a shard to merge or rewrite.
-    fn due(&self, shard: &ShardStore, now: Due) -> Option<Vec<Arc<block::Reader>>> {
-        if now == Due::Unclean {
-            return self.to_be_freed(shard).map(|block| vec![block]);
-        }
-        let cells = levels::cells(self.options.block_window_ms, self.kept_ms());
-        let (mut blocks, until) = {
+    /// Returns whether the shard has received no new block recently, or has too many to wait for that.
+    fn is_quiet(&self, state: &State) -> bool {
+        self.time.running_ms().saturating_sub(state.blocks_since_ms) >= self.options.compaction_quiet_ms
+            || state.blocks.len() > BLOCKS_MAX
+    }
+
+    /// Returns the next blocks of a shard to merge.
+    fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
+        let (cells, now) = (levels::cells(self.options.block_window_ms, self.kept_ms()), (self.clock)().0);
+        let (mut blocks, in_head) = {
             let state = shard.state.lock();
-            let is_quiet = self.time.running_ms().saturating_sub(state.blocks_since_ms)
-                >= self.options.compaction_quiet_ms;
-            if !is_quiet && state.blocks.len() <= BLOCKS_MAX {
-                return None;
-            }
-            (state.blocks.to_vec(), state.head.oldest.unwrap_or((self.clock)().0))
+            self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
         };
         blocks.retain(|block| block.damaged().is_none());
         let candidate = |block: &Arc<block::Reader>| {
@@ -152,12 +122,29 @@ impl Engine {
             Candidate { range: meta.range, bytes: meta.bytes }
         };
         let candidates: Vec<Candidate> = blocks.iter().map(candidate).collect();
-        match levels::choose(&candidates, &cells, until) {
-            Some(chosen) => {
-                Some(chosen.into_iter().filter_map(|number| blocks.get(number).cloned()).collect())
-            }
-            None => self.to_be_freed(shard).map(|block| vec![block]),
-        }
+        let waits = |cell: TimeRange| match planted(Mistake::WaitForOldestRow) {
+            true => cell.max.0 >= in_head.first().unwrap_or(now),
+            false => cell.contains(now) || in_head.overlaps(cell),
+        };
+        let chosen = levels::choose(&candidates, &cells, waits)?;
+        Some(chosen.into_iter().filter_map(|number| blocks.get(number).cloned()).collect())
+    }
+
+    /// Merges `blocks` into one, and counts that in `done` and in the statistics.
+    pub(super) fn merge(
+        &self,
+        shard: &ShardStore,
+        blocks: &[Arc<block::Reader>],
+        go_on: &mut dyn FnMut() -> bool,
+        done: &mut Compacted,
+    ) -> Result<Merge> {
+        let Some(bytes) = self.merge_blocks(shard, blocks, go_on)? else { return Ok(Merge::Cancelled) };
+        done.merged += blocks.len() as u64;
+        done.written += u64::from(bytes > 0);
+        done.bytes += bytes;
+        self.counters.blocks_merged.fetch_add(blocks.len() as u64, Relaxed);
+        self.counters.merged_bytes.fetch_add(bytes, Relaxed);
+        Ok(Merge::Finished)
     }
 
     /// Merges `blocks` into one. Returns its size in bytes (0 if there is no output), or `None` if cancelled.
@@ -173,6 +160,7 @@ impl Engine {
         let header = block::Header { shard: shard.number, range, level, id: (self.options.random)() };
         let kept = TimeRange::new(self.removable().max(range.min.0).min(range.max.0), range.max.0);
         let mut builder = self.builder(header)?;
+        builder.keep_free(self.free_floor());
         let mut inputs = blocks.iter().map(Input::new).collect::<Result<Vec<_>>>()?;
         let (mut parts, mut merged) = (Vec::new(), Samples::default());
         parts.resize_with(inputs.len(), Samples::default);

@@ -23,7 +23,7 @@ use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use disk::Vfs;
 use model::{Damage, Labels, Samples, ShardSet, TimeRange};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -331,6 +331,36 @@ pub(super) fn quarantine_file(vfs: &dyn Vfs, dir: &Path, shard: model::Shard, pa
     Ok(())
 }
 
+/// A block file in quarantine.
+pub(super) struct Quarantined {
+    pub path: PathBuf,
+    pub id: u128,
+    pub range: TimeRange,
+}
+
+/// Lists the block files in quarantine.
+pub(super) fn quarantined(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<Quarantined>> {
+    let folder = dir.join(QUARANTINE);
+    let entries = match vfs.list(&folder) {
+        Err(e) if e.is_not_found() => Vec::new(),
+        entries => entries?,
+    };
+    let file = |entry: &disk::Entry| {
+        let (_shard, name) = entry.name.split_once('.')?;
+        let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
+        Some(Quarantined { path: folder.join(&entry.name), id: block::Header::id_of_file_name(name)?, range })
+    };
+    Ok(entries.iter().filter_map(file).collect())
+}
+
+/// Durably deletes a quarantined file, if it exists.
+pub(super) fn remove_quarantined(vfs: &dyn Vfs, path: &Path) -> Result<()> {
+    match vfs.remove(path) {
+        Err(e) if e.is_not_found() => Ok(()),
+        removed => Ok(removed.and_then(|()| vfs.sync_dir(path.parent().unwrap_or(path)))?),
+    }
+}
+
 /// Deletes quarantined files that have no ledger entry, which a crash during repair can leave behind.
 pub(super) fn sweep(vfs: &dyn Vfs, dir: &Path, ledger: &Ledger) -> Result<()> {
     let folder = dir.join(QUARANTINE);
@@ -372,15 +402,8 @@ impl Engine {
             ledger.save(&*self.vfs, &self.options.dir)?;
             file
         };
-        if let Some(file) = file {
-            let folder = self.options.dir.join(QUARANTINE);
-            match self.vfs.remove(&folder.join(file)) {
-                Err(e) if !e.is_not_found() => return Err(e.into()),
-                Err(_) => {}
-                Ok(()) => self.vfs.sync_dir(&folder)?,
-            }
-        }
-        Ok(())
+        let folder = self.options.dir.join(QUARANTINE);
+        file.map_or(Ok(()), |file| remove_quarantined(&*self.vfs, &folder.join(file)))
     }
 
     fn damaged_blocks(&self) -> Vec<(&ShardStore, Arc<block::Reader>)> {

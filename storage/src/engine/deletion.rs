@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! now    log ─▶ remove from heads, hide in blocks ([`crate::block`]) ─▶ write the note    (appends are blocked)
-//! later  rewrite the blocks without the deleted samples ([`super::compact`])
+//! later  remove the deleted samples from all files ([`super::clean`])
 //! ```
 //!
 //! Invariants:
@@ -11,6 +11,7 @@
 //! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
 //!   that a deletion could not see.
 
+mod metadata;
 mod noted;
 
 pub(super) use noted::Noted;
@@ -41,18 +42,19 @@ impl Engine {
             for shard in &self.shards {
                 self.delete_in(shard, &new)?;
             }
+            self.delete_metadata(&new)?;
         }
         self.delete_exemplars(upto, &new)?;
-        let after = noted.after(upto, &new, self);
+        let after = noted.after(upto, &new, self)?;
         after.write(&*self.vfs, &self.options.dir)?;
         *noted = after;
         Ok(())
     }
 
     /// Returns the deletion state to write into a snapshot of the current blocks.
-    pub(super) fn deletions_of_copy(&self) -> Noted {
+    pub(super) fn deletions_of_copy(&self) -> Result<Noted> {
         let noted = self.deleted.read();
-        noted.after(noted.made(), &[], self).of_copy()
+        Ok(noted.after(noted.made(), &[], self)?.of_copy())
     }
 
     /// Drops fully applied deletions from the note, because their selectors may contain sensitive data.
@@ -61,7 +63,7 @@ impl Engine {
             return Ok(());
         }
         let mut noted = self.deleted.write();
-        let after = noted.after(noted.made(), &[], self);
+        let after = noted.after(noted.made(), &[], self)?;
         if after != *noted {
             after.write(&*self.vfs, &self.options.dir)?;
             *noted = after;
@@ -74,11 +76,15 @@ impl Engine {
         self.give_up_imports(shard, None)?;
         let now = (self.clock)().0;
         let mut state = shard.state.lock();
+        let mut has_empty = false;
         for deletion in new {
             if !planted(Mistake::DeleteBlocksOnly) {
-                state.head.delete(deletion, now)?;
+                has_empty |= state.head.delete(deletion, now)?;
             }
             state.changed(now, deletion.range);
+        }
+        if has_empty {
+            self.count_dropped(state.head.drop_empty());
         }
         if planted(Mistake::DeleteHeadOnly) {
             return Ok(());
@@ -96,12 +102,6 @@ impl Engine {
         // Queries on the old readers must keep working even after the files are deleted.
         remove.iter().for_each(block::Reader::detach);
         Ok(())
-    }
-
-    /// Returns an undamaged block of the shard that has pending deletions.
-    pub(super) fn to_be_freed(&self, shard: &ShardStore) -> Option<Arc<block::Reader>> {
-        let state = shard.state.lock();
-        state.blocks.iter().find(|block| !block.deletions().is_empty() && block.damaged().is_none()).cloned()
     }
 
     /// Clears a block's pending deletions if none of them affects it, and returns whether that was the case.

@@ -281,7 +281,9 @@ impl Known<'_> {
             let is_last_known = unknown.last().is_none_or(|last| last.max < whole.max);
             at = if is_last_known { whole.max.0.saturating_add(1) } else { minutes_from };
         }
-        let (mut minutes, until) = (Vec::new(), range.max.0.min(ceil(self.bounds.max.0, MINUTE_MS)));
+        // Stop at the end of the ring, because one sample from the far future can be millions of minutes away.
+        let last = ceil(self.bounds.max.0, MINUTE_MS).min(self.state.head.minutes.counted_until());
+        let (mut minutes, until) = (Vec::new(), range.max.0.min(last));
         while at <= until {
             let minute = TimeRange::new(at, ceil(at, MINUTE_MS));
             minutes.extend(self.state.head.minutes.digest(minute).map(|_| minute));

@@ -154,10 +154,11 @@ impl Engine {
     pub(super) fn delete_exemplars(&self, deleted: i64, new: &[Arc<Deletion>]) -> Result<()> {
         let log = {
             let Exemplars { latest, journal, .. } = &mut *self.exemplars.lock();
-            let concerned = new.iter().filter(|deletion| latest.delete(deletion)).count();
+            new.iter().for_each(|deletion| latest.delete(deletion));
             match journal {
-                Journal::None if concerned == 0 && latest.is_empty() => return Ok(()),
-                Journal::Open(log) if concerned == 0 => Some(log.clone()),
+                Journal::None if latest.is_empty() => return Ok(()),
+                // Rewrite after any deletion, because the log also has exemplars that were evicted from memory.
+                Journal::Open(log) if new.is_empty() => Some(log.clone()),
                 _ => None,
             }
         };

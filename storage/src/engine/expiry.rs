@@ -9,6 +9,8 @@
 //! A wrong clock or retention setting can be corrected, but deleting a file cannot be undone. So a file is deleted only
 //! if it was expired throughout the grace period. Downtime and time with a doubted clock are not counted.
 //!
+//! The same holds for the size limit ([`super::size`]): the highest limit of the grace period is in force.
+//!
 //! The readings are persisted, so that a frequently restarted node also frees space:
 //!
 //! ```text
@@ -21,7 +23,7 @@ use super::{Engine, Options};
 use crate::Result;
 use crate::faults::{Mistake, planted};
 use crate::note::{self, Note};
-use crate::shard::{Change, ShardStore};
+use crate::shard::{Change, ShardStore, State};
 use disk::Vfs;
 use model::{Clock, Samples, TimeRange, Timestamp};
 use std::collections::VecDeque;
@@ -42,9 +44,24 @@ const SAVE_MIN_MS: u64 = 5_000;
 struct Reading {
     /// Earliest retention cut-off.
     cut_off: i64,
-    /// Longest retention; `i64::MAX` means forever.
-    retention_ms: i64,
+    /// The highest limits.
+    limits: Limits,
     ran_ms: u64,
+}
+
+/// The settings whose lowering removes data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Limits {
+    /// `i64::MAX` means forever.
+    retention_ms: i64,
+    /// `u64::MAX` means unlimited, and 0 that an older release did not record it.
+    bytes: u64,
+}
+
+impl Limits {
+    fn max(self, other: Limits) -> Limits {
+        Limits { retention_ms: self.retention_ms.max(other.retention_ms), bytes: self.bytes.max(other.bytes) }
+    }
 }
 
 /// The readings that cover the last grace period.
@@ -54,6 +71,8 @@ pub(super) struct Expiry {
     /// Running time of the last observation.
     counted_ms: u64,
     unsaved_ms: u64,
+    /// Whether a limit was raised or first set since the last save. That is saved at once, to survive a crash.
+    is_raised: bool,
 }
 
 /// The amount of data in a time range.
@@ -67,13 +86,24 @@ pub struct Amount {
     pub oldest: Option<Timestamp>,
 }
 
-/// A recent reduction of the retention. The newly expired data is hidden but not deleted yet.
+/// The limits that were lowered during the last grace period. At least one field is `Some`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortened {
-    /// The previous retention; `None` means forever.
-    pub was_ms: Option<i64>,
+    /// The retention in milliseconds. The data beyond it is already hidden.
+    pub retention_ms: Option<Lowered<i64>>,
+    /// The size limit. The data beyond it is visible until it is deleted.
+    pub bytes: Option<Lowered<u64>>,
+}
+
+/// A lowered limit that can still be raised again without loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lowered<T> {
+    /// The previous limit; `None` means unlimited.
+    pub was: Option<T>,
     /// Running time until the files are deleted.
     pub left_ms: u64,
+    /// Timestamp before which data is beyond the new limit.
+    pub before: Timestamp,
 }
 
 impl Expiry {
@@ -100,16 +130,32 @@ impl Expiry {
             clock.kept(at);
         }
         expiry.counted_ms = clock.running_ms();
-        // Record the configured retention now, because it may be changed right after startup.
-        let now = clock.cut_off(options.retention_ms);
-        let now = now.map(|cut_off| (cut_off, options.retention_ms.unwrap_or(i64::MAX)));
-        expiry.see(expiry.counted_ms, now, options.retention_grace_ms);
-        Ok(Expiry { unsaved_ms: 0, ..expiry })
+        // Record the configured limits now, because they may be changed right after startup.
+        let mut limits = Limits {
+            retention_ms: options.retention_ms.unwrap_or(i64::MAX),
+            bytes: options.retention_bytes.unwrap_or(u64::MAX),
+        };
+        // If the previous size limit is unknown, data beyond the configured one shows that it was higher.
+        let total =
+            |bytes: fn(&State) -> u64| shards.iter().map(|shard| bytes(&shard.state.lock())).sum::<u64>();
+        let in_blocks = total(|state| state.blocks.iter().map(|block| block.meta().bytes).sum());
+        let in_heads = total(|state| state.head.rows_bytes() as u64);
+        let is_new_limit = options.retention_bytes.is_some() && expiry.bytes_max() == 0;
+        if is_new_limit && in_blocks.max(in_heads) > limits.bytes {
+            limits.bytes = u64::MAX;
+        }
+        expiry.see(
+            expiry.counted_ms,
+            clock.cut_off(options.retention_ms),
+            limits,
+            options.retention_grace_ms,
+        );
+        Ok(Expiry { unsaved_ms: 0, is_raised: expiry.is_raised || is_new_limit, ..expiry })
     }
 
     fn render(&self, now: Timestamp) -> String {
-        let reading = |Reading { cut_off, retention_ms, ran_ms }: &Reading| {
-            format!("reading = {cut_off} {retention_ms} {ran_ms}\n")
+        let reading = |Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &Reading| {
+            format!("reading = {cut_off} {retention_ms} {ran_ms} {bytes}\n")
         };
         format!("time = {now}\n{}", self.readings.iter().map(reading).collect::<String>())
     }
@@ -119,33 +165,42 @@ impl Expiry {
         let at = Timestamp(lines.next()?.strip_prefix("time = ")?.parse().ok()?);
         let reading = |line: &str| {
             let mut numbers = line.strip_prefix("reading = ")?.split(' ');
-            let mut number = || numbers.next()?.parse::<i64>().ok();
-            let (cut_off, retention_ms, ran_ms) = (number()?, number()?, number()?);
-            Some(Reading { cut_off, retention_ms, ran_ms: u64::try_from(ran_ms).ok()? })
+            let (cut_off, retention_ms) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+            let (ran_ms, bytes) =
+                (numbers.next()?.parse().ok()?, numbers.next().unwrap_or("0").parse().ok()?);
+            Some(Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
         };
         let readings = lines.map(reading).collect::<Option<_>>()?;
         Some((at, Expiry { readings, ..Expiry::default() }))
     }
 
-    /// Records the current cut-off and retention. With `None` the clock is doubted, and the elapsed time is ignored.
-    fn see(&mut self, running_ms: u64, now: Option<(i64, i64)>, grace_ms: u64) {
+    /// Records the current cut-off and limits. Without a cut-off the clock is doubted, and the elapsed time is ignored.
+    fn see(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
         let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
-        let Some((cut_off, retention_ms)) = now else { return };
         let piece_ms = grace_ms.div_ceil(READINGS);
-        // A long gap between observations counts as at most one interval.
-        let elapsed_ms = elapsed_ms.min(piece_ms);
+        let (cut_off, elapsed_ms) = match cut_off {
+            // A long gap between observations counts as at most one interval.
+            Some(cut_off) => (cut_off, elapsed_ms.min(piece_ms)),
+            None => (self.readings.back().map_or(i64::MIN, |last| last.cut_off), 0),
+        };
         self.unsaved_ms += elapsed_ms.max(1);
+        self.is_raised |= self.readings.back().is_some_and(|last| last.limits.max(limits) != last.limits);
         match self.readings.back_mut().filter(|last| last.ran_ms + elapsed_ms <= piece_ms) {
             Some(last) => {
                 last.cut_off = last.cut_off.min(cut_off);
-                last.retention_ms = last.retention_ms.max(retention_ms);
+                last.limits = last.limits.max(limits);
                 last.ran_ms += elapsed_ms;
             }
-            None => self.readings.push_back(Reading { cut_off, retention_ms, ran_ms: elapsed_ms }),
+            None => self.readings.push_back(Reading { cut_off, limits, ran_ms: elapsed_ms }),
         }
         while self.readings.front().is_some_and(|first| self.ran_ms() - first.ran_ms >= grace_ms) {
             self.readings.pop_front();
         }
+    }
+
+    /// Returns the highest size limit of the grace period, or 0 if none is recorded.
+    fn bytes_max(&self) -> u64 {
+        self.readings.iter().map(|reading| reading.limits.bytes).max().unwrap_or(0)
     }
 
     fn ran_ms(&self) -> u64 {
@@ -166,13 +221,12 @@ impl Expiry {
         Ok(expiry.removable(expired, options.retention_grace_ms))
     }
 
-    fn shortened(&self, retention_ms: i64, grace_ms: u64) -> Option<Shortened> {
-        let longer = |reading: &&Reading| reading.retention_ms > retention_ms;
-        let last = self.readings.iter().rposition(|reading| longer(&reading))?;
-        let longest = self.readings.iter().map(|reading| reading.retention_ms).max()?;
+    /// If `limit` was higher than `now` during the grace period, returns its highest value and the running time left.
+    fn lowered<T: Ord + Copy>(&self, limit: fn(&Limits) -> T, now: T, grace_ms: u64) -> Option<(T, u64)> {
+        let limits = || self.readings.iter().map(|reading| limit(&reading.limits));
+        let last = limits().rposition(|limit| limit > now)?;
         let since_ms: u64 = self.readings.range(last + 1..).map(|reading| reading.ran_ms).sum();
-        let was_ms = (longest < i64::MAX).then_some(longest);
-        Some(Shortened { was_ms, left_ms: grace_ms.saturating_sub(since_ms) })
+        Some((limits().max()?, grace_ms.saturating_sub(since_ms)))
     }
 }
 
@@ -185,6 +239,10 @@ impl Engine {
     /// Returns the earliest timestamp that is visible to reads.
     pub(super) fn cut_off(&self) -> i64 {
         self.time.cut_off(self.retention()).unwrap_or(i64::MIN)
+    }
+
+    fn limits(&self) -> Limits {
+        Limits { retention_ms: self.retention_ms(), bytes: self.bytes_max() }
     }
 
     fn retention(&self) -> Option<i64> {
@@ -211,13 +269,12 @@ impl Engine {
 
     /// Records the current cut-off, and periodically saves the readings.
     pub(super) fn read_cut_off(&self) -> Result<()> {
-        let retention_ms = self.retention_ms();
-        let now = self.time.cut_off(self.retention()).map(|cut_off| (cut_off, retention_ms));
+        let (limits, cut_off) = (self.limits(), self.time.cut_off(self.retention()));
         let grace_ms = self.options.retention_grace_ms;
         let mut expiry = self.expiry.lock();
-        expiry.see(self.time.running_ms(), now, grace_ms);
+        expiry.see(self.time.running_ms(), cut_off, limits, grace_ms);
         let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
-        match expiry.unsaved_ms >= often {
+        match expiry.unsaved_ms >= often || expiry.is_raised {
             true => self.save_expiry(&mut expiry),
             false => Ok(()),
         }
@@ -227,7 +284,7 @@ impl Engine {
         // Do not save a doubted time: it would make the correct time look wrong after a restart.
         if expiry.unsaved_ms > 0 && self.time.doubt().is_none() {
             note::write(&*self.vfs, &self.options.dir, FILE, TITLE, &expiry.render(self.time.now()))?;
-            expiry.unsaved_ms = 0;
+            (expiry.unsaved_ms, expiry.is_raised) = (0, false);
         }
         Ok(())
     }
@@ -240,7 +297,8 @@ impl Engine {
     /// Deletes the blocks that are entirely expired or over the size limit, and sweeps all leftover files. Returns the
     /// size of the expired blocks in bytes.
     pub(super) fn expire(&self, maintenance: &Maintenance, done: &mut Maintained) -> Result<u64> {
-        let (removable, mut bytes) = (self.removable().max(self.oversize()), 0);
+        let bytes_max = self.expiry.lock().bytes_max().max(self.bytes_max());
+        let (removable, mut bytes) = (self.removable().max(self.oversize(bytes_max)), 0);
         let before = TimeRange::new(i64::MIN, removable.saturating_sub(1));
         self.exemplars.lock().latest.expire(removable);
         for shard in self.shards.iter().filter(|_| removable > i64::MIN) {
@@ -263,26 +321,29 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// Deletes expired data without the grace period and returns its amount. Does nothing while the clock is doubted.
+    /// Deletes the data beyond the retention and the size limit without the grace period, and returns its amount. Does
+    /// nothing while the clock is doubted.
     pub fn purge(&self) -> Result<Amount> {
         let mut maintenance = self.maintenance.lock();
         let Some(cut_off) = self.time.cut_off(self.retention()) else { return Ok(Amount::default()) };
-        let hidden = self.amount(TimeRange::new(i64::MIN, cut_off.saturating_sub(1)));
+        let hidden = self.hidden();
         {
-            let (retention_ms, ran_ms) = (self.retention_ms(), self.options.retention_grace_ms);
+            let (limits, ran_ms) = (self.limits(), self.options.retention_grace_ms);
             let mut expiry = self.expiry.lock();
-            expiry.readings = [Reading { cut_off, retention_ms, ran_ms }].into();
+            expiry.readings = [Reading { cut_off, limits, ran_ms }].into();
             expiry.unsaved_ms += 1;
         }
-        self.purge_heads(&mut maintenance, cut_off)?;
+        // Remove blocks first, because that needs no free space and makes room for the flush.
         let bytes = self.expire(&maintenance, &mut Maintained::default())?;
+        self.look_at_space(&mut maintenance)?;
+        self.purge_heads(&mut maintenance, cut_off)?;
         Ok(Amount { bytes, ..hidden })
     }
 
     /// Flushes the heads if they contain expired samples, because a flush drops those.
     fn purge_heads(&self, maintenance: &mut Maintenance, cut_off: i64) -> Result<()> {
         let is_old =
-            |shard: &ShardStore| shard.state.lock().head.oldest.is_some_and(|oldest| oldest < cut_off);
+            |shard: &ShardStore| shard.state.lock().head.oldest().is_some_and(|oldest| oldest < cut_off);
         match self.shards.iter().any(is_old) {
             true => self.flush_everything(maintenance, &mut Maintained::default()),
             false => Ok(()),
@@ -337,17 +398,35 @@ impl Engine {
         if range.min <= range.max && cut_off > i64::MIN { self.amount(range) } else { Amount::default() }
     }
 
-    /// Returns the amount of data that is expired but not deleted yet.
-    pub fn hidden(&self) -> Amount {
-        match self.cut_off() {
-            i64::MIN => Amount::default(),
-            cut_off => self.amount(TimeRange::new(i64::MIN, cut_off - 1)),
-        }
+    /// Returns the amount of data before `end`, including hidden data.
+    pub fn amount_before(&self, end: Timestamp) -> Amount {
+        end.0.checked_sub(1).map_or_else(Amount::default, |last| self.amount(TimeRange::new(i64::MIN, last)))
     }
 
-    /// Returns details if the retention was reduced during the last grace period.
+    /// Returns the amount of data that is beyond the retention or the size limit, but not deleted yet.
+    pub fn hidden(&self) -> Amount {
+        self.amount_before(Timestamp(self.cut_off().max(self.oversize(self.bytes_max()))))
+    }
+
+    /// Returns details if the retention or the size limit was lowered during the last grace period.
     pub fn shortened(&self) -> Option<Shortened> {
-        self.expiry.lock().shortened(self.retention_ms(), self.options.retention_grace_ms)
+        let (now, grace_ms) = (self.limits(), self.options.retention_grace_ms);
+        let (retention_ms, bytes) = {
+            let expiry = self.expiry.lock();
+            let retention_ms = expiry.lowered(|limits| limits.retention_ms, now.retention_ms, grace_ms);
+            (retention_ms, expiry.lowered(|limits| limits.bytes, now.bytes, grace_ms))
+        };
+        let retention_ms = retention_ms.map(|(was, left_ms)| Lowered {
+            was: (was < i64::MAX).then_some(was),
+            left_ms,
+            before: Timestamp(self.cut_off()),
+        });
+        let bytes = bytes.map(|(was, left_ms)| Lowered {
+            was: (was < u64::MAX).then_some(was),
+            left_ms,
+            before: Timestamp(self.oversize(now.bytes)),
+        });
+        (retention_ms.is_some() || bytes.is_some()).then_some(Shortened { retention_ms, bytes })
     }
 }
 
@@ -358,11 +437,15 @@ mod tests {
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;
 
+    fn limits(retention_ms: i64) -> Limits {
+        Limits { retention_ms, bytes: u64::MAX }
+    }
+
     /// Simulates `hours` hours with an observation every five minutes and an advancing cut-off.
     fn run(expiry: &mut Expiry, hours: u64, cut_off: i64, retention_ms: i64) {
         for step in 0..hours * 12 {
             let running_ms = expiry.counted_ms + HOUR / 12;
-            expiry.see(running_ms, Some((cut_off + step as i64, retention_ms)), DAY);
+            expiry.see(running_ms, Some(cut_off + step as i64), limits(retention_ms), DAY);
         }
     }
 
@@ -385,10 +468,10 @@ mod tests {
     #[test]
     fn time_without_a_reading_does_not_count() {
         let mut expiry = Expiry::default();
-        expiry.see(10 * DAY, Some((1, 1)), DAY);
+        expiry.see(10 * DAY, Some(1), limits(1), DAY);
         assert!(expiry.ran_ms() <= HOUR);
         for step in 1..1_000 {
-            expiry.see(10 * DAY + step * HOUR, None, DAY);
+            expiry.see(10 * DAY + step * HOUR, None, limits(1), DAY);
         }
         assert!(expiry.ran_ms() <= HOUR);
     }
@@ -397,24 +480,23 @@ mod tests {
     fn a_shorter_retention_can_be_taken_back_for_the_grace() {
         let mut expiry = Expiry::default();
         run(&mut expiry, 30, 1_000, i64::MAX);
-        assert_eq!(expiry.shortened(i64::MAX, DAY), None);
-        assert_eq!(expiry.shortened(7, DAY), Some(Shortened { was_ms: None, left_ms: DAY }));
+        let shortened = |expiry: &Expiry, now| expiry.lowered(|limits| limits.retention_ms, now, DAY);
+        assert_eq!(shortened(&expiry, i64::MAX), None);
+        assert_eq!(shortened(&expiry, 7), Some((i64::MAX, DAY)));
         run(&mut expiry, 20, 9_000, 7);
-        let Some(Shortened { was_ms: None, left_ms }) = expiry.shortened(7, DAY) else {
-            panic!("{expiry:?}")
-        };
+        let Some((i64::MAX, left_ms)) = shortened(&expiry, 7) else { panic!("{expiry:?}") };
         assert!((3 * HOUR..=5 * HOUR).contains(&left_ms), "{left_ms}");
         run(&mut expiry, 6, 9_000, 7);
-        assert_eq!(expiry.shortened(7, DAY), None);
+        assert_eq!(shortened(&expiry, 7), None);
     }
 
     #[test]
     fn the_format_page_shows_the_text_that_is_written_and_it_is_read_again() {
         let mut expiry = Expiry::default();
-        expiry.readings.push_back(Reading { cut_off: i64::MIN, retention_ms: i64::MAX, ran_ms: HOUR });
+        expiry.readings.push_back(Reading { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
         expiry.readings.push_back(Reading {
             cut_off: 1_697_408_000_000,
-            retention_ms: 2_592_000_000,
+            limits: Limits { retention_ms: 2_592_000_000, bytes: 50 << 30 },
             ran_ms: 5_000,
         });
         let body = expiry.render(Timestamp(1_700_000_000_000));
@@ -423,5 +505,7 @@ mod tests {
         let page = include_str!("../../../docs/format/retention.md");
         assert!(page.contains(&body), "docs/format/retention.md does not show:\n{body}");
         assert!(Expiry::parse(&body.replace("reading", "other")).is_none());
+        let (_, older) = Expiry::parse("time = 1\nreading = 2 3 4\n").unwrap();
+        assert_eq!((older.ran_ms(), older.bytes_max()), (4, 0));
     }
 }

@@ -93,6 +93,8 @@ struct View {
     flushed: i64,
     pending: Option<i64>,
     log_since: i64,
+    /// Whether the WAL contains a deletion, and with it deleted samples.
+    has_deletion: bool,
 }
 
 /// The next flush action.
@@ -108,9 +110,10 @@ enum Step {
 impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
+        let old_log = self.now.saturating_sub(self.log_since) > self.window.saturating_mul(2);
         let Some((oldest, newest)) = self.head else {
-            // Even with empty heads, the WAL can be large with samples that have since been removed.
-            return if long_log {
+            // Even with empty heads, the WAL can contain samples that have since been removed.
+            return if long_log || (old_log && self.has_deletion) {
                 Step::FlushAll
             } else if self.pending.is_some() {
                 Step::Flush
@@ -118,7 +121,6 @@ impl View {
                 Step::Nothing
             };
         };
-        let old_log = self.now.saturating_sub(self.log_since) > self.window.saturating_mul(2);
         // If series rather than samples use the memory, repeated flushes would only create many small blocks.
         let full = self.head_bytes > self.head_bytes_max && self.sample_bytes > self.head_bytes_max / 8;
         // Retry a full flush that failed.
@@ -195,7 +197,7 @@ impl Engine {
         let (mut head_bytes, mut sample_bytes) = (0, 0);
         for shard in &self.shards {
             let state = shard.state.lock();
-            if let (Some(a), Some(b)) = (state.head.oldest, state.head.newest) {
+            if let (Some(a), Some(b)) = (state.head.oldest(), state.head.newest) {
                 head = Some(head.map_or((a, b), |(c, d)| (a.min(c), b.max(d))));
             }
             head_bytes += state.head.bytes() as u64;
@@ -213,6 +215,7 @@ impl Engine {
             flushed: maintenance.flushed,
             pending: maintenance.pending.map(|cut| cut.before),
             log_since: maintenance.log_since.0,
+            has_deletion: self.deleted.read().is_logged(),
         }
     }
 
@@ -346,8 +349,7 @@ impl Engine {
             (state.head.forget(&frozen), state.head.shrink())
         });
         let (_garbage, dropped): (Garbage, usize) = changed.expect("BUG: a flush removes no block");
-        self.counters.series.fetch_sub(dropped as u64, Relaxed);
-        self.counters.series_dropped.fetch_add(dropped as u64, Relaxed);
+        self.count_dropped(dropped);
         Ok(written)
     }
 
@@ -366,17 +368,18 @@ impl Engine {
         for (_, _, snapshot) in series.iter() {
             snapshot.windows(self.options.block_window_ms, &mut windows);
         }
+        let windows: Vec<i64> = windows.into_iter().collect();
+        let groups = |shift: u32| windows.chunk_by(move |a, b| a >> shift == b >> shift);
+        let shift = (0..63).find(|&shift| groups(shift).count() <= BLOCKS_MAX).unwrap_or(63);
         // Use `i128`, because the first and last window extend beyond the range of `i64`.
-        let mut length = i128::from(self.options.block_window_ms);
+        let length = i128::from(self.options.block_window_ms);
         let clamp = |t: i128| t.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64;
-        while windows.len() > BLOCKS_MAX {
-            windows = windows.into_iter().map(|w| w.div_euclid(2)).collect();
-            length *= 2;
-        }
         let mut samples = Samples::default();
-        for number in windows {
-            let first = i128::from(number) * length;
-            let (first, last) = (clamp(first), clamp(first + length - 1));
+        for group in groups(shift) {
+            // Cover only the windows with samples. Otherwise a few wrong clocks would put the current samples into a
+            // block that is longer than any compaction cell.
+            let (first, last) = (i128::from(group[0]), i128::from(group[group.len() - 1]));
+            let (first, last) = (clamp(first * length), clamp((last + 1) * length - 1));
             let range = TimeRange::new(first.max(removable), last);
             if range.min > range.max {
                 continue;
@@ -417,6 +420,7 @@ mod tests {
         flushed: i64::MIN,
         pending: None,
         log_since: 1000,
+        has_deletion: false,
     };
 
     #[test]
@@ -445,6 +449,7 @@ mod tests {
         assert_eq!(View { sample_bytes: 2, ..series_only }.decide(), Step::FlushAll);
         assert_eq!(View { log_since: 849, ..VIEW }.decide(), Step::FlushAll);
         assert_eq!(View { head: None, log_since: 0, ..VIEW }.decide(), Step::Nothing);
+        assert_eq!(View { head: None, log_since: 0, has_deletion: true, ..VIEW }.decide(), Step::FlushAll);
     }
 
     #[test]

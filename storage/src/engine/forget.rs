@@ -7,12 +7,14 @@ use super::Engine;
 use super::blocks::Fate;
 use crate::shard::Change;
 use model::{Error, Forgotten, Shard};
-use std::sync::atomic::Ordering::Relaxed;
 
 impl Engine {
     /// See [`model::Replica::forget`].
     pub(super) fn forget_shard(&self, shard: Shard) -> std::result::Result<Forgotten, Error> {
-        self.check_writable()?;
+        // A full disk is no obstacle, because this frees space.
+        if let Some(reason) = self.failed() {
+            return Err(Error::ReadOnly { reason });
+        }
         let shard = self.shard(shard)?;
         let busy = || Error::Busy { reason: "blocks are being written", retry_after_s: 1 };
         // Exclude flushes: a running flush holds head slots and blocks that are not listed yet.
@@ -24,9 +26,7 @@ impl Engine {
             std::mem::take(&mut state.head)
         });
         let head = head.ok_or_else(busy)?;
-        let forgotten = Forgotten { series: head.series.len() as u64, blocks };
-        self.counters.series.fetch_sub(forgotten.series, Relaxed);
-        self.counters.series_dropped.fetch_add(forgotten.series, Relaxed);
-        Ok(forgotten)
+        self.count_dropped(head.series.len());
+        Ok(Forgotten { series: head.series.len() as u64, blocks })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! healthy ──disk nearly full──▶ Full ──space freed──▶ healthy
-//! healthy ──WAL write hit a full disk──▶ Interrupted ──space freed: reopen the WAL, flush everything──▶ healthy
+//! healthy ──WAL write hit a full disk──▶ Interrupted ──space freed: reopen the WAL, flush everything──▶ healthy or Full
 //! healthy ──other WAL failure──▶ Failed          (until restart: fsync is never trusted again after an error)
 //! ```
 //!
@@ -12,10 +12,14 @@
 
 use super::{Engine, flush};
 use crate::Result;
+use crate::shard::ShardStore;
 use disk::log::Log;
 use model::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// Upper bound of [`Engine::free_floor`].
+const FLOOR_BYTES_MAX: u64 = 16 << 20;
 
 /// The reason for rejecting writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,32 +95,60 @@ impl Engine {
         Ok(outcome?)
     }
 
+    /// Returns whether `bytes` can be written while leaving `free_min` bytes free.
+    pub(super) fn has_room(&self, bytes: u64, free_min: u64) -> Result<bool> {
+        Ok(self.vfs.space(&self.options.dir)?.free >= bytes.saturating_add(free_min))
+    }
+
+    /// Returns the part of the reserve that even cleaning leaves free, for the small files that record its progress.
+    pub(super) fn free_floor(&self) -> u64 {
+        (self.options.disk_reserve_bytes / 2).min(FLOOR_BYTES_MAX)
+    }
+
+    /// Returns whether a flush of everything would stay above [`Engine::free_floor`].
+    pub(super) fn has_room_to_flush(&self) -> Result<bool> {
+        let of_head = |shard: &ShardStore| {
+            let state = shard.state.lock();
+            (state.head.rows_bytes() + state.head.index.bytes()) as u64
+        };
+        // The last segment returns its unused space before the next one is allocated.
+        let last = self.log().segments().last().map_or(0, |segment| segment.bytes);
+        self.has_room(self.shards.iter().map(of_head).sum::<u64>() + last, self.free_floor())
+    }
+
+    /// Returns [`ReadOnly::Full`] if free space is below the reserve.
+    fn shortage(&self) -> Result<Option<ReadOnly>> {
+        let (free, reserve) = (self.vfs.space(&self.options.dir)?.free, self.options.disk_reserve_bytes);
+        Ok((free < reserve).then(|| {
+            ReadOnly::Full(format!(
+                "{free} bytes are free where {} lies and {reserve} are kept in reserve (`limits.disk_free_min`); free some space, or shorten the retention and run `sarsen ns purge`: writes go on by themselves",
+                self.options.dir.display()
+            ))
+        }))
+    }
+
     /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
     pub(super) fn look_at_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
-        let free = self.vfs.space(&self.options.dir)?.free;
-        let reserve = self.options.disk_reserve_bytes;
+        let shortage = self.shortage()?;
         let mut state = self.read_only.lock();
         match *state {
             Some(ReadOnly::Failed(_)) => {}
-            Some(ReadOnly::Interrupted(_)) if free < reserve => {}
             Some(ReadOnly::Interrupted(_)) => {
                 drop(state);
-                self.resume(maintenance)?;
+                // Reopen the WAL even below the reserve, because a deletion needs it.
+                if shortage.is_none() || self.has_room_to_flush()? {
+                    self.resume(maintenance)?;
+                }
             }
             None | Some(ReadOnly::Full(_)) => {
-                *state = (free < reserve).then(|| {
-                    ReadOnly::Full(format!(
-                        "{free} bytes are free where {} lies and {reserve} are kept in reserve (`limits.disk_free_min`); free some space, or shorten the retention and run `sarsen ns purge`: writes go on by themselves",
-                        self.options.dir.display()
-                    ))
-                });
-                self.is_read_only.store(state.is_some(), Relaxed);
+                self.is_read_only.store(shortage.is_some(), Relaxed);
+                *state = shortage;
             }
         }
         Ok(())
     }
 
-    /// Reopens the WAL after it hit a full disk, flushes the heads, and resumes writes.
+    /// Reopens the WAL after it hit a full disk, flushes the heads, and resumes writes if there is enough space.
     fn resume(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
         let wal = self.options.dir.join("wal");
         // No replay is needed, because the heads already have all logged rows.
@@ -133,11 +165,12 @@ impl Engine {
             state.next_number = 0;
         }
         self.flush_everything(maintenance, &mut flush::Maintained::default())?;
+        let shortage = self.shortage()?;
         let mut read_only = self.read_only.lock();
         // Stay read-only if the new WAL has failed permanently meanwhile.
         if matches!(*read_only, Some(ReadOnly::Interrupted(_))) {
-            *read_only = None;
-            self.is_read_only.store(false, Relaxed);
+            self.is_read_only.store(shortage.is_some(), Relaxed);
+            *read_only = shortage;
         }
         drop(read_only);
         // Wake the commit thread so that it switches to the new WAL.

@@ -7,8 +7,12 @@
 //! ```
 //!
 //! Time is divided into fixed *cells*, so that replicas produce the same blocks without coordination. A cell's blocks
-//! are merged once the head has no samples before the cell's end, so each sample is written three times. Late data
-//! stays in separate blocks until there is enough of it to justify rewriting the merged block.
+//! are merged once no more are expected: the cell has no rows in the head and does not contain the current time. Each
+//! sample is then written three times. Late data stays in separate blocks until there is enough of it to justify
+//! rewriting the merged block.
+//!
+//! A sender whose clock stands still keeps its cell waiting for ever, and adds a block to it with every flush. Blocks
+//! with the same time range are therefore merged without waiting when there are many.
 
 use model::TimeRange;
 use std::cmp::Reverse;
@@ -21,6 +25,8 @@ const LONGEST: i64 = 16 * 32;
 const PARTS_OF_RETENTION: i64 = 8;
 /// A block is rewritten when the smaller blocks in its cell total at least `1 / WORTH` of its size.
 const WORTH: u64 = 4;
+/// Number of blocks with the same time range from which they are merged without waiting for their cell.
+const CROWD: usize = 8;
 /// Minimum size counted for a block, which accounts for the fixed cost of each block.
 const SMALL_BYTES: u64 = 64 << 10;
 
@@ -41,24 +47,39 @@ pub(super) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
     lengths.into_iter().filter(|&length| length > 1).map(|length| length * window_ms).collect()
 }
 
-/// Returns the indices of the blocks to merge next. All samples before `until` must already be in blocks.
-pub(super) fn choose(blocks: &[Candidate], cells: &[i64], until: i64) -> Option<Vec<usize>> {
-    cells.iter().find_map(|&length| {
-        let cell = |block: &Candidate| {
-            let (first, last) = (block.range.min.0.div_euclid(length), block.range.max.0.div_euclid(length));
-            let end = last.checked_add(1).and_then(|next| next.checked_mul(length));
-            (first == last && end.is_some_and(|end| end <= until)).then_some(first)
+/// Returns the indices of the blocks to merge next. `waits` returns whether more blocks are expected in a cell.
+pub(super) fn choose(
+    blocks: &[Candidate],
+    cells: &[i64],
+    waits: impl Fn(TimeRange) -> bool,
+) -> Option<Vec<usize>> {
+    let of_cell = |&length: &i64| {
+        let cell = |range: TimeRange| {
+            let min = range.min.0.checked_sub(range.min.0.rem_euclid(length))?;
+            let cell = TimeRange::new(min, min.checked_add(length - 1)?);
+            (range.max <= cell.max && !waits(cell)).then_some(cell)
         };
-        let mut inside: Vec<(i64, usize)> =
-            blocks.iter().enumerate().filter_map(|(number, block)| Some((cell(block)?, number))).collect();
-        // Newest cell first, because it is read most.
-        inside.sort_unstable_by_key(|&(cell, number)| (Reverse(cell), number));
-        inside.chunk_by(|a, b| a.0 == b.0).find_map(|cell| worthwhile(blocks, cell))
-    })
+        choose_group(blocks, cell, 2)
+    };
+    cells.iter().find_map(of_cell).or_else(|| choose_group(blocks, Some, CROWD))
+}
+
+/// Groups the blocks by the range that `group` maps their own to, and chooses within a group of at least `count_min`.
+fn choose_group(
+    blocks: &[Candidate],
+    group: impl Fn(TimeRange) -> Option<TimeRange>,
+    count_min: usize,
+) -> Option<Vec<usize>> {
+    let mut inside: Vec<(TimeRange, usize)> =
+        blocks.iter().enumerate().filter_map(|(number, block)| Some((group(block.range)?, number))).collect();
+    // Newest group first, because it is read most.
+    inside.sort_unstable_by_key(|&(range, number)| (Reverse((range.min, range.max)), number));
+    let groups = inside.chunk_by(|a, b| a.0 == b.0);
+    groups.filter(|group| group.len() >= count_min).find_map(|group| worthwhile(blocks, group))
 }
 
 /// Returns the largest block of a cell that is worth rewriting, together with all smaller ones.
-fn worthwhile(blocks: &[Candidate], cell: &[(i64, usize)]) -> Option<Vec<usize>> {
+fn worthwhile(blocks: &[Candidate], cell: &[(TimeRange, usize)]) -> Option<Vec<usize>> {
     let bytes = |number: usize| blocks.get(number).map_or(0, |block| block.bytes.max(SMALL_BYTES));
     let mut cell: Vec<usize> = cell.iter().map(|&(_, number)| number).collect();
     cell.sort_by_key(|&number| Reverse(bytes(number)));
@@ -85,7 +106,7 @@ mod tests {
     /// Merges until no merge is due, and returns the number of bytes written.
     fn settle(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64) -> u64 {
         let mut written = 0;
-        while let Some(chosen) = choose(blocks, cells, until) {
+        while let Some(chosen) = choose(blocks, cells, |cell| cell.max.0 >= until) {
             assert!(chosen.len() > 1);
             let merged = chosen
                 .iter()

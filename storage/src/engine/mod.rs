@@ -18,6 +18,7 @@
 mod append;
 mod blocks;
 mod cardinality;
+mod clean;
 mod compact;
 mod contents;
 mod damage;
@@ -43,7 +44,7 @@ mod snapshot;
 
 pub use compact::Compacted;
 pub(crate) use digests::Digests;
-pub use expiry::{Amount, Shortened};
+pub use expiry::{Amount, Lowered, Shortened};
 pub use flush::Maintained;
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
@@ -120,7 +121,7 @@ impl Kept {
         let kept = Kept {
             retention_ms: AtomicI64::new(0),
             interval_ms: AtomicU64::new(0),
-            bytes_max: AtomicU64::new(u64::MAX),
+            bytes_max: AtomicU64::new(options.retention_bytes.unwrap_or(u64::MAX)),
         };
         kept.set(options.retention_ms, options.durability);
         kept
@@ -184,6 +185,12 @@ impl Engine {
     /// Starts a new block in its shard's directory.
     fn builder(&self, header: block::Header) -> Result<block::Builder<'_>> {
         block::Builder::new(&*self.vfs, &self.blocks_dir(header.shard), header, self.options.block_window_ms)
+    }
+
+    /// Updates the counters after series were dropped from a head.
+    fn count_dropped(&self, series: usize) {
+        self.counters.series.fetch_sub(series as u64, Relaxed);
+        self.counters.series_dropped.fetch_add(series as u64, Relaxed);
     }
 
     /// Returns the current durability setting.
@@ -291,7 +298,7 @@ impl Engine {
             let state = shard.state.lock();
             stats.head_bytes += state.head.bytes() as u64;
             stats.head_samples += state.head.series.iter().map(|s| s.samples() as u64).sum::<u64>();
-            if let (Some(a), Some(b)) = (state.head.oldest, state.head.newest) {
+            if let (Some(a), Some(b)) = (state.head.oldest(), state.head.newest) {
                 stats.head_range = Some(stats.head_range.map_or((a, b), |(c, d)| (a.min(c), b.max(d))));
             }
             for block in state.blocks.iter() {

@@ -16,7 +16,9 @@ pub struct Options {
     pub identity: Option<Identity>,
     /// Age beyond which samples are rejected and hidden. `None` keeps them forever.
     pub retention_ms: Option<i64>,
-    /// Running time for which samples must be expired before they are deleted.
+    /// Maximum total size of the blocks. See [`super::Engine::keep_bytes`].
+    pub retention_bytes: Option<u64>,
+    /// Running time for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,
     /// Maximum distance into the future of an accepted sample.
     pub future_max_ms: i64,
@@ -38,7 +40,7 @@ pub struct Options {
     pub metadata_max: usize,
     /// Maximum number of exemplars. One series may use at most 1% of them.
     pub exemplars_max: usize,
-    /// Free disk space below which writes are rejected, so that flushes and retention still work.
+    /// Free disk space below which writes are rejected, so that flushes, retention and cleaning still work.
     pub disk_reserve_bytes: u64,
     pub wal: log::Options,
     /// Whether no other node has replicas. If so, missing files make opening fail, so the operator can decide.
@@ -65,6 +67,7 @@ impl Options {
             shards: 64,
             identity: None,
             retention_ms: None,
+            retention_bytes: None,
             retention_grace_ms: 86_400_000,
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
@@ -122,7 +125,7 @@ pub struct Stats {
     /// Rows that missed the fast path: out-of-order floats, floats with a start timestamp, and histograms.
     pub out_of_order: u64,
     pub series_created: u64,
-    /// Idle series dropped from memory.
+    /// Idle or deleted series dropped from memory.
     pub series_dropped: u64,
     /// Current number of WAL segments.
     pub wal_segments: u64,

@@ -284,6 +284,7 @@ impl Engine {
         });
         if engine.read_only.lock().is_none() {
             engine.begin_list(replayed.is_listed)?;
+            engine.look_at_space(&mut engine.maintenance.lock())?;
         }
         Ok(engine)
     }

@@ -127,6 +127,8 @@ impl Engine {
         let ending = only.map_or(PART.to_owned(), |id| format!("-{id:032x}{PART}"));
         for entry in entries.iter().filter(|entry| entry.name.ends_with(&ending)) {
             self.vfs.remove(&dir.join(&entry.name))?;
+            // The file may contain deleted samples, so a crash must not bring it back.
+            self.vfs.sync_dir(&dir)?;
         }
         Ok(())
     }

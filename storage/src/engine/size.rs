@@ -1,56 +1,68 @@
 //! Size-based retention: when the blocks exceed the size limit, the oldest windows are deleted in all shards.
+//! A lowered limit takes effect only after the grace period ([`super::expiry`]).
 //!
 //! Blocks are deleted whole, so no block may hold a large share of the data. Compaction therefore treats the time span
 //! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
+use model::TimeRange;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A summary of the blocks of all shards.
-struct Blocks {
-    /// Last timestamp and size in bytes of each block.
-    ends: Vec<(i64, u64)>,
-    /// Earliest timestamp in any block.
-    oldest: i64,
-}
-
 impl Engine {
-    /// Limits the total size of the blocks in bytes. `None` means unlimited.
+    /// Limits the total size of the blocks in bytes. `None` means unlimited. A lower limit than before applies after
+    /// [`super::Options::retention_grace_ms`]; until then, raising it again keeps all data.
     ///
     /// Use this only without replication, because repair would restore the deleted data from another replica.
     pub fn keep_bytes(&self, max: Option<u64>) {
         self.kept.bytes_max.store(max.unwrap_or(u64::MAX), Relaxed);
     }
 
-    fn blocks_bound(&self) -> Option<(u64, Blocks)> {
-        let max = Some(self.kept.bytes_max.load(Relaxed)).filter(|max| *max < u64::MAX)?;
-        let mut blocks = Blocks { ends: Vec::new(), oldest: i64::MAX };
-        for shard in &self.shards {
-            for block in &*shard.state.lock().blocks {
-                let meta = block.meta();
-                blocks.ends.push((meta.span.max.0, meta.bytes));
-                blocks.oldest = blocks.oldest.min(meta.span.min.0);
-            }
-        }
-        Some((max, blocks))
+    /// Returns the configured size limit; `u64::MAX` means unlimited.
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.kept.bytes_max.load(Relaxed)
     }
 
-    /// Returns the timestamp before which blocks must be deleted to meet the size limit, or `i64::MIN` if it is met.
-    pub(super) fn oversize(&self) -> i64 {
-        self.blocks_bound()
-            .map_or(i64::MIN, |(max, blocks)| first_to_keep(blocks.ends, self.options.block_window_ms, max))
+    /// Returns the time span and the size in bytes of every block.
+    fn block_sizes(&self) -> Vec<(TimeRange, u64)> {
+        let mut sizes = Vec::new();
+        for shard in &self.shards {
+            sizes.extend(
+                shard.state.lock().blocks.iter().map(|block| (block.meta().span, block.meta().bytes)),
+            );
+        }
+        sizes
+    }
+
+    /// Returns the timestamp before which blocks must be deleted to fit in `max` bytes, or `i64::MIN` if they fit.
+    pub(super) fn oversize(&self, max: u64) -> i64 {
+        if max == u64::MAX {
+            return i64::MIN;
+        }
+        let ends = self.block_sizes().into_iter().map(|(span, bytes)| (span.max.0, bytes));
+        first_to_keep(ends.collect(), self.options.block_window_ms, max)
     }
 
     /// Returns the effective retention: the configured one, or the time span that fits in the size limit if shorter.
     pub(super) fn kept_ms(&self) -> i64 {
-        let by_size = self.blocks_bound().and_then(|(max, blocks)| {
-            let newest = blocks.ends.iter().map(|&(end, _)| end).max()?;
-            let bytes = blocks.ends.iter().map(|&(_, bytes)| bytes).sum::<u64>().max(1);
-            let time = u128::from(newest.abs_diff(blocks.oldest)) * u128::from(max) / u128::from(bytes);
-            Some(i64::try_from(time).unwrap_or(i64::MAX))
-        });
-        self.retention_ms().min(by_size.unwrap_or(i64::MAX))
+        match self.bytes_max() {
+            u64::MAX => self.retention_ms(),
+            max => self.retention_ms().min(fitting_ms(self.block_sizes(), max)),
+        }
     }
+}
+
+/// Estimates the time span that fits in `max` bytes. Gaps between the blocks do not count, because one sender with a
+/// wrong clock can make them years long.
+fn fitting_ms(mut blocks: Vec<(TimeRange, u64)>, max: u64) -> i64 {
+    blocks.sort_unstable_by_key(|(span, _)| span.min);
+    let (mut covered_ms, mut end, mut bytes) = (0u128, i64::MIN, 0u128);
+    for (span, size) in blocks {
+        covered_ms += u128::from(span.max.0.max(end).abs_diff(span.min.0.max(end)));
+        end = end.max(span.max.0);
+        bytes += u128::from(size);
+    }
+    let fitting = (covered_ms * u128::from(max)).checked_div(bytes);
+    fitting.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(i64::MAX)
 }
 
 /// Returns the start of the first window to keep, such that the blocks ending in it or later total at most `max` bytes.
@@ -71,7 +83,15 @@ fn first_to_keep(mut ends: Vec<(i64, u64)>, window_ms: i64, max: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::first_to_keep;
+    use super::*;
+
+    #[test]
+    fn a_block_from_long_ago_does_not_stretch_the_time_that_fits() {
+        let block = |min, max| (TimeRange::new(min, max), 10);
+        let blocks = vec![block(0, 100), block(50, 200), block(60, 70), block(-1 << 40, -1 << 40)];
+        assert_eq!(fitting_ms(blocks, 80), 400);
+        assert_eq!(fitting_ms(Vec::new(), 80), i64::MAX);
+    }
 
     #[test]
     fn the_oldest_windows_go_until_the_rest_fits() {

@@ -58,7 +58,7 @@ impl Engine {
         self.copy_exemplars(to)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         self.damage.lock().copy_to(vfs, to)?;
-        self.deletions_of_copy().write(vfs, to)?;
+        self.deletions_of_copy()?.write(vfs, to)?;
         contents::write(vfs, to, (log.id(), first), &all)?;
         identity::write(vfs, to, &self.identity)?;
         Ok(snapshot)

@@ -145,6 +145,11 @@ impl Minutes {
         self.first().saturating_mul(MINUTE_MS)
     }
 
+    /// Returns the last timestamp of the ring's newest minute. Later minutes are empty or uncounted.
+    pub fn counted_until(&self) -> i64 {
+        self.newest.saturating_mul(MINUTE_MS).saturating_add(MINUTE_MS - 1)
+    }
+
     fn first(&self) -> i64 {
         self.floor.max(self.newest.saturating_sub(MINUTES - 1))
     }

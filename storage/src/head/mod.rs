@@ -11,7 +11,7 @@
 //!
 //! The head does no I/O and no locking. Its shard's lock protects it.
 //!
-//! Invariants: slots are allocated in ascending order and are stable until [`Head::shrink`] rebuilds the head. The
+//! Invariants: slots are allocated in ascending order and are stable until [`Head::drop_empty`] rebuilds the head. The
 //! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its chunks and runs.
 
 mod chunk;
@@ -22,12 +22,14 @@ mod open;
 mod run;
 mod series;
 mod side;
+mod spans;
 mod table;
 
 use index::Index;
 use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes};
 pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
+use spans::Spans;
 pub use table::Table;
 
 use crate::{Result, postings};
@@ -47,8 +49,8 @@ pub struct Head {
     pub sample_bytes: usize,
     /// The greatest timestamp ever appended.
     pub newest: Option<i64>,
-    /// Lower bound of the timestamps in the head.
-    pub oldest: Option<i64>,
+    /// Time ranges that cover all samples in the head.
+    spans: Spans,
     /// Per-minute digests of recent data, including data already flushed to blocks.
     pub minutes: Minutes,
 }
@@ -117,21 +119,30 @@ impl Head {
         0..self.series.len() as u32
     }
 
-    /// Returns whether `range` overlaps the head's overall time bounds.
+    /// Returns whether the head may have samples in `range`.
     pub fn may_touch(&self, range: TimeRange) -> bool {
-        self.oldest.is_some_and(|t| t <= range.max.0) && self.newest.is_some_and(|t| t >= range.min.0)
+        self.spans.overlaps(range)
+    }
+
+    pub fn spans(&self) -> &Spans {
+        &self.spans
+    }
+
+    /// Returns the earliest timestamp in the head.
+    pub fn oldest(&self) -> Option<i64> {
+        self.spans.first()
     }
 
     /// Returns the time bounds of all samples in the head.
     pub fn span(&self) -> Option<TimeRange> {
-        self.oldest.zip(self.newest).map(|(oldest, newest)| TimeRange::new(oldest, newest))
+        self.oldest().zip(self.newest).map(|(oldest, newest)| TimeRange::new(oldest, newest))
     }
 
     /// Returns whether the series may have samples in `range`.
     pub fn overlaps(&self, slot: u32, range: TimeRange) -> bool {
         let series = &self.series[slot as usize];
         let all_in =
-            self.oldest.is_none_or(|t| range.contains(t)) && self.newest.is_none_or(|t| range.contains(t));
+            self.oldest().is_none_or(|t| range.contains(t)) && self.newest.is_none_or(|t| range.contains(t));
         !series.is_empty() && (all_in || series.overlaps(range))
     }
 
@@ -154,11 +165,11 @@ impl Head {
         Box::new(move |label| had[label as usize])
     }
 
-    /// Extends the head's time bounds to include `t`.
+    /// Records that samples in `range` were appended.
     #[inline]
-    pub fn saw(&mut self, t: i64) {
-        self.newest = Some(self.newest.map_or(t, |n| n.max(t)));
-        self.oldest = Some(self.oldest.map_or(t, |o| o.min(t)));
+    pub fn saw(&mut self, range: TimeRange) {
+        self.newest = self.newest.max(Some(range.max.0));
+        self.spans.add(range);
     }
 
     /// Freezes the samples before `before` in all series, for a flush.
@@ -174,27 +185,32 @@ impl Head {
         all
     }
 
-    /// Removes the samples that match `deletion`. No samples may be frozen.
-    pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<()> {
-        if !self.may_touch(deletion.range) {
-            return Ok(());
-        }
+    /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Its labels stay
+    /// in the index until [`Head::drop_empty`]. No samples may be frozen.
+    pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
+        let (is_touched, mut has_empty) = (self.may_touch(deletion.range), false);
         for selector in &deletion.selectors {
             for slot in postings::resolve(&self.index, selector)? {
-                if self.overlaps(slot, deletion.range) {
+                if is_touched && self.overlaps(slot, deletion.range) {
                     self.series[slot as usize].delete(deletion.range, &mut self.scratch);
                 }
+                has_empty |= self.series[slot as usize].is_empty();
             }
         }
-        self.minutes.mix(now, deletion.range);
-        self.account();
-        Ok(())
+        if is_touched {
+            self.minutes.mix(now, deletion.range);
+            self.account();
+        }
+        Ok(has_empty)
     }
 
-    /// Recomputes `sample_bytes` and `oldest`.
+    /// Recomputes `sample_bytes` and `spans`.
     fn account(&mut self) {
         self.sample_bytes = self.series.iter().map(Series::bytes).sum();
-        self.oldest = self.series.iter().filter_map(|s| s.bounds()).map(|b| b.0).min();
+        self.spans = Spans::default();
+        for (first, last) in self.series.iter().filter_map(Series::bounds) {
+            self.spans.add(TimeRange::new(first, last));
+        }
     }
 
     /// Removes the frozen samples. Returns them so that the caller can free them after releasing the lock.
@@ -207,14 +223,23 @@ impl Head {
         garbage
     }
 
-    /// Rebuilds the head without its empty series if they are at least an eighth of all. Returns the number removed.
+    /// Calls [`Head::drop_empty`] if at least an eighth of the series are empty.
     pub fn shrink(&mut self) -> usize {
-        let empty = self.series.iter().filter(|s| s.is_empty()).count();
-        if empty == 0 || empty * 8 < self.series.len() {
+        if self.empty_count() * 8 < self.series.len() { 0 } else { self.drop_empty() }
+    }
+
+    fn empty_count(&self) -> usize {
+        self.series.iter().filter(|series| series.is_empty()).count()
+    }
+
+    /// Rebuilds the head without its empty series, and returns their number.
+    pub fn drop_empty(&mut self) -> usize {
+        let empty = self.empty_count();
+        if empty == 0 {
             return 0;
         }
-        let minutes = std::mem::take(&mut self.minutes);
-        let mut kept = Head { newest: self.newest, oldest: self.oldest, minutes, ..Head::default() };
+        let (minutes, spans) = (std::mem::take(&mut self.minutes), std::mem::take(&mut self.spans));
+        let mut kept = Head { newest: self.newest, spans, minutes, ..Head::default() };
         let mut bytes = Vec::new();
         for slot in 0..self.series.len() as u32 {
             if self.series[slot as usize].is_empty() {

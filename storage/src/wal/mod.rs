@@ -10,7 +10,7 @@
 //!     values     := count x u64 LE                                      raw bits
 //!   others      := count x (flags number timestamp [start] value)
 //!     flags      := u8, bit 0 histogram, bit 1 start timestamp          timestamps: zigzag, absolute
-//! metadata := 0x02 count x (family type:u8 help unit)                   strings: len bytes
+//! metadata := 0x02 count x (family type:u8 help unit)                   strings: len bytes; type 0xff: removed
 //! checkpoint := 0x03 generation
 //! deletion := 0x04 number:zigzag bytes                                  bytes: `Deletion::encode`
 //! ```
@@ -23,5 +23,6 @@
 mod record;
 
 pub use record::{
-    LISTED, Other, Record, Rows, RowsWriter, encode_checkpoint, encode_deletion, encode_metadata, shard_of,
+    LISTED, Other, Record, Rows, RowsWriter, encode_checkpoint, encode_deletion, encode_metadata,
+    encode_metadata_removal, shard_of,
 };

@@ -3,6 +3,7 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use model::{Deletion, Histogram, Metadata, MetricType, Shard, varint};
+use std::collections::BTreeSet;
 
 const ROWS: u8 = 1;
 const METADATA: u8 = 2;
@@ -12,6 +13,9 @@ const DELETION: u8 = 4;
 /// Special checkpoint generation, meaning that the previous checkpoint is recorded in the directory's contents list.
 /// Real generations start at 1.
 pub const LISTED: u32 = 0;
+
+/// Metric type that marks a family's metadata as removed. Older releases read it as an unknown type without help.
+const REMOVED: u8 = 0xff;
 
 const HISTOGRAM: u8 = 1;
 const START: u8 = 2;
@@ -128,16 +132,28 @@ pub fn encode_metadata<'a>(metadata: impl ExactSizeIterator<Item = &'a Metadata>
     into.clear();
     into.push(METADATA);
     varint::put(into, metadata.len() as u64);
-    let text = |into: &mut Vec<u8>, text: &str| {
-        varint::put(into, text.len() as u64);
-        into.extend_from_slice(text.as_bytes());
-    };
     for m in metadata {
-        text(into, &m.family);
+        put_text(into, &m.family);
         into.push(m.metric_type as u8);
-        text(into, &m.help);
-        text(into, &m.unit);
+        put_text(into, &m.help);
+        put_text(into, &m.unit);
     }
+}
+
+/// Replaces `into` with a metadata record that removes the metadata of `families`.
+pub fn encode_metadata_removal(families: &BTreeSet<String>, into: &mut Vec<u8>) {
+    into.clear();
+    into.push(METADATA);
+    varint::put(into, families.len() as u64);
+    for family in families {
+        put_text(into, family);
+        into.extend([REMOVED, 0, 0]);
+    }
+}
+
+fn put_text(into: &mut Vec<u8>, text: &str) {
+    varint::put(into, text.len() as u64);
+    into.extend_from_slice(text.as_bytes());
 }
 
 /// Replaces `into` with a checkpoint record.
@@ -160,6 +176,8 @@ pub enum Record<'a> {
     Rows(Rows<'a>),
     /// Metadata of metric families.
     Metadata(Vec<Metadata>),
+    /// Families whose metadata was removed.
+    MetadataRemoval(Vec<String>),
     /// Records of generations below this one are obsolete.
     Checkpoint(u32),
     /// Deletes the matching samples that were logged before this record.
@@ -266,7 +284,7 @@ impl<'a> Record<'a> {
         let mut input = Input(bytes);
         let record = match input.byte() {
             Some(ROWS) => Rows::decode(&mut input).map(Record::Rows),
-            Some(METADATA) => decode_metadata(&mut input).map(Record::Metadata),
+            Some(METADATA) => decode_metadata(&mut input),
             Some(CHECKPOINT) => input.number().map(Record::Checkpoint),
             Some(DELETION) => input.zigzag().and_then(|number| {
                 let bytes = std::mem::take(&mut input.0);
@@ -278,15 +296,19 @@ impl<'a> Record<'a> {
     }
 }
 
-fn decode_metadata(input: &mut Input<'_>) -> Option<Vec<Metadata>> {
-    let count = input.varint()?;
-    let mut all = Vec::new();
-    for _ in 0..count {
-        let family = input.text()?;
-        let metric_type = MetricType::from_wire(u64::from(input.byte()?));
-        all.push(Metadata { family, metric_type, help: input.text()?, unit: input.text()? });
+fn decode_metadata<'a>(input: &mut Input<'_>) -> Option<Record<'a>> {
+    let (mut all, mut removed) = (Vec::new(), Vec::new());
+    for _ in 0..input.varint()? {
+        let (family, kind, help, unit) = (input.text()?, input.byte()?, input.text()?, input.text()?);
+        match kind {
+            REMOVED => removed.push(family),
+            _ => all.push(Metadata { family, metric_type: MetricType::from_wire(kind.into()), help, unit }),
+        }
     }
-    Some(all)
+    match removed.is_empty() {
+        true => Some(Record::Metadata(all)),
+        false => all.is_empty().then_some(Record::MetadataRemoval(removed)),
+    }
 }
 
 impl<'a> Rows<'a> {
@@ -416,6 +438,17 @@ mod tests {
         let mut bytes = Vec::new();
         writer.finish(Shard(3), 1, &mut bytes);
         assert_eq!(bytes, shown, "docs/format/wal.md does not show what the code writes: {bytes:02x?}");
+    }
+
+    #[test]
+    fn the_format_page_shows_the_removal_of_metadata() {
+        let mut bytes = Vec::new();
+        encode_metadata_removal(&["up".to_owned()].into(), &mut bytes);
+        let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert!(include_str!("../../../docs/format/wal.md").contains(&hex.join(" ")), "{hex:?}");
+        assert!(
+            matches!(Record::decode(&bytes), Ok(Record::MetadataRemoval(families)) if families == ["up"])
+        );
     }
 
     proptest! {

@@ -176,9 +176,9 @@ fn a_failed_fsync_ends_writes_for_good_and_reads_go_on() {
 #[test]
 fn too_little_room_stops_writes_until_there_is_room() {
     let mut world = World::real();
+    write(&world.open(), &labels("m", 0), &[(1, 10.0)]);
     world.options.disk_reserve_bytes = u64::MAX;
     let engine = world.open();
-    write(&engine, &labels("m", 0), &[(1, 10.0)]);
     engine.maintain().unwrap();
     match try_write(&engine, 2) {
         Err(Error::ReadOnly { reason }) => assert!(reason.contains("limits.disk_free_min"), "{reason}"),

@@ -2,6 +2,7 @@
 
 mod append;
 mod blocks;
+mod cleaning;
 mod compact;
 mod contents;
 mod crash;
@@ -19,4 +20,6 @@ mod recovery;
 mod replica;
 mod retention;
 mod snapshot;
+mod space;
 mod world;
+mod wrong_clocks;

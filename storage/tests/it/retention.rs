@@ -5,7 +5,7 @@ use model::clock::{Clock, Standing};
 use model::{TimeRange, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use storage::{Engine, Shortened};
+use storage::{Engine, Lowered};
 
 #[test]
 fn windows_become_blocks_as_time_goes_on_and_the_log_stays_short() {
@@ -282,7 +282,9 @@ fn a_shorter_retention_hides_at_once_and_can_be_taken_back_for_the_grace() {
     assert_eq!(floats(&engine, &labels("m", 0)).len(), 24);
     assert_eq!(engine.hidden().samples, would.samples);
     run(&world, &engine, 23 * HOUR, HOUR / 2);
-    let Some(Shortened { was_ms: None, left_ms }) = engine.shortened() else { panic!("it says nothing") };
+    let Some(Lowered { was: None, left_ms, .. }) = engine.shortened().unwrap().retention_ms else {
+        panic!("it says nothing")
+    };
     assert!(left_ms <= 2 * HOUR as u64, "{left_ms}");
     shorten(None);
     assert_eq!(floats(&engine, &labels("m", 0)), rows);
@@ -369,7 +371,8 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
 
 #[test]
 fn the_oldest_blocks_go_when_all_take_more_than_they_may() {
-    let world = days(None);
+    let mut world = days(None);
+    world.options.retention_grace_ms = 0;
     let engine = world.open();
     let rows = hourly(&engine, 40 * 24);
     let all = engine.stats().block_bytes;
@@ -388,4 +391,70 @@ fn the_oldest_blocks_go_when_all_take_more_than_they_may() {
     // Samples in the deleted time range can be written again.
     write(&engine, &labels("m", 0), &rows[..5]);
     assert_eq!(floats(&engine, &labels("m", 0)).len(), left.len() + 5);
+}
+
+#[test]
+fn a_lowered_size_limit_is_announced_and_can_be_taken_back_for_the_grace() {
+    let mut world = days(None);
+    world.options.retention_bytes = Some(1 << 30);
+    let engine = world.open();
+    let rows = hourly(&engine, 100);
+    run(&world, &engine, 2 * DAY, HOUR / 2);
+    assert_eq!(engine.shortened(), None);
+    drop(engine);
+    world.options.retention_bytes = Some(50);
+    // The grace continues across restarts.
+    for _ in 0..2 {
+        run(&world, &world.open(), 11 * HOUR, HOUR / 2);
+    }
+    let engine = world.open();
+    let Lowered { was, left_ms, before } = engine.shortened().unwrap().bytes.unwrap();
+    assert_eq!(
+        (was, engine.amount_before(before).samples, engine.hidden().samples),
+        (Some(1 << 30), 100, 100)
+    );
+    assert!(left_ms <= 3 * HOUR as u64, "{left_ms}");
+    engine.keep_bytes(was);
+    assert_eq!(engine.shortened(), None);
+    run(&world, &engine, 5 * HOUR, HOUR / 2);
+    engine.keep_bytes(Some(50));
+    run(&world, &engine, 23 * HOUR, HOUR / 2);
+    assert_eq!(floats(&engine, &labels("m", 0)), rows);
+    run(&world, &engine, 3 * HOUR, HOUR / 2);
+    assert_eq!((engine.stats().blocks, engine.shortened()), (0, None));
+}
+
+#[test]
+fn a_size_limit_has_its_grace_after_a_crash_and_a_purge_does_not_wait() {
+    for earlier in [None, Some(50)] {
+        let mut world = days(None);
+        if earlier.is_some() {
+            world.options.retention_bytes = earlier;
+            run(&world, &world.open(), 2 * DAY, HOUR / 2);
+        }
+        // This run without a limit is too short for a periodic save.
+        world.options.retention_bytes = None;
+        let engine = world.open();
+        let rows = hourly(&engine, 100);
+        engine.maintain().unwrap();
+        drop(engine);
+        world.options.retention_bytes = Some(50);
+        let engine = world.open();
+        engine.maintain().unwrap();
+        assert_eq!(floats(&engine, &labels("m", 0)), rows, "{earlier:?}");
+        assert_eq!(engine.purge().unwrap().samples, 100);
+        assert_eq!((engine.stats().blocks, engine.shortened()), (0, None));
+    }
+}
+
+#[test]
+fn an_unchanged_size_limit_applies_without_a_grace() {
+    let mut world = days(None);
+    world.options.retention_bytes = Some(50);
+    let engine = world.open();
+    engine.maintain().unwrap();
+    hourly(&engine, 100);
+    drop(engine);
+    run(&world, &world.open(), HOUR, HOUR);
+    assert_eq!(world.open().stats().blocks, 0);
 }

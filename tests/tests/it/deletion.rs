@@ -1,10 +1,12 @@
 //! Deleting series through the API and the command line.
 
+use std::path::Path;
 use std::process::Command;
 use tests::client::Client;
 use tests::cluster::{Cluster, Settings};
 use tests::process::{BOUND, Sarsen, binary, free_port};
 use tests::random::now;
+use tests::wire::v1;
 
 const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 
@@ -89,4 +91,109 @@ fn a_node_that_was_away_brings_nothing_back() {
         let counts = ["first", "there", "missed", "kept"].map(|name| count(&client, name));
         assert_eq!(counts, [0.0, 0.0, 0.0, 200.0], "{}", client.url());
     }
+}
+
+/// Shares no prefix with another label value, so blocks store it whole. No file is compressed.
+const SECRET: &str = "zq-hunter2";
+
+/// Returns the files below `dir` that contain the secret, plainly or in hexadecimal. Skips the control plane's log.
+fn leaks(dir: &Path) -> Vec<String> {
+    let hex: String = SECRET.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let pattern = regex::bytes::Regex::new(&format!("{SECRET}|{hex}")).expect("a valid expression");
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(dir).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() && !path.ends_with("cluster") {
+            found.extend(leaks(&path));
+        } else if std::fs::read(&path).is_ok_and(|bytes| pattern.is_match(&bytes)) {
+            found.push(path.display().to_string());
+        }
+    }
+    found
+}
+
+/// Writes the secret as a label value and as help.
+fn leak(client: &Client) {
+    let rows = format!("m{{password=\"{SECRET}\"}} 1\n");
+    let answer = client.send("POST", "/api/v1/import/prometheus", &[], rows.as_bytes());
+    assert_eq!(answer.expect("an answer").status, 204);
+    let answer = client.send("POST", "/api/v1/write", &[], &v1::metadata("m", 2, SECRET, "").snappy());
+    assert_eq!(answer.expect("an answer").status, 204);
+}
+
+/// Returns the routes whose answers contain the secret.
+fn telling(client: &Client) -> Vec<&'static str> {
+    let routes = [
+        "/api/v1/status/tsdb?limit=10000",
+        "/api/v1/metadata",
+        "/api/v1/label/password/values",
+        "/api/v1/series?match[]=m",
+        "/api/v1/query?query=m",
+        "/api/v1/export?match[]=m",
+        "/federate?match[]=m",
+    ];
+    let tells = |route: &&str| {
+        let answer = client.get(route).expect("an answer");
+        assert_eq!(answer.status, 200, "{route}: {answer:?}");
+        answer.body.contains(SECRET)
+    };
+    routes.into_iter().filter(tells).collect()
+}
+
+/// Starts a node that has the secret in a block and in its log, and stops it again.
+fn leave_secret(dir: &Path) {
+    for is_flushed in [true, false] {
+        let mut node = Sarsen::start_silent(dir, free_port());
+        write(&node.client, "kept");
+        leak(&node.client);
+        if is_flushed {
+            node.client.drain();
+        }
+        assert!(node.process.terminate().success());
+    }
+}
+
+fn delete_secret(client: &Client) {
+    let selector = format!("m{{password=\"{SECRET}\"}}");
+    assert_eq!(client.form(DELETE, &[("match[]", &selector)]).expect("an answer").status, 204);
+}
+
+fn clean(client: &Client) {
+    let answer = client.form("/api/v1/admin/tsdb/clean_tombstones", &[]).expect("an answer");
+    assert_eq!(answer.status, 204, "{answer:?}");
+}
+
+#[test]
+fn a_deleted_value_leaves_all_answers_at_once_and_all_files_with_cleaning() {
+    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let data = dir.path().join("data");
+    leave_secret(dir.path());
+    let start = || Sarsen::start_with(dir.path(), free_port(), &["--http-delete-series", "yes"]);
+    let mut node = start();
+    assert_eq!(telling(&node.client).len(), 7);
+    let before = leaks(&data).join(" ");
+    assert!(before.contains("/wal/") && before.contains("/blocks/"), "{before}");
+    delete_secret(&node.client);
+    assert_eq!(telling(&node.client), [""; 0]);
+    node.process.kill();
+    let (analysis, is_done) =
+        sarsen(&node.client, &["tsdb", "analyze", "--limit", "10000", "--data-dir", &data.to_string_lossy()]);
+    assert!(is_done && analysis.contains("kept") && !analysis.contains(SECRET), "{analysis}");
+    let node = start();
+    assert_eq!(telling(&node.client), [""; 0]);
+    clean(&node.client);
+    assert_eq!(leaks(&data), [""; 0]);
+    assert_eq!(count(&node.client, "kept"), 200.0);
+}
+
+#[test]
+fn a_node_below_its_disk_reserve_deletes_and_cleans() {
+    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    leave_secret(dir.path());
+    let arguments = ["--http-delete-series", "yes", "--limits-disk-free-min", "8000000TiB"];
+    let node = Sarsen::start_with(dir.path(), free_port(), &arguments);
+    node.client.await_condition("read_only", true);
+    delete_secret(&node.client);
+    clean(&node.client);
+    assert_eq!(leaks(&dir.path().join("data")), [""; 0]);
 }

@@ -204,3 +204,38 @@ fn promtool_accepts_the_own_metrics() {
         String::from_utf8_lossy(&checked.stderr)
     );
 }
+
+#[test]
+fn a_node_that_starts_below_its_disk_reserve_takes_no_write() {
+    let dir = folder();
+    let sarsen = Sarsen::start_with(dir.path(), free_port(), &["--limits-disk-free-min", "8000000TiB"]);
+    assert_eq!(write(&sarsen.client, &[Series::named("m", "a", "b").sample(now_ms(), 1.0)]), 503);
+}
+
+#[test]
+fn a_lowered_size_limit_is_announced_and_can_be_taken_back() {
+    let dir = folder();
+    let start = now_ms() - 3_600_000;
+    let mut sarsen = Sarsen::start_silent(dir.path(), free_port());
+    // Values that do not compress make 2 MB of blocks.
+    let series = |k: i64| {
+        let noise = |series: Series, i: i64| series.sample(start + i, ((k * 5_000 + i) as f64).sin());
+        (0..5_000).fold(Series::named("noise", "k", &k.to_string()), noise)
+    };
+    assert_eq!(write(&sarsen.client, &(0..50).map(series).collect::<Vec<_>>()), 204);
+    sarsen.client.drain();
+    assert!(sarsen.process.terminate().success());
+
+    let mut sarsen = Sarsen::start_with(dir.path(), free_port(), &["--retention-bytes", "1MiB"]);
+    let told = sarsen.client.await_condition("retention_shortened", true);
+    assert!(
+        told.contains("`retention_bytes` was lowered") && told.contains("back to 0 keeps them"),
+        "{told}"
+    );
+    sarsen.process.kill();
+
+    let sarsen = Sarsen::start(dir.path());
+    sarsen.client.await_condition("retention_shortened", false);
+    let stored = sarsen.client.instant("sum(count_over_time(noise[2h]))", now().as_secs_f64());
+    assert_eq!(stored.unwrap().values().flatten().map(|point| point.1).sum::<f64>(), 250_000.0);
+}

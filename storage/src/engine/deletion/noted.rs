@@ -6,7 +6,7 @@
 //!
 //! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
 
-use crate::engine::Engine;
+use crate::engine::{Engine, damage};
 use crate::faults::{Mistake, planted};
 use crate::note::{self, Note};
 use crate::{Result, block};
@@ -90,19 +90,41 @@ impl Noted {
             Note::Body(body) => Noted::parse(&body),
             Note::Damaged => None,
         };
-        let noted = read.unwrap_or_else(|| {
+        let mut noted = read.unwrap_or_else(|| {
             // The cluster reapplies the deletions that it still knows about.
             let what = "the file `deletions` is damaged: samples that were deleted of late may be there again; delete them once more";
             lost.push((FILE.to_owned(), what.to_owned()));
             Noted::default()
         });
+        // A snapshot of an older release names WAL segments of its original, which say nothing about its own WAL.
+        noted.logged.retain(|number, _| *number > 0);
         for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
-            if let Some(free) = noted.blocks.get(&block.meta().id) {
-                let left = noted.deletions.iter().filter(|deletion| deletion.number > *free);
-                *block = Arc::new(block.hiding(left.cloned().collect()));
+            if noted.blocks.contains_key(&block.meta().id) {
+                *block = Arc::new(block.hiding(noted.pending(block.meta().id).into()));
             }
         }
         Ok(noted)
+    }
+
+    /// Returns the deletions that the file of block `id` does not reflect yet.
+    pub fn pending(&self, id: u128) -> Vec<Arc<Deletion>> {
+        let free = self.blocks.get(&id).copied().unwrap_or(self.made);
+        self.deletions.iter().filter(|deletion| deletion.number > free).cloned().collect()
+    }
+
+    /// Records that no deletion affects the file of block `id`.
+    pub fn release(&mut self, id: u128) {
+        self.blocks.remove(&id);
+    }
+
+    /// See [`Engine::cleaned`].
+    pub fn cleaned(&self) -> i64 {
+        self.deletions.first().map_or(self.made, |first| first.number - 1)
+    }
+
+    /// Returns whether the WAL contains a deletion.
+    pub fn is_logged(&self) -> bool {
+        !self.logged.is_empty()
     }
 
     /// Returns the number of the last applied deletion.
@@ -117,16 +139,18 @@ impl Noted {
     }
 
     /// Returns the state after the deletions `new`, based on the engine's current blocks and WAL segments.
-    pub fn after(&self, made: i64, new: &[Arc<Deletion>], engine: &Engine) -> Noted {
+    pub fn after(&self, made: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<Noted> {
         let mut blocks = BTreeMap::new();
         for shard in &engine.shards {
             let state = shard.state.lock();
             let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
-        // Leftover files are loaded again after a crash, so they need entries too. A block that is removed from its
-        // shard concurrently is seen by at least one of the two loops.
-        for id in engine.left_over.ids() {
+        // Leftover files are loaded again after a crash and quarantined files may be put back, so they need entries
+        // too. A block moves from its shard to the leftovers to quarantine, so looking in that order cannot miss it.
+        let left_over = engine.left_over.ids();
+        let quarantined = damage::quarantined(&*engine.vfs, &engine.options.dir)?;
+        for id in left_over.into_iter().chain(quarantined.iter().map(|file| file.id)) {
             let free = self.blocks.get(&id).copied().unwrap_or(self.made);
             let known = blocks.entry(id).or_insert(free);
             *known = free.min(*known);
@@ -141,7 +165,7 @@ impl Noted {
         let is_wanted =
             |deletion: &&Arc<Deletion>| deletion.number > wanted || logged.contains_key(&deletion.number);
         let deletions = self.deletions.iter().chain(new).filter(is_wanted).cloned().collect();
-        Noted { made, deletions, logged, blocks }
+        Ok(Noted { made, deletions, logged, blocks })
     }
 
     /// Returns whether no block or WAL segment contains deleted samples.
@@ -157,16 +181,18 @@ impl Noted {
         Ok(())
     }
 
-    /// Renumbers the deletions to end at 0, because a cluster restored from a snapshot counts its own from 1.
+    /// Returns the state for a snapshot, whose WAL has no samples. Renumbers the deletions to end at 0, because a
+    /// cluster restored from the snapshot counts its own from 1.
     pub fn of_copy(self) -> Noted {
-        let Noted { made, deletions, logged, blocks } = self;
+        let Noted { made, mut deletions, blocks, .. } = self;
+        deletions.retain(|deletion| blocks.values().any(|free| deletion.number > *free));
         let earlier = |deletion: Arc<Deletion>| {
             Arc::new(Deletion { number: deletion.number - made, ..Deletion::clone(&deletion) })
         };
         Noted {
             made: 0,
             deletions: deletions.into_iter().map(earlier).collect(),
-            logged: logged.into_iter().map(|(number, segment)| (number - made, segment)).collect(),
+            logged: BTreeMap::new(),
             blocks: blocks.into_iter().map(|(id, free)| (id, free - made)).collect(),
         }
     }

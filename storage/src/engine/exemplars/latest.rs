@@ -65,14 +65,13 @@ impl Latest {
         }
     }
 
-    /// Removes the exemplars that match `deletion` and returns whether there were any.
-    pub fn delete(&mut self, deletion: &Deletion) -> bool {
+    /// Removes the exemplars that match `deletion`.
+    pub fn delete(&mut self, deletion: &Deletion) {
         let concerned = self.by_series.iter().filter(|(series, _)| deletion.concerns(series));
         let deleted =
             concerned.flat_map(|(_, known)| known).filter(|one| deletion.range.contains(one.timestamp));
         let deleted: Vec<Exemplar> = deleted.cloned().collect();
         deleted.iter().for_each(|exemplar| self.remove(exemplar));
-        !deleted.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {

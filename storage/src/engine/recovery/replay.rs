@@ -226,6 +226,8 @@ impl Replayed {
         let mut heads: Vec<_> = parts.into_iter().map(|part| part.shards.into_iter()).collect();
         let count = heads.len();
         all.heads.extend((0..shards).filter_map(|shard| heads[shard % count].next()).map(|shard| shard.head));
+        // Deleted series keep their slots until now, because later records may refer to them by number.
+        all.heads.iter_mut().for_each(|head| _ = head.drop_empty());
         all
     }
 }
@@ -329,6 +331,9 @@ impl ShardGroup {
                 self.rows(&rows);
             }
             Ok(Record::Metadata(all)) => self.metadata.extend(all.into_iter().map(|m| (m.family.clone(), m))),
+            Ok(Record::MetadataRemoval(families)) => {
+                families.iter().for_each(|family| _ = self.metadata.remove(family));
+            }
             Ok(Record::Checkpoint(wal::LISTED)) => self.is_listed = true,
             Ok(Record::Checkpoint(generation)) => {
                 self.is_listed = false;
@@ -338,7 +343,7 @@ impl ShardGroup {
             Ok(Record::Deletion(deletion)) => {
                 let heads = self.shards.iter_mut().map(|shard| &mut shard.head);
                 let deleted = heads.map(|head| head.delete(&deletion, self.now));
-                if deleted.collect::<crate::Result<Vec<()>>>().is_err() {
+                if deleted.collect::<crate::Result<Vec<bool>>>().is_err() {
                     self.malformed.insert(place);
                 }
             }
@@ -377,7 +382,7 @@ impl ShardGroup {
                     false => head.minutes.mix(*now, TimeRange::new(t, t)),
                 }
             }
-            head.saw(t);
+            head.saw(TimeRange::new(t, t));
         }
         for (number, t, start, other) in rows.others() {
             let Some(slot) = slot(number) else { continue };
@@ -391,7 +396,7 @@ impl ShardGroup {
                 }
             }
             head.minutes.mix(*now, TimeRange::new(t, t));
-            head.saw(t);
+            head.saw(TimeRange::new(t, t));
         }
         if lost > 0 {
             *orphans.entry(rows.generation).or_default() += lost;
@@ -445,7 +450,7 @@ mod tests {
         let mut text = format!("{generation} {orphans:?} {is_listed} {malformed:?}");
         for (shard, head) in heads.iter().enumerate() {
             let digest = head.minutes.digest(TimeRange::new(0, 59_999));
-            text += &format!("\n{shard}: {:?} {:?} {digest:?}", head.oldest, head.newest);
+            text += &format!("\n{shard}: {:?} {:?} {digest:?}", head.oldest(), head.newest);
             for (slot, series) in (0..).zip(head.series.iter()) {
                 text += &format!(" {} {:?} {}", head.labels(slot), series.bounds(), series.samples());
             }

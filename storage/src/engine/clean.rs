@@ -1,0 +1,150 @@
+//! Cleaning: removes deleted samples, their labels and the deletions' selectors from all files of the engine.
+//!
+//! ```text
+//! rewrite blocks ─▶ salvage damaged ones ─▶ flush, which truncates the WAL ─▶ quarantine/ ─▶ forget the deletions
+//! ```
+//!
+//! Exemplars and partial imports are cleaned by the deletion itself. The other steps, except for `quarantine/`, also
+//! happen in the background. Snapshots are never changed.
+//!
+//! Cleaning frees space, so it may use the disk reserve, down to [`Engine::free_floor`].
+//!
+//! Invariant: a deletion is forgotten only after every file that it may affect is durably removed.
+
+use super::compact::{Compacted, Merge};
+use super::flush::{Maintained, Maintenance};
+use super::{Engine, damage};
+use crate::shard::ShardStore;
+use crate::{Error, Result, block};
+use std::sync::Arc;
+
+/// Determines whether a block is rewritten when a copy of it would not fit on the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effort {
+    /// Skip the block, because a failed attempt would be repeated every few seconds.
+    Background,
+    /// Try anyway, because the block without its deleted samples may fit.
+    Requested,
+}
+
+impl Engine {
+    /// Immediately removes everything that was deleted before this call from all files. For `go_on`, see
+    /// [`Engine::compact`].
+    ///
+    /// # Errors
+    /// Fails on a disk error, and with [`Error::Refused`] if there is too little space. Finished work is kept.
+    pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
+        let _one_at_a_time = self.compacting.lock();
+        let (made, mut done) = (self.deleted.read().made(), Compacted::default());
+        if self.cleaned() >= made {
+            return Ok(done);
+        }
+        let refused = |why| Err(Error::Refused { dir: self.options.dir.clone(), why });
+        if let Some(why) = self.failed() {
+            return refused(why);
+        }
+        // Each rewritten block may free the space that a skipped one needs.
+        let mut before = None;
+        while before.replace(done) != Some(done) {
+            for shard in &self.shards {
+                if self.clean_shard(shard, Effort::Requested, go_on, &mut done)? == Merge::Cancelled {
+                    return refused("cleaning was cancelled; run it again".to_owned());
+                }
+            }
+        }
+        self.clean_other_files(&mut self.maintenance.lock())?;
+        if self.cleaned() >= made {
+            return Ok(done);
+        }
+        let free = self.vfs.space(&self.options.dir)?.free;
+        refused(format!(
+            "some files still contain deleted samples, because {free} free bytes are too few to rewrite them; free some space and clean again"
+        ))
+    }
+
+    /// Returns the number of the last deletion of which no file has samples, labels or selectors, like those before it.
+    pub fn cleaned(&self) -> i64 {
+        self.deleted.read().cleaned()
+    }
+
+    /// Rewrites the shard's blocks that have pending deletions, smallest first.
+    pub(super) fn clean_shard(
+        &self,
+        shard: &ShardStore,
+        effort: Effort,
+        go_on: &mut dyn FnMut() -> bool,
+        done: &mut Compacted,
+    ) -> Result<Merge> {
+        let mut blocks = shard.state.lock().blocks.to_vec();
+        blocks.retain(|block| !block.deletions().is_empty() && block.damaged().is_none());
+        blocks.sort_by_key(|block| block.meta().bytes);
+        // Drop each reader after its turn, because it keeps the old file's space in use.
+        for block in blocks {
+            match self.clean_block(shard, block, effort, go_on, done) {
+                Ok(Merge::Cancelled) => return Ok(Merge::Cancelled),
+                // Maintenance salvages a corrupt block.
+                Ok(Merge::Finished) | Err(Error::Corrupt { .. }) => {}
+                Err(Error::Disk(error)) if error.is_full() && !error.is_out_of_files() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Merge::Finished)
+    }
+
+    fn clean_block(
+        &self,
+        shard: &ShardStore,
+        block: Arc<block::Reader>,
+        effort: Effort,
+        go_on: &mut dyn FnMut() -> bool,
+        done: &mut Compacted,
+    ) -> Result<Merge> {
+        if self.settle_deletions(shard, &block)? {
+            return Ok(Merge::Finished);
+        }
+        let bytes = block.meta().bytes;
+        if !self.has_room(bytes, self.options.disk_reserve_bytes)? {
+            self.sweep(&self.maintenance.lock())?;
+            if effort == Effort::Background && !self.has_room(bytes, self.free_floor())? {
+                return Ok(Merge::Finished);
+            }
+        }
+        self.merge(shard, &[block], go_on, done)
+    }
+
+    fn clean_other_files(&self, maintenance: &mut Maintenance) -> Result<()> {
+        self.sweep(maintenance)?;
+        self.look_at_space(maintenance)?;
+        self.quarantine(maintenance)?;
+        let is_logged = self.deleted.read().is_logged();
+        if is_logged && self.has_room_to_flush()? {
+            self.flush_everything(maintenance, &mut Maintained::default())?;
+        }
+        self.clean_quarantine()?;
+        self.forget_deletions()?;
+        self.look_at_space(maintenance)
+    }
+
+    /// Removes the quarantined files that may contain deleted samples. A damaged file cannot be rewritten, so it stays
+    /// only if its time range or its intact index shows that no deletion affects it.
+    fn clean_quarantine(&self) -> Result<()> {
+        let mut noted = self.deleted.write();
+        for file in damage::quarantined(&*self.vfs, &self.options.dir)? {
+            let mut pending = noted.pending(file.id);
+            pending.retain(|deletion| deletion.range.overlaps(&file.range));
+            let is_unaffected = pending.is_empty() || {
+                let opened = block::Reader::open(&self.files, &file.path);
+                match opened.and_then(|block| block.hiding(pending.into()).hides_any()) {
+                    Ok(hides_any) => !hides_any,
+                    Err(Error::Corrupt { .. }) => false,
+                    Err(error) => return Err(error),
+                }
+            };
+            if !is_unaffected {
+                damage::remove_quarantined(&*self.vfs, &file.path)?;
+            }
+            noted.release(file.id);
+        }
+        Ok(())
+    }
+}
