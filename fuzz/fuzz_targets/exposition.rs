@@ -1,9 +1,8 @@
 //! Fuzzes the import parsers: Prometheus text, OpenMetrics, protobuf and JSON lines.
 #![no_main]
 
-use ingest::Limits;
 use ingest::exposition::{self, Format, Options};
-use ingest::json_lines::{self, Pieces};
+use ingest::{Import, Limits};
 use model::{Batch, Sink};
 
 libfuzzer_sys::fuzz_target!(|body: &[u8]| {
@@ -19,17 +18,25 @@ libfuzzer_sys::fuzz_target!(|body: &[u8]| {
             ingest::store(&sink, &mut batch.into(), decoded, &limits).expect("this sink does not fail");
         }
     }
-    for kind in [None, Some("application/vnd.google.protobuf")] {
-        let mut batch = Batch::default();
-        if let Ok(decoded) = exposition::import(body, kind, &options, &mut batch, sink.key(), &limits) {
-            ingest::store(&sink, &mut batch.into(), decoded, &limits).expect("this sink does not fail");
-        }
-    }
-    let (mut pieces, mut batch) = (Pieces::new(limits.line_bytes_max), Batch::default());
-    if let Ok(lines) = pieces.push(body).and_then(|()| pieces.push(&[])).and_then(|()| pieces.take(true))
-        && let Ok(decoded) =
-            json_lines::decode(&lines, &options.extra_labels, &mut batch, sink.key(), &limits)
-    {
-        ingest::store(&sink, &mut batch.into(), decoded, &limits).expect("this sink does not fail");
+    let exposition = |kind, body_bytes_max| {
+        Import::exposition(kind, options.clone(), Limits { body_bytes_max, ..limits.clone() })
+    };
+    for mut import in [
+        exposition(None, usize::MAX),
+        exposition(None, 0),
+        exposition(Some("application/vnd.google.protobuf"), usize::MAX),
+        Import::json_lines(options.extra_labels.clone(), limits.clone()),
+    ] {
+        import.piece_bytes = 64;
+        // A refusal ends the import, and is a valid outcome.
+        let _ = body.chunks(50).chain([&[][..]]).try_for_each(|bytes| {
+            import.push(bytes)?;
+            while import.advance()? {
+                let mut batch = Batch::default();
+                let decoded = import.decode(&mut batch, sink.key())?;
+                ingest::store(&sink, &mut batch.into(), decoded, &limits).expect("this sink does not fail");
+            }
+            Ok::<(), ingest::Refusal>(())
+        });
     }
 });

@@ -16,7 +16,9 @@
 
 mod exemplars;
 pub mod exposition;
-pub mod json_lines;
+mod extra;
+pub mod import;
+mod json_lines;
 pub mod limits;
 mod metadata;
 pub mod problems;
@@ -27,6 +29,8 @@ mod rows;
 mod series;
 pub mod store;
 
+pub use extra::add_labels;
+pub use import::Import;
 pub use limits::Limits;
 pub use problems::{Problem, Problems, Reason};
 pub use reply::{Refusal, Reply};

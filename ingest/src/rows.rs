@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     NotUtf8(&'static str),
     #[error("no metric name")]
     NoName,
+    #[error("a label has an empty name")]
+    EmptyName,
     #[error("duplicated label {0}")]
     Duplicate(String),
     #[error("{what}: {got} is over the limit of {max} (raise `{key}` to allow more)")]
@@ -131,6 +133,9 @@ impl<'a> Rows<'a> {
             if let Some([twice, _]) = pairs.array_windows::<2>().find(|[a, b]| a.0 == b.0) {
                 return Err(Fault::Duplicate(String::from_utf8_lossy(&twice.0).into_owned()));
             }
+        }
+        if pairs.first().is_some_and(|(name, _)| name.is_empty()) {
+            return Err(Fault::EmptyName);
         }
         pairs.retain(|(_, value)| !value.is_empty());
         let max = self.limits;

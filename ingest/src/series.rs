@@ -63,7 +63,7 @@ impl Fault {
 }
 
 /// Iterates over wire-encoded labels in input order, accepting any valid protobuf encoding.
-fn pairs(raw: &[u8]) -> impl Iterator<Item = Result<(&[u8], &[u8]), Malformed>> {
+pub(crate) fn pairs(raw: &[u8]) -> impl Iterator<Item = Result<(&[u8], &[u8]), Malformed>> {
     let mut cursor = Cursor::new(raw);
     std::iter::from_fn(move || {
         if cursor.is_done() {
@@ -113,7 +113,7 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
     }
     let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(16);
     // Labels beyond the limit are only counted, not collected, to save memory on a huge label set.
-    let mut count = 0usize;
+    let (mut count, mut has_empty_name) = (0usize, false);
     for pair in pairs(raw) {
         let (name, value) = pair.map_err(Fault::Malformed)?;
         if !value.is_empty() {
@@ -121,15 +121,14 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
             if count <= limits.labels_max {
                 found.push((name, value));
             }
-        } else if name.is_empty() {
-            // A label without a name is invalid even if its empty value would have been dropped.
-            found.push((name, value));
         }
+        // A label without a name is invalid even if its empty value would have been dropped.
+        has_empty_name |= name.is_empty();
     }
     let utf8 = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
     let named = found.iter().any(|(name, _)| *name == METRIC_NAME.as_bytes());
     let over = count > limits.labels_max;
-    if (!named && !over) || !found.iter().all(|(n, v)| !n.is_empty() && utf8(n) && utf8(v)) {
+    if (!named && !over) || has_empty_name || !found.iter().all(|(n, v)| utf8(n) && utf8(v)) {
         return Err(Fault::Invalid);
     }
     let limit =

@@ -13,14 +13,14 @@
 //! Unlike a scraper, the parser does not check rules that span lines, such as the order of families or the suffixes
 //! allowed for a type. The only such effect is that `le` and `quantile` values are normalized after a `# TYPE` line.
 //!
-//! [`import`] detects the encoding and format of a body. [`parse`] expects UTF-8 text in a known format.
+//! [`crate::Import`] detects the encoding and format of a body. [`parse`] expects UTF-8 text in a known format.
 //!
 //! The decoded labels are already canonical and validated, so the sink can create series on the first append.
 
 mod bound;
-pub(crate) mod encoding;
+pub mod encode;
 mod lexer;
-mod protobuf;
+pub(crate) mod protobuf;
 pub(crate) mod time;
 
 pub(crate) use lexer::NORMAL_NAN;
@@ -41,6 +41,8 @@ pub enum Format {
     Text,
     /// OpenMetrics 1.0.
     OpenMetrics,
+    /// Prometheus text that may use the additions of OpenMetrics, for a body whose format is not known.
+    Either,
 }
 
 /// Import options taken from the request's parameters.
@@ -73,78 +75,35 @@ impl Options {
         }
         Ok(())
     }
-
-    /// Applies an `extra_label` parameter of the form `name=value`.
-    pub fn extra_label(&mut self, parameter: &str) -> Result<(), Refusal> {
-        match parameter.split_once('=') {
-            Some((name, value)) if !name.is_empty() => {
-                // If a name is repeated, the last value wins.
-                self.extra_labels.retain(|(n, _)| n != name);
-                self.extra_labels.push((name.to_string(), value.to_string()));
-                Ok(())
-            }
-            _ => Err(Refusal::bad(format!("extra_label must be name=value, got {parameter:?}"))),
-        }
-    }
 }
 
 /// Detects the format from the `Content-Type` or, if that specifies neither format, from a final `# EOF`.
 pub fn detect(content_type: Option<&str>, body: &[u8]) -> Format {
+    let is_closed = body.trim_ascii_end().ends_with(b"# EOF");
+    declared(content_type).unwrap_or(if is_closed { Format::OpenMetrics } else { Format::Text })
+}
+
+/// Returns the format that a `Content-Type` specifies.
+pub(crate) fn declared(content_type: Option<&str>) -> Option<Format> {
     let media = media(content_type);
-    let closed = body.trim_ascii_end().ends_with(b"# EOF");
-    let text = media.eq_ignore_ascii_case("text/plain") && parameter(content_type, "version").is_some();
-    if media.eq_ignore_ascii_case("application/openmetrics-text") || (closed && !text) {
-        Format::OpenMetrics
-    } else {
-        Format::Text
+    if media.eq_ignore_ascii_case("application/openmetrics-text") {
+        return Some(Format::OpenMetrics);
     }
+    let is_text = media.eq_ignore_ascii_case("text/plain") && parameter(content_type, "version").is_some();
+    is_text.then_some(Format::Text)
 }
 
 /// Returns the media type of a `Content-Type`, without its parameters.
-fn media(content_type: Option<&str>) -> &str {
+pub(crate) fn media(content_type: Option<&str>) -> &str {
     content_type.unwrap_or_default().split(';').next().unwrap_or_default().trim()
 }
 
 /// Returns the value of a `Content-Type` parameter.
-fn parameter<'a>(content_type: Option<&'a str>, name: &str) -> Option<&'a str> {
+pub(crate) fn parameter<'a>(content_type: Option<&'a str>, name: &str) -> Option<&'a str> {
     let mut parameters = content_type?.split(';').skip(1).filter_map(|part| part.split_once('='));
     parameters
         .find(|(n, _)| n.trim().eq_ignore_ascii_case(name))
         .map(|(_, value)| value.trim().trim_matches('"'))
-}
-
-/// Decodes a body in any supported format, encoding and line ending style into `batch`.
-///
-/// A text body without samples is reported as a problem, because `curl -d` strips newlines and thereby turns a file
-/// that begins with a comment into one long comment.
-pub fn import(
-    body: &[u8],
-    content_type: Option<&str>,
-    options: &Options,
-    batch: &mut Batch,
-    key: SeriesKey,
-    limits: &Limits,
-) -> Result<Decoded, Refusal> {
-    limits.check_decoded(body.len(), 413)?;
-    if media(content_type).eq_ignore_ascii_case(protobuf::MEDIA) {
-        return protobuf::decode(body, options, batch, key, limits);
-    }
-    let text = encoding::to_utf8(body, parameter(content_type, "charset"))?;
-    // Strip the DOS end-of-file byte, which `copy a+b` still appends.
-    let text = text.strip_suffix(b"\x1a").unwrap_or(&text);
-    let mut decoded = parse(text, detect(content_type, text), options, batch, key, limits)?;
-    let is_one_line = !text.iter().any(|b| matches!(b, b'\n' | b'\r'));
-    if batch.series.is_empty() && (is_one_line || decoded.problems.is_empty()) {
-        decoded.problems.add(Reason::Line, 0, || {
-            let bytes = body.len();
-            format!("no samples in {bytes} bytes; send files with `curl --data-binary`, since `-d` takes the line ends away")
-        });
-        if is_one_line {
-            // The help text would contain the whole rest of the file.
-            batch.metadata.clear();
-        }
-    }
-    Ok(decoded)
 }
 
 /// The reason why a line is rejected.
@@ -169,18 +128,45 @@ pub fn parse(
     limits: &Limits,
 ) -> Result<Decoded, Refusal> {
     limits.check_decoded(body.len(), 413)?;
+    resume(body, format, options, &mut Progress::default(), batch, key, limits)
+}
+
+/// The parser's state between the pieces of a body.
+#[derive(Clone, Default)]
+pub(crate) struct Progress {
+    /// Number of lines parsed.
+    pub lines: u64,
+    /// Whether another piece follows the one being parsed.
+    pub continues: bool,
+    /// Whether the last non-blank line was `# EOF`.
+    is_closed: bool,
+    /// The pending metadata of the family named by the most recent metadata lines.
+    described: Metadata,
+    /// The label to normalize according to the last `# TYPE`: `le`, `quantile`, or empty for none.
+    bound_label: &'static [u8],
+}
+
+/// Parses the next complete lines of a body, like [`parse`].
+pub(crate) fn resume(
+    lines: &[u8],
+    format: Format,
+    options: &Options,
+    progress: &mut Progress,
+    batch: &mut Batch,
+    key: SeriesKey,
+    limits: &Limits,
+) -> Result<Decoded, Refusal> {
     let mut parser = Parser {
         format,
         options,
         limits,
-        rows: Rows::new(batch, key, limits, &options.extra_labels, std::str::from_utf8(body).is_ok()),
-        described: Metadata::default(),
-        bound_label: b"",
+        rows: Rows::new(batch, key, limits, &options.extra_labels, std::str::from_utf8(lines).is_ok()),
+        progress,
         problems: Problems::default(),
         exemplar: None,
         exemplars: 0,
     };
-    parser.lines(body)?;
+    parser.lines(lines)?;
     Ok(Decoded { problems: parser.problems, exemplars: parser.exemplars })
 }
 
@@ -201,10 +187,7 @@ struct Parser<'a> {
     options: &'a Options,
     limits: &'a Limits,
     rows: Rows<'a>,
-    /// The pending metadata of the family named by the most recent metadata lines.
-    described: Metadata,
-    /// The label to normalize according to the last `# TYPE`: `le`, `quantile`, or empty for none.
-    bound_label: &'static [u8],
+    progress: &'a mut Progress,
     problems: Problems,
     /// The exemplar of the current line.
     exemplar: Option<Exemplar<'a>>,
@@ -215,7 +198,7 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     fn lines(&mut self, body: &'a [u8]) -> Result<(), Refusal> {
         let mut lexer = Lexer::new(body);
-        let (mut number, mut closed) = (0u64, false);
+        let (mut number, mut closed) = (self.progress.lines, self.progress.is_closed);
         while !lexer.is_done() {
             number += 1;
             lexer.byte_order_marks();
@@ -244,10 +227,10 @@ impl<'a> Parser<'a> {
                     entered.map_err(Fault::from)
                 }
                 Ok(Line::Metadata(described)) => {
-                    if self.described.family != described.family {
+                    if self.progress.described.family != described.family {
                         self.flush_metadata()?;
                     }
-                    self.described = described;
+                    self.progress.described = described;
                     Ok(())
                 }
                 Err(fault) => Err(fault),
@@ -257,6 +240,10 @@ impl<'a> Parser<'a> {
                 let rows = u64::from(lexer.is_sample(start));
                 self.problems.add(Reason::Line, rows, || format!("line {number}: {fault}"));
             }
+        }
+        (self.progress.lines, self.progress.is_closed) = (number, closed);
+        if self.progress.continues {
+            return Ok(());
         }
         self.flush_metadata()?;
         if self.format == Format::OpenMetrics && !closed {
@@ -287,8 +274,8 @@ impl<'a> Parser<'a> {
         if lexer.take(b'{') {
             lexer.labels(&mut self.rows.pairs)?;
             lexer.blanks();
-            let is_bound = |(name, _): &&mut Pair| name.as_ref() == self.bound_label;
-            if !self.bound_label.is_empty()
+            let is_bound = |(name, _): &&mut Pair| name.as_ref() == self.progress.bound_label;
+            if !self.progress.bound_label.is_empty()
                 && let Some((_, bound)) = self.rows.pairs.iter_mut().find(is_bound)
                 && let Some(spelled) = bound::respell(bound)
             {
@@ -302,7 +289,7 @@ impl<'a> Parser<'a> {
             timestamp = lexer.timestamp(self.format, self.options.unit)?;
             lexer.blanks();
         }
-        if self.format == Format::OpenMetrics && lexer.take(b'#') {
+        if self.format != Format::Text && lexer.take(b'#') {
             self.exemplar = Some(lexer.exemplar()?);
             self.exemplars += 1;
         }
@@ -321,7 +308,7 @@ impl<'a> Parser<'a> {
         };
         match keyword {
             b"HELP" | b"TYPE" => {}
-            b"UNIT" if strict => {}
+            b"UNIT" if self.format != Format::Text => {}
             b"EOF" if strict => return Ok(Line::Eof),
             _ if strict => {
                 return Err(Fault::Invalid("comment: OpenMetrics has HELP, TYPE, UNIT and EOF only"));
@@ -341,8 +328,8 @@ impl<'a> Parser<'a> {
         if !self.rows.utf8 && std::str::from_utf8(text).is_err() {
             return Err(rows::Fault::NotUtf8("a description").into());
         }
-        let mut described = if self.described.family == family {
-            self.described.clone()
+        let mut described = if self.progress.described.family == family {
+            self.progress.described.clone()
         } else {
             Metadata { family, ..Metadata::default() }
         };
@@ -354,7 +341,7 @@ impl<'a> Parser<'a> {
             b"UNIT" => described.unit = String::from_utf8_lossy(text.trim_ascii()).into_owned(),
             _ => {
                 described.metric_type = metric_type(text.trim_ascii(), self.format)?;
-                self.bound_label = match described.metric_type {
+                self.progress.bound_label = match described.metric_type {
                     MetricType::Histogram => b"le",
                     MetricType::Summary => b"quantile",
                     _ => b"",
@@ -365,7 +352,7 @@ impl<'a> Parser<'a> {
     }
 
     fn flush_metadata(&mut self) -> Result<(), Refusal> {
-        let Metadata { family, metric_type, help, unit } = std::mem::take(&mut self.described);
+        let Metadata { family, metric_type, help, unit } = std::mem::take(&mut self.progress.described);
         self.rows.describe(family.as_bytes(), metric_type, help.as_bytes(), unit.as_bytes())
     }
 }
@@ -376,10 +363,12 @@ fn metric_type(word: &[u8], format: Format) -> Result<MetricType, Fault> {
         (b"gauge", _) => MetricType::Gauge,
         (b"histogram", _) => MetricType::Histogram,
         (b"summary", _) => MetricType::Summary,
-        (b"untyped", Format::Text) | (b"unknown", Format::OpenMetrics) => MetricType::Unknown,
-        (b"gaugehistogram", Format::OpenMetrics) => MetricType::GaugeHistogram,
-        (b"info", Format::OpenMetrics) => MetricType::Info,
-        (b"stateset", Format::OpenMetrics) => MetricType::StateSet,
+        (b"untyped", Format::Text | Format::Either) | (b"unknown", Format::OpenMetrics | Format::Either) => {
+            MetricType::Unknown
+        }
+        (b"gaugehistogram", Format::OpenMetrics | Format::Either) => MetricType::GaugeHistogram,
+        (b"info", Format::OpenMetrics | Format::Either) => MetricType::Info,
+        (b"stateset", Format::OpenMetrics | Format::Either) => MetricType::StateSet,
         _ => return Err(Fault::Invalid("metric type")),
     })
 }

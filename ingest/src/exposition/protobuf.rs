@@ -13,6 +13,9 @@
 //!
 //! The resulting series are the same as in the text format. A native histogram yields only its count, its sum and the
 //! `+Inf` bucket, and its exemplars are ignored.
+//!
+//! Some encoders write every field, so a zero timestamp or float count is treated as absent, as in Prometheus. For the
+//! same reason, a metric that has the value of its family's type has no other values.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use super::lexer::Exemplar;
@@ -26,10 +29,10 @@ use model::labels::METRIC_NAME;
 use model::{Batch, MetricType, SeriesKey};
 
 /// The `Content-Type` of this format, without its parameters.
-pub(super) const MEDIA: &str = "application/vnd.google.protobuf";
+pub(crate) const MEDIA: &str = "application/vnd.google.protobuf";
 
 /// Decodes `body` into `batch`, like [`super::parse`].
-pub(super) fn decode(
+pub(crate) fn decode(
     body: &[u8],
     options: &Options,
     batch: &mut Batch,
@@ -39,6 +42,7 @@ pub(super) fn decode(
     let mut decoder = Decoder {
         rows: Rows::new(batch, key, limits, &options.extra_labels, false),
         default_timestamp: options.default_timestamp,
+        extra_labels: &options.extra_labels,
         labels_max: limits.labels_max,
         problems: Problems::default(),
         exemplars: 0,
@@ -53,6 +57,7 @@ pub(super) fn decode(
 struct Decoder<'a> {
     rows: Rows<'a>,
     default_timestamp: i64,
+    extra_labels: &'a [(String, String)],
     labels_max: usize,
     problems: Problems,
     exemplars: u64,
@@ -78,45 +83,55 @@ impl<'a> Decoder<'a> {
                 key => fields.unknown(key, 0)?,
             }
         }
-        let kind = match kind {
-            0 => MetricType::Counter,
-            1 => MetricType::Gauge,
-            2 => MetricType::Summary,
-            4 => MetricType::Histogram,
-            5 => MetricType::GaugeHistogram,
-            _ => MetricType::Unknown,
+        let (kind, value_key) = match kind {
+            0 => (MetricType::Counter, len(3)),
+            1 => (MetricType::Gauge, len(2)),
+            2 => (MetricType::Summary, len(4)),
+            4 => (MetricType::Histogram, len(7)),
+            5 => (MetricType::GaugeHistogram, len(7)),
+            _ => (MetricType::Unknown, len(5)),
         };
         self.rows.describe(name, kind, help, unit)?;
         // Read the metrics in a second pass, because the name may come after them.
         let mut fields = family;
         while !fields.is_done() {
             match fields.key()? {
-                key if key == len(4) => self.metric(name, fields.message()?)?,
+                key if key == len(4) => self.metric(name, value_key, fields.message()?)?,
                 key => fields.unknown(key, 0)?,
             }
         }
         Ok(())
     }
 
-    fn metric(&mut self, family: &'a [u8], metric: Cursor<'a>) -> Result<(), Refusal> {
+    /// Adds the series of a metric. `value_key` is the field that holds values of its family's type.
+    fn metric(&mut self, family: &'a [u8], value_key: u32, metric: Cursor<'a>) -> Result<(), Refusal> {
         let mut common = Metric { family, labels: Vec::new(), timestamp: self.default_timestamp };
-        let mut fields = metric;
+        let (mut fields, mut is_typed) = (metric, false);
         while !fields.is_done() {
             match fields.key()? {
                 key if key == len(1) => {
-                    let label = label(fields.message()?)?;
-                    // Bound memory use: one label over the limit is enough to reject the series.
-                    if common.labels.len() <= self.labels_max {
-                        common.labels.push(label);
+                    let (name, value) = label(fields.message()?)?;
+                    let is_replaced = self.extra_labels.iter().any(|(extra, _)| extra.as_bytes() == &*name);
+                    // Bound memory use: one label over the limit is enough to reject the series. Labels that will be
+                    // dropped must not count, or they would hide the labels after them.
+                    if !value.is_empty() && !is_replaced && common.labels.len() <= self.labels_max {
+                        common.labels.push((name, value));
                     }
                 }
-                key if key == varint(6) => common.timestamp = fields.varint()? as i64,
-                key => fields.unknown(key, 0)?,
+                key if key == varint(6) => match fields.varint()? {
+                    0 => {}
+                    timestamp => common.timestamp = timestamp as i64,
+                },
+                key => {
+                    is_typed |= key == value_key;
+                    fields.unknown(key, 0)?;
+                }
             }
         }
         let mut fields = metric;
         while !fields.is_done() {
             match fields.key()? {
+                key if is_typed && key != value_key => fields.unknown(key, 0)?,
                 key if [len(2), len(3), len(5)].contains(&key) => {
                     let message = fields.message()?;
                     let [value, _] = doubles(message)?;
@@ -151,11 +166,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn histogram(&mut self, common: &Metric<'a>, mut fields: Cursor<'a>) -> Result<(), Refusal> {
-        let (mut count, mut sum, mut has_all) = (0.0, 0.0, false);
+        let (mut count, mut float_count, mut sum, mut has_all) = (0, 0.0, 0.0, false);
         while !fields.is_done() {
             match fields.key()? {
-                key if key == varint(1) => count = fields.varint()? as f64,
-                key if key == fixed64(4) => count = fields.double()?,
+                key if key == varint(1) => count = fields.varint()?,
+                key if key == fixed64(4) => float_count = fields.double()?,
                 key if key == fixed64(2) => sum = fields.double()?,
                 key if key == len(3) => {
                     let message = fields.message()?;
@@ -167,6 +182,7 @@ impl<'a> Decoder<'a> {
                 key => fields.unknown(key, 0)?,
             }
         }
+        let count = either(count, float_count);
         if !has_all {
             self.sample(common, "_bucket", Some(("le", f64::INFINITY)), count)?;
         }
@@ -238,7 +254,10 @@ fn exemplar(mut fields: Cursor<'_>) -> Result<Exemplar<'_>, Malformed> {
                 }
             }
             key if key == fixed64(2) => exemplar.value = fields.double()?,
-            key if key == len(3) => exemplar.timestamp = Some(milliseconds(fields.message()?)?),
+            key if key == len(3) => {
+                exemplar.timestamp =
+                    Some(milliseconds(fields.message()?)?).filter(|&timestamp| timestamp != 0);
+            }
             key => fields.unknown(key, 0)?,
         }
     }
@@ -284,14 +303,19 @@ fn doubles(mut fields: Cursor<'_>) -> Result<[f64; 2], Malformed> {
 
 /// Reads a bucket's upper bound and cumulative count.
 fn bucket(mut fields: Cursor<'_>) -> Result<(f64, f64), Malformed> {
-    let (mut bound, mut observed) = (0.0, 0.0);
+    let (mut bound, mut count, mut float_count) = (0.0, 0, 0.0);
     while !fields.is_done() {
         match fields.key()? {
-            key if key == varint(1) => observed = fields.varint()? as f64,
+            key if key == varint(1) => count = fields.varint()?,
             key if key == fixed64(2) => bound = fields.double()?,
-            key if key == fixed64(4) => observed = fields.double()?,
+            key if key == fixed64(4) => float_count = fields.double()?,
             key => fields.unknown(key, 0)?,
         }
     }
-    Ok((bound, observed))
+    Ok((bound, either(count, float_count)))
+}
+
+/// Returns the float form of a count if it is set, and otherwise the integer form.
+fn either(count: u64, float_count: f64) -> f64 {
+    if float_count == 0.0 { count as f64 } else { float_count }
 }

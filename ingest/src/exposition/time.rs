@@ -29,7 +29,7 @@ const EXACT_MAX: f64 = (1u64 << 53) as f64;
 #[inline]
 pub(super) fn milliseconds(text: &str, format: Format, unit: Unit) -> Option<i64> {
     match (unit, format) {
-        (Unit::Likely, Format::Text) => match text.parse::<i64>() {
+        (Unit::Likely, Format::Text | Format::Either) => match text.parse::<i64>() {
             Ok(time) => Some(likely(time)),
             Err(_) => seconds(text).filter(|time| SECONDS.contains(&(time.unsigned_abs() / 1000))),
         },
@@ -55,7 +55,9 @@ fn seconds(text: &str) -> Option<i64> {
 /// Describes the expected timestamp for error messages.
 pub(super) fn expected(format: Format, unit: Unit) -> &'static str {
     match (unit, format) {
-        (Unit::Milliseconds, _) | (Unit::Likely, Format::Text) => "a timestamp in milliseconds",
+        (Unit::Milliseconds, _) | (Unit::Likely, Format::Text | Format::Either) => {
+            "a timestamp in milliseconds"
+        }
         (Unit::Seconds, _) | (Unit::Likely, Format::OpenMetrics) => "a timestamp in seconds",
     }
 }

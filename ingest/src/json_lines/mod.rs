@@ -6,13 +6,10 @@
 //!
 //! Timestamps are in milliseconds. `null` is a stale marker, the only NaN that VictoriaMetrics stores. Sarsen writes
 //! other NaNs as `"NaN"`. VictoriaMetrics before 1.80 wrote bare `NaN` and `+Inf`, which are accepted although they
-//! are not valid JSON.
+//! are not valid JSON. A bare `NaN` is a stale marker, too.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod number;
-mod pieces;
-
-pub use pieces::{Lines, Pieces};
 
 use crate::problems::{Problems, Reason};
 use crate::rows::{self, Rows};
@@ -75,9 +72,10 @@ enum Fault {
 
 const EXAMPLE: &str = r#"{"metric":{"__name__":"up"},"values":[1],"timestamps":[1797797594000]}"#;
 
-/// Decodes `lines` into `batch`, adding `extra_labels` to every series.
-pub fn decode(
-    lines: &Lines,
+/// Decodes complete lines into `batch`, adding `extra_labels` to every series. `number` counts the lines of the body.
+pub(crate) fn decode(
+    text: &[u8],
+    number: &mut u64,
     extra_labels: &[(String, String)],
     batch: &mut Batch,
     key: SeriesKey,
@@ -85,10 +83,11 @@ pub fn decode(
 ) -> Result<Decoded, Refusal> {
     let mut problems = Problems::default();
     let mut rows = Rows::new(batch, key, limits, extra_labels, true);
-    for (number, line) in (lines.first..).zip(lines.text.split(|&byte| byte == b'\n')) {
+    for line in text.split_inclusive(|&byte| byte == b'\n') {
+        *number += 1;
         // Classic Mac OS files separate lines with CR alone.
         for line in line.split(|&byte| byte == b'\r') {
-            let line = pieces::without_marks(line);
+            let line = without_marks(line);
             if line.is_empty() {
                 continue;
             }
@@ -128,4 +127,13 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
     rows.pairs.extend(series.metric.0.iter().map(|(name, value)| (bytes(name), bytes(value))));
     let samples = series.timestamps.iter().zip(&series.values).map(|(at, value)| (at.0, value.0));
     Ok(rows.enter(samples)?.map_err(|fault| (fault.into(), values as u64)))
+}
+
+/// Trims whitespace, leading byte order marks (left by concatenating files) and a trailing DOS end-of-file byte.
+pub(crate) fn without_marks(mut line: &[u8]) -> &[u8] {
+    while let Some(rest) = line.trim_ascii_start().strip_prefix("\u{feff}".as_bytes()) {
+        line = rest;
+    }
+    let line = line.trim_ascii();
+    line.strip_suffix(b"\x1a").unwrap_or(line).trim_ascii()
 }

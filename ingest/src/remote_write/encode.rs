@@ -177,25 +177,6 @@ pub(crate) fn histogram(out: &mut Vec<u8>, timestamp: i64, histogram: &Histogram
         negative_spans,
         custom_values,
     } = histogram;
-    let signed = |out: &mut Vec<u8>, value: i64| varint::put(out, varint::zigzag(value));
-    let spans = |out: &mut Vec<u8>, field: u32, spans: &[Span]| {
-        for span in spans {
-            message(out, field, |out| {
-                number(out, 1, varint::zigzag(span.offset.into()));
-                number(out, 2, span.length.into());
-            });
-        }
-    };
-    let deltas = |out: &mut Vec<u8>, field: u32, buckets: &[i64]| {
-        let mut before = 0i64;
-        packed(out, field, buckets, |out, &count| {
-            signed(out, count.wrapping_sub(before));
-            before = count;
-        });
-    };
-    let doubles = |out: &mut Vec<u8>, field: u32, values: &[f64]| {
-        packed(out, field, values, |out, value| out.extend_from_slice(&value.to_bits().to_le_bytes()));
-    };
     // Write oneof members even when zero, because the field number distinguishes integer from float histograms.
     match counts {
         Counts::Integer { count, zero, positive, negative } => {
@@ -227,6 +208,27 @@ pub(crate) fn histogram(out: &mut Vec<u8>, timestamp: i64, histogram: &Histogram
     doubles(out, 16, custom_values);
 }
 
+pub(crate) fn spans(out: &mut Vec<u8>, field: u32, spans: &[Span]) {
+    for span in spans {
+        message(out, field, |out| {
+            number(out, 1, varint::zigzag(span.offset.into()));
+            number(out, 2, span.length.into());
+        });
+    }
+}
+
+pub(crate) fn deltas(out: &mut Vec<u8>, field: u32, buckets: &[i64]) {
+    let mut before = 0i64;
+    packed(out, field, buckets, |out, &count| {
+        varint::put(out, varint::zigzag(count.wrapping_sub(before)));
+        before = count;
+    });
+}
+
+pub(crate) fn doubles(out: &mut Vec<u8>, field: u32, values: &[f64]) {
+    packed(out, field, values, |out, value| out.extend_from_slice(&value.to_bits().to_le_bytes()));
+}
+
 pub(crate) fn key(out: &mut Vec<u8>, field: u32, wire_type: u32) {
     varint::put(out, u64::from(field << 3 | wire_type));
 }
@@ -238,7 +240,7 @@ pub(crate) fn number(out: &mut Vec<u8>, field: u32, value: u64) {
     }
 }
 
-fn double(out: &mut Vec<u8>, field: u32, value: f64) {
+pub(crate) fn double(out: &mut Vec<u8>, field: u32, value: f64) {
     if value.to_bits() != 0 {
         key(out, field, 1);
         out.extend_from_slice(&value.to_bits().to_le_bytes());

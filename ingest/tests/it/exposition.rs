@@ -218,17 +218,12 @@ fn metadata_lines_describe_families() {
 
 #[test]
 fn extra_labels_are_set_on_every_series() {
-    let mut options = Options { default_timestamp: 7, ..Options::default() };
-    options.extra_label("job=first").unwrap();
-    options.extra_label("job=x=y").unwrap();
-    options.extra_label("b=").unwrap();
+    let extra_labels = vec![("job".into(), "x=y".into()), ("b".into(), String::new())];
+    let options = Options { default_timestamp: 7, extra_labels, ..Options::default() };
     let (sink, reply) =
         import_with(Format::Text, b"up{job=\"old\",b=\"c\"} 1\nup 2 8", &options, &Limits::default());
     assert_eq!(reply.status, 204);
     assert_eq!(sink.dump(), [r#"up{job="x=y"} 7=1 8=2"#]);
-    for bad in ["", "job", "=x"] {
-        assert_eq!(options.extra_label(bad).unwrap_err().status, 400);
-    }
 }
 
 #[test]
@@ -319,7 +314,7 @@ impl Printed {
         line.push_str(&format!(" {}", self.value));
         if let Some(timestamp) = self.timestamp {
             line.push_str(&match format {
-                Format::Text => format!(" {timestamp}"),
+                Format::Text | Format::Either => format!(" {timestamp}"),
                 Format::OpenMetrics => format!(" {}", timestamp as f64 / 1000.0),
             });
         }

@@ -1,8 +1,8 @@
 //! Tests of file encodings and line endings. Every variant must yield the same samples or an error naming the cause.
 
 use crate::sink::{KEY, Memory};
-use ingest::exposition::{self, Options, Unit};
-use ingest::{Limits, Reply, store};
+use ingest::exposition::{Options, Unit};
+use ingest::{Import, Limits, Reply, Stored, store};
 use model::Batch;
 use std::sync::Arc;
 
@@ -11,14 +11,33 @@ const NOW: i64 = 1_797_555_618_000;
 /// A request: its `Content-Type` and its body.
 pub type Sent = (Option<&'static str>, Vec<u8>);
 
+/// Pushes `body` in chunks of `chunk` bytes and stores every piece.
+pub fn run(mut import: Import, body: &[u8], chunk: usize) -> (Memory, Reply) {
+    let (sink, mut all) = (Memory::default(), Stored::nothing());
+    let outcome = body.chunks(chunk).chain([&[][..]]).try_for_each(|bytes| {
+        import.push(bytes)?;
+        while import.advance()? {
+            let mut batch = Batch::default();
+            // Decode twice, as a retried write does.
+            import.decode(&mut batch, KEY)?;
+            let decoded = import.decode(&mut batch, KEY)?;
+            all.add(store(&sink, &mut Arc::new(batch), decoded, &Limits::default()).unwrap());
+        }
+        Ok(())
+    });
+    (sink, outcome.map_or_else(|refusal| Reply::refused(None, &refusal), |()| Reply::stored(None, &all)))
+}
+
 fn import_with(body: &[u8], content_type: Option<&str>, options: &Options) -> (Memory, Reply) {
-    let (sink, limits) = (Memory::default(), Limits::default());
-    let mut batch = Batch::default();
-    let reply = match exposition::import(body, content_type, options, &mut batch, KEY, &limits) {
-        Ok(decoded) => Reply::stored(None, &store(&sink, &mut Arc::new(batch), decoded, &limits).unwrap()),
-        Err(refusal) => Reply::refused(None, &refusal),
-    };
-    (sink, reply)
+    run(Import::exposition(content_type, options.clone(), Limits::default()), body, usize::MAX)
+}
+
+/// Imports `body` as if it were too long to buffer, one line per batch.
+fn stream(body: &[u8], content_type: Option<&str>) -> (Memory, Reply) {
+    let limits = Limits { body_bytes_max: 0, ..Limits::default() };
+    let mut import = Import::exposition(content_type, Options::default(), limits);
+    import.piece_bytes = 1;
+    run(import, body, 7)
 }
 
 fn import(body: impl AsRef<[u8]>) -> (Memory, Reply) {
@@ -117,12 +136,51 @@ fn a_file_gives_the_same_samples_in_every_form_in_which_people_save_it() {
         ]
     );
     for (form, (content_type, body)) in forms(FILE) {
-        let (sink, reply) = import_with(&body, content_type, &Options::default());
-        assert_eq!((reply.status, reply.body.as_str()), (204, ""), "{form}");
-        assert_eq!(sink.dump(), expected.dump(), "{form}");
-        let help = &sink.metadata()[0].help;
-        assert_eq!(help, "Température, in °C", "{form}");
+        for (sink, reply) in
+            [import_with(&body, content_type, &Options::default()), stream(&body, content_type)]
+        {
+            assert_eq!((reply.status, reply.body.as_str()), (204, ""), "{form}");
+            assert_eq!(sink.dump(), expected.dump(), "{form}");
+            assert_eq!(sink.metadata(), expected.metadata(), "{form}");
+            assert_eq!(sink.metadata()[0].help, "Température, in °C", "{form}");
+        }
     }
+}
+
+#[test]
+fn types_and_line_numbers_carry_over_between_batches() {
+    let file = "# TYPE h histogram\n# UNIT h seconds\nh_bucket{le=\"1\"} 1 1700000000 # {id=\"x\"} 0.5\n!\n# TYPE i info\ni_info 1 1700000000.5\n";
+    let bad = "line 4: expected a metric name, got \"!\"";
+    let cut = format!("{bad}\nline 7: the body does not end with # EOF, so it may have been cut off");
+    let open_metrics = Some("application/openmetrics-text");
+    for (content_type, end, problems) in
+        [(None, "# EOF\n", bad), (open_metrics, "# EOF\n", bad), (open_metrics, "", &cut)]
+    {
+        let (sink, reply) = stream(format!("{file}{end}").as_bytes(), content_type);
+        assert_eq!(reply.body, problems);
+        assert_eq!(sink.dump(), [r#"h_bucket{le="1.0"} 1700000000000=1"#, "i_info 1700000000500=1"]);
+        assert_eq!((sink.exemplars().len(), sink.metadata()[0].unit.as_str()), (1, "seconds"));
+    }
+}
+
+#[test]
+fn a_long_file_is_decoded_in_constant_memory() {
+    let limits = Limits { body_bytes_max: 64 << 10, ..Limits::default() };
+    let mut import = Import::exposition(None, Options::default(), limits);
+    import.piece_bytes = 16 << 10;
+    let chunk = format!("a{{b=\"{}\"}} 1\n", "c".repeat(1000));
+    let (samples, allocated) = crate::allocations::during(|| {
+        let (mut batch, mut samples) = (Batch::default(), 0);
+        for bytes in std::iter::repeat_n(chunk.as_bytes(), 4000).chain([&[][..]]) {
+            import.push(bytes).unwrap();
+            while import.advance().unwrap() {
+                assert!(import.decode(&mut batch, KEY).unwrap().problems.is_empty());
+                samples += batch.timestamps.len();
+            }
+        }
+        samples
+    });
+    assert!(samples == 4000 && allocated.peak < 400 << 10, "{samples}, {allocated:?}");
 }
 
 #[test]

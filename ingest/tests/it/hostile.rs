@@ -1,7 +1,7 @@
 //! Tests of the decoders' memory use, including on malicious requests.
 
 use crate::allocations;
-use crate::sink::KEY;
+use crate::sink::{KEY, Memory};
 use ingest::Limits;
 use ingest::remote_write::encode::{self, Series};
 use ingest::remote_write::{Protocol, Seen, decode, decompress};
@@ -99,4 +99,16 @@ fn memory_is_bounded_by_the_limit_whatever_is_repeated() {
             assert!(refusal.message.contains("limits.write_batch_bytes_max"), "{what}: {refusal}");
         }
     }
+}
+
+#[test]
+fn empty_labels_are_rejected_without_being_collected() {
+    let limits = Limits::default();
+    let mut batch = Batch { bytes: nested(0x0a, &repeated(&[0x12, 0], &[0x0a, 0])), ..Batch::default() };
+    let decoded = decode(Protocol::V1, &mut batch, KEY, &Seen::default(), &limits).unwrap();
+    let (sink, mut batch) = (Memory::default(), batch.into());
+    let (stored, allocated) =
+        allocations::during(|| ingest::store(&sink, &mut batch, decoded, &limits).unwrap());
+    assert!(stored.problems.text().contains("invalid metric name or labels"), "{stored:?}");
+    assert!(allocated.peak < 64 << 10, "{allocated:?}");
 }

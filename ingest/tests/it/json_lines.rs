@@ -1,11 +1,8 @@
 //! Tests of importing the VictoriaMetrics JSON lines format.
 
-use crate::files::forms;
-use crate::sink::{KEY, Memory};
-use ingest::json_lines::{self, Pieces};
-use ingest::{Limits, Reply, store};
-use model::Batch;
-use std::sync::Arc;
+use crate::files::{forms, run};
+use crate::sink::Memory;
+use ingest::{Import, Limits, Reply};
 
 const FILE: &str = r#"{"metric":{"__name__":"room_celsius","room":"Küche"},"values":[21.5,22],"timestamps":[1700000000000,1700000015000]}
 {"metric":{"room":"hall","__name__":"room_celsius"},"values":[-1e-3],"timestamps":[1700000000000]}
@@ -13,21 +10,9 @@ const FILE: &str = r#"{"metric":{"__name__":"room_celsius","room":"Küche"},"val
 "#;
 
 fn import_with(body: &[u8], piece: usize, extra_labels: &[(String, String)]) -> (Memory, Reply) {
-    let (sink, limits) = (Memory::default(), Limits::default());
-    let mut pieces = Pieces::new(limits.line_bytes_max);
-    let (mut batch, mut problems) = (Arc::new(Batch::default()), ingest::Problems::default());
-    for bytes in body.chunks(piece).chain([&[][..]]) {
-        let text = match pieces.push(bytes).and_then(|()| pieces.take(bytes.is_empty())) {
-            Ok(text) => text,
-            Err(refusal) => return (sink, Reply::refused(None, &refusal)),
-        };
-        let rows = Arc::get_mut(&mut batch).unwrap();
-        rows.clear();
-        let decoded = json_lines::decode(&text, extra_labels, rows, KEY, &limits).unwrap();
-        problems.extend(store(&sink, &mut batch, decoded, &limits).unwrap().problems);
-    }
-    let body = problems.text();
-    (sink, Reply { status: if body.is_empty() { 204 } else { 400 }, headers: vec![], body })
+    let mut import = Import::json_lines(extra_labels.to_vec(), Limits::default());
+    import.piece_bytes = piece;
+    run(import, body, piece)
 }
 
 fn import(body: impl AsRef<[u8]>) -> (Memory, Reply) {
@@ -95,6 +80,7 @@ fn a_bad_line_is_named_and_the_others_are_stored() {
     for (line, cause) in [
         ("Export of June", "not a series such as"),
         (r#"{"metric":{"__name__":"a"},"values":[1,2],"timestamps":[5]}"#, "2 values but 1 timestamps"),
+        (r#"{"metric":{"__name__":"a","":"c"},"values":[1],"timestamps":[5]}"#, "an empty name"),
         (r#"{"metric":{"b":"c"},"values":[1],"timestamps":[5]}"#, "no metric name"),
         (
             r#"{"metric":{"__name__":"a","b":"1","b":"2"},"values":[1],"timestamps":[5]}"#,
@@ -143,9 +129,30 @@ fn extra_labels_stand_in_place_of_others() {
 
 #[test]
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
-    let mut pieces = Pieces::new(1000);
-    pieces.push(&[b'x'; 1001]).unwrap();
-    let refusal = pieces.take(false).unwrap_err();
+    let mut import = Import::json_lines(Vec::new(), Limits { line_bytes_max: 1000, ..Limits::default() });
+    import.piece_bytes = 100;
+    import.push(&[b'x'; 1101]).unwrap();
+    let refusal = import.advance().unwrap_err();
     assert_eq!((refusal.status, refusal.limit), (413, Some("limits.import_line_bytes_max")));
     assert!(refusal.message.contains("max_rows_per_line"), "{refusal}");
+}
+
+#[test]
+fn a_long_line_is_not_handled_again_for_each_chunk() {
+    let mut import = Import::json_lines(Vec::new(), Limits::default());
+    let ((), allocated) = crate::allocations::during(|| {
+        for _ in 0..8000 {
+            import.push(&[b'1'; 1000]).unwrap();
+            assert!(!import.advance().unwrap());
+        }
+    });
+    assert!(allocated.count < 20, "{allocated:?}");
+}
+
+#[test]
+fn a_body_without_lines_is_400() {
+    for body in ["", "\n", " \r\n\n", "\u{feff}"] {
+        let (_, reply) = import(body);
+        assert!(reply.status == 400 && reply.body.contains("no samples in"), "{body:?}: {reply:?}");
+    }
 }

@@ -3,6 +3,7 @@
 mod allocations;
 mod contract;
 mod exposition;
+mod extra;
 mod files;
 mod hostile;
 mod json_lines;

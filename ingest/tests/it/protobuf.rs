@@ -1,11 +1,12 @@
 //! Tests of the protobuf exposition format that the Go client library pushes, with bodies encoded by `prost`.
 
-use crate::sink::{KEY, Memory};
-use ingest::exposition::{self, Options};
-use ingest::{Limits, Reply, store};
-use model::{Batch, MetricType};
+use crate::files::run;
+use crate::sink::Memory;
+use ingest::exposition::{Options, encode};
+use ingest::{Import, Limits, Reply};
+use model::MetricType;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 use prost::Message;
-use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Message)]
 struct Family {
@@ -83,6 +84,22 @@ struct Histogram {
     /// Native histograms only.
     #[prost(sint32, optional, tag = "5")]
     schema: Option<i32>,
+    #[prost(double, optional, tag = "4")]
+    count_float: Option<f64>,
+    #[prost(message, repeated, tag = "12")]
+    positive_span: Vec<BucketSpan>,
+    #[prost(sint64, repeated, tag = "13")]
+    positive_delta: Vec<i64>,
+    #[prost(double, repeated, tag = "14")]
+    positive_count: Vec<f64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct BucketSpan {
+    #[prost(sint32, tag = "1")]
+    offset: i32,
+    #[prost(uint32, tag = "2")]
+    length: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -93,6 +110,8 @@ struct Bucket {
     upper_bound: Option<f64>,
     #[prost(message, optional, tag = "3")]
     exemplar: Option<Exemplar>,
+    #[prost(double, optional, tag = "4")]
+    count_float: Option<f64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -117,14 +136,8 @@ const PUSHED: &str =
     "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
 
 fn import(body: &[u8]) -> (Memory, Reply) {
-    let (sink, limits) = (Memory::default(), Limits::default());
-    let mut batch = Batch::default();
     let options = Options { default_timestamp: 7, ..Options::default() };
-    let reply = match exposition::import(body, Some(PUSHED), &options, &mut batch, KEY, &limits) {
-        Ok(decoded) => Reply::stored(None, &store(&sink, &mut Arc::new(batch), decoded, &limits).unwrap()),
-        Err(refusal) => Reply::refused(None, &refusal),
-    };
-    (sink, reply)
+    run(Import::exposition(Some(PUSHED), options, Limits::default()), body, 5)
 }
 
 fn family(name: &str, kind: i32, metric: Metric) -> Family {
@@ -135,14 +148,14 @@ fn family(name: &str, kind: i32, metric: Metric) -> Family {
 
 fn pushed() -> Vec<u8> {
     let value = |value| Some(Value { value: Some(value), exemplar: None });
-    let bucket = |bound, count| Bucket { count: Some(count), upper_bound: Some(bound), exemplar: None };
+    let bucket = |bound, count| Bucket { count: Some(count), upper_bound: Some(bound), ..Bucket::default() };
     let histogram = Histogram {
         count: Some(5),
         sum: Some(2.5),
         bucket: vec![bucket(1.0, 2), bucket(2.5, 4)],
-        schema: None,
+        ..Histogram::default()
     };
-    let native = Histogram { count: Some(3), sum: Some(1.5), bucket: vec![], schema: Some(3) };
+    let native = Histogram { count: Some(3), sum: Some(1.5), schema: Some(3), ..Histogram::default() };
     let quantile = Quantile { quantile: Some(0.5), value: Some(f64::NAN) };
     let summary = Summary { count: Some(9), sum: Some(4.5), quantile: vec![quantile] };
     [
@@ -166,8 +179,10 @@ fn counters_and_buckets_have_exemplars() {
     };
     let counter = Value { value: Some(1.0), exemplar: exemplar(None) };
     let time = Time { seconds: 1_500_000_000, nanos: 250_000_000 };
-    let bucket = Bucket { count: Some(1), upper_bound: Some(1.0), exemplar: exemplar(Some(time)) };
-    let histogram = Histogram { count: Some(1), sum: Some(0.5), bucket: vec![bucket], schema: None };
+    let bucket =
+        Bucket { count: Some(1), upper_bound: Some(1.0), exemplar: exemplar(Some(time)), count_float: None };
+    let histogram =
+        Histogram { count: Some(1), sum: Some(0.5), bucket: vec![bucket], ..Histogram::default() };
     let body: Vec<u8> = [
         family("done_total", 0, Metric { counter: Some(counter), ..Metric::default() }),
         family("wait", 4, Metric { histogram: Some(histogram), ..Metric::default() }),
@@ -224,4 +239,95 @@ fn what_is_cut_off_or_nameless_is_refused() {
     let (sink, reply) = import(&nameless.encode_length_delimited_to_vec());
     assert_eq!((reply.status, sink.dump().len()), (400, 0));
     assert!(reply.body.contains("no metric name"), "{}", reply.body);
+}
+
+#[test]
+fn explicit_zeros_count_as_absent() {
+    let exemplar = Exemplar { label: vec![], value: Some(0.5), timestamp: Some(Time::default()) };
+    let bucket =
+        Bucket { count: Some(2), upper_bound: Some(1.0), exemplar: Some(exemplar), count_float: Some(0.0) };
+    let histogram = Histogram {
+        count: Some(5),
+        sum: Some(2.5),
+        count_float: Some(0.0),
+        bucket: vec![bucket],
+        ..Histogram::default()
+    };
+    let gauge = Some(Value { value: Some(0.0), exemplar: None });
+    let metric = Metric { histogram: Some(histogram), timestamp_ms: Some(0), gauge, ..Metric::default() };
+    let (sink, _) = import(&family("wait", 4, metric).encode_length_delimited_to_vec());
+    assert_eq!(
+        sink.dump(),
+        [
+            r#"wait_bucket{le="+Inf", path="/"} 7=5"#,
+            r#"wait_bucket{le="1.0", path="/"} 7=2"#,
+            r#"wait_count{path="/"} 7=5"#,
+            r#"wait_sum{path="/"} 7=2.5"#,
+        ]
+    );
+    assert!(sink.exemplars()[0].contains("} 7 0.5"), "{:?}", sink.exemplars());
+}
+
+#[test]
+fn no_label_is_lost_at_the_limit() {
+    let with_labels = |empty: usize, full: usize| {
+        let label =
+            |i| Label { name: Some(format!("l{i}")), value: Some(if i < empty { "" } else { "x" }.into()) };
+        let gauge = Some(Value { value: Some(1.0), exemplar: None });
+        let metric = Metric { label: (0..empty + full).map(label).collect(), gauge, ..Metric::default() };
+        let family = Family { name: Some("a".into()), help: None, kind: Some(1), metric: vec![metric] };
+        import(&family.encode_length_delimited_to_vec())
+    };
+    assert_eq!(with_labels(70, 1).0.dump(), [r#"a{l70="x"} 7=1"#]);
+    let (sink, reply) = with_labels(10, 70);
+    assert!(sink.dump().is_empty() && reply.body.contains("limits.labels_per_series_max"), "{reply:?}");
+}
+
+#[test]
+fn histograms_are_encoded_with_their_buckets() {
+    let integer = model::Histogram {
+        reset_hint: ResetHint::Unknown,
+        schema: -2,
+        zero_threshold: 0.0,
+        sum: 4.5,
+        counts: Counts::Integer { count: 4, zero: 0, positive: vec![3, 1], negative: vec![] },
+        positive_spans: vec![Span { offset: 1, length: 2 }],
+        negative_spans: vec![],
+        custom_values: vec![],
+    };
+    let floats = |count, positive| Counts::Float { count, zero: 0.0, positive, negative: vec![] };
+    let gauge = model::Histogram {
+        counts: floats(2.0, vec![1.5, 0.5]),
+        reset_hint: ResetHint::Gauge,
+        ..integer.clone()
+    };
+    let empty = model::Histogram { counts: floats(0.0, vec![0.0, 0.0]), ..integer.clone() };
+    let custom =
+        model::Histogram { schema: CUSTOM_BUCKETS_SCHEMA, custom_values: vec![1.0, 2.0], ..integer.clone() };
+    let mut families = encode::Families::default();
+    for histogram in [&integer, &empty, &custom, &gauge] {
+        families.push("h", [("a", "b")].into_iter(), 9, encode::Value::Histogram(histogram));
+    }
+    let body = families.finish();
+    let mut rest = &body[..];
+    let [counters, gauges] = [(); 2].map(|()| Family::decode_length_delimited(&mut rest).unwrap());
+    assert_eq!((counters.kind, gauges.kind, rest.len()), (Some(4), Some(5), 0));
+    let native = Histogram {
+        sum: Some(4.5),
+        schema: Some(-2),
+        positive_span: vec![BucketSpan { offset: 1, length: 2 }],
+        ..Histogram::default()
+    };
+    let bucket = |bound, count| Bucket { count, upper_bound: Some(bound), ..Bucket::default() };
+    let bucket = vec![bucket(1.0, None), bucket(2.0, Some(3))];
+    let found = counters.metric.into_iter().chain(gauges.metric).map(|metric| metric.histogram.unwrap());
+    assert_eq!(
+        found.collect::<Vec<_>>(),
+        [
+            Histogram { count: Some(4), positive_delta: vec![3, -2], ..native.clone() },
+            Histogram { positive_span: vec![BucketSpan::default()], ..native.clone() },
+            Histogram { count: Some(4), sum: Some(4.5), bucket, ..Histogram::default() },
+            Histogram { count_float: Some(2.0), positive_count: vec![1.5, 0.5], ..native },
+        ]
+    );
 }

@@ -3,12 +3,11 @@
 
 use super::cluster::propose;
 use super::error::ApiError;
-use super::operations::{answer, read_json};
+use super::operations::answer;
+use super::params::{NoParams, Typed};
 use crate::app::App;
 use api::{LeaseRequest, PauseRequest};
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 use cluster::node::Status;
 use cluster::state::Command;
@@ -27,7 +26,7 @@ fn lease_command(LeaseRequest { holder, ttl_s }: LeaseRequest) -> Result<Command
 }
 
 /// `GET /api/v1/admin/cluster/autopilot` and `GET /api/v1/admin/cluster/lease`
-pub async fn get(State(app): State<Arc<App>>) -> Response {
+pub async fn get(State(app): State<Arc<App>>, _: NoParams) -> Response {
     match app.database() {
         Ok(db) => answer(&describe(&db.cluster.status())),
         Err(error) => error.into_response(),
@@ -35,25 +34,23 @@ pub async fn get(State(app): State<Arc<App>>) -> Response {
 }
 
 /// `POST /api/v1/admin/cluster/autopilot`
-pub async fn pause(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    let change = |PauseRequest { paused }| Ok(Command::PauseAutopilot { paused });
-    changed(&app, request, r#"{"paused":true}"#, change).await.unwrap_or_else(IntoResponse::into_response)
+pub async fn pause(
+    State(app): State<Arc<App>>,
+    Typed(ask): Typed<PauseRequest>,
+) -> Result<Response, ApiError> {
+    changed(&app, Command::PauseAutopilot { paused: ask.paused }).await
 }
 
 /// `POST /api/v1/admin/cluster/lease`
-pub async fn hold(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    let form = r#"{"holder":"NAME","ttl_s":60}, with a ttl_s of 0 to give the lease up"#;
-    changed(&app, request, form, lease_command).await.unwrap_or_else(IntoResponse::into_response)
+pub async fn hold(
+    State(app): State<Arc<App>>,
+    Typed(ask): Typed<LeaseRequest>,
+) -> Result<Response, ApiError> {
+    changed(&app, lease_command(ask)?).await
 }
 
-async fn changed<T: serde::de::DeserializeOwned>(
-    app: &App,
-    request: Request<Body>,
-    form: &str,
-    change: impl FnOnce(T) -> Result<Command, ApiError>,
-) -> Result<Response, ApiError> {
+async fn changed(app: &App, command: Command) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let command = change(read_json(app, request, form).await?)?;
     propose(&db, command).await?;
     Ok(answer(&describe(&db.cluster.status())))
 }

@@ -1,19 +1,16 @@
 //! Endpoints for cluster status and namespace administration.
 
-use super::body::{self, Bounds};
 use super::endpoint::Context;
 use super::error::{ApiError, Kind};
 use super::json::{self, Notes};
 use super::operations::answer;
 use super::overview;
-use super::params::Params;
+use super::params::{NoParams, Params};
 use super::retention;
-use super::target;
 use crate::app::{App, Database};
 use crate::namespaces::{self, Wanted};
-use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{Request, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use cluster::control::ControlError;
 use cluster::node::Error;
@@ -21,9 +18,6 @@ use cluster::state::{Command, Fault, Outcome, Refusal};
 use cluster::view::View;
 use model::Replica;
 use std::sync::Arc;
-
-/// Maximum body size of an admin request.
-pub(super) const BODY_BYTES_MAX: u64 = 1 << 20;
 
 /// `/api/v1/status/cluster`: the state of the nodes, replicas and control plane.
 pub async fn status(State(app): State<Arc<App>>) -> Response {
@@ -54,12 +48,12 @@ pub async fn placement(State(app): State<Arc<App>>) -> Response {
 /// `/api/v1/status/digests`: a digest of the samples between `start` and `end` for each shard that this node holds.
 /// Two nodes with equal digests hold the same samples.
 pub fn digests(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let range = params.lookup_range()?;
-    let view = context.db.cluster.view();
+    let (db, range) = (context.unrestricted()?, params.lookup_range()?);
+    let view = db.cluster.view();
     let held = view.held_by(view.me);
     // Exclude expired samples, which different nodes delete at different times.
-    let range = context.db.engine.visible(range);
-    let digest = |shard| Ok((shard, context.db.engine.digest(shard, range)?));
+    let range = db.engine.visible(range);
+    let digest = |shard| Ok((shard, db.engine.digest(shard, range)?));
     let digests = held.iter().map(digest).collect::<Result<Vec<_>, ApiError>>()?;
     json::success(&Notes::default(), |json| {
         json.raw("{");
@@ -72,7 +66,7 @@ pub fn digests(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> 
 }
 
 /// `GET /api/v1/admin/namespaces`
-pub async fn namespaces(State(app): State<Arc<App>>) -> Response {
+pub async fn namespaces(State(app): State<Arc<App>>, _: NoParams) -> Response {
     let db = match app.database() {
         Ok(db) => db,
         Err(error) => return error.into_response(),
@@ -88,22 +82,17 @@ pub async fn namespaces(State(app): State<Arc<App>>) -> Response {
 
 /// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}` and returns the
 /// diff. With `dry_run=true` nothing is changed.
-pub async fn apply_namespaces(
-    State(app): State<Arc<App>>,
-    request: Request<Body>,
-) -> Result<Response, ApiError> {
+pub async fn apply_namespaces(State(app): State<Arc<App>>, mut params: Params) -> Result<Response, ApiError> {
+    #[derive(serde::Deserialize)]
+    struct Ask {
+        #[serde(default)]
+        dry_run: bool,
+    }
     let db = app.database()?;
-    let (parts, body) = request.into_parts();
-    let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
-    let dry_run = params.flag("dry_run")?;
-    let mut text = Vec::new();
-    let rate_min = app.config.limits.body_rate_min.0;
-    let bounds = Bounds { bytes_max: BODY_BYTES_MAX, key: model::error::FIXED, rate_min, memory: None };
-    body::receive(&parts.headers, body, &mut text, bounds).await?;
-    let wanted: Wanted = serde_json::from_slice(&text).map_err(|error| {
-        ApiError::bad_data(format!(
-            "the body is not of the form {{\"default\":{{\"retention\":\"30d\"}}}}: {error}"
-        ))
+    let wanted: Wanted = params.take_groups()?;
+    let Ask { dry_run } = params.parse().map_err(|error| {
+        let settings = r#"settings have the form {"default":{"retention":"30d"}} or default.retention=30d"#;
+        ApiError::bad_data(format!("{} ({settings})", error.message))
     })?;
     if !dry_run {
         try_to_catch_up(&db).await;
@@ -128,6 +117,7 @@ pub async fn apply_namespaces(
 pub async fn delete_namespace(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
+    _: NoParams,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
     if let Some(why) = namespaces::refuse_deletion(&db.cluster.view().namespaces, &name) {

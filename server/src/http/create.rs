@@ -3,6 +3,7 @@
 use super::cluster::failed;
 use super::error::{ApiError, Kind};
 use super::operations::answer;
+use super::params::NoParams;
 use crate::app::App;
 use axum::Json;
 use axum::extract::State;
@@ -12,7 +13,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// Creates the cluster. Safe to retry: a 409 that names a cluster means the node has already created or joined it.
-pub async fn create(State(app): State<Arc<App>>) -> Response {
+pub async fn create(State(app): State<Arc<App>>, _: NoParams) -> Response {
     let Some(node) = app.node() else {
         return ApiError::busy(app.phase().reason(), 1).into_response();
     };

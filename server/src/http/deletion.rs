@@ -2,12 +2,12 @@
 
 use super::cluster::failed;
 use super::error::{ApiError, Kind};
-use super::form;
 use super::operations::{answer, run_blocking};
+use super::params::{NoParams, Params};
+use super::scope::{self, Scope};
 use crate::app::App;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cluster::node::ReadOptions;
 use model::{Deletion, Matcher, Samples, Selection, SeriesId, Source, TimeRange};
@@ -17,15 +17,29 @@ use std::sync::Arc;
 /// Deletes the existing samples of the matching series on all nodes. With `dry_run=true` it only counts them.
 pub async fn delete_series(
     State(app): State<Arc<App>>,
-    request: Request<Body>,
+    headers: HeaderMap,
+    params: Params,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let (parts, body) = request.into_parts();
-    let params = form::params(&app, &parts, body).await?;
+    params.only(&[&["match[]", "start", "end", "dry_run"][..], &scope::PARAMS].concat())?;
+    // An unset shell variable must not widen the range or turn the dry run off.
+    if let Some(name) =
+        ["start", "end", "dry_run"].into_iter().find(|name| params.has(name) && params.get(name).is_none())
+    {
+        return Err(ApiError::parameter(name, "it is empty; give it a value or omit it"));
+    }
+    if let Some(header) = scope::tenant_header(&headers) {
+        let text = format!(
+            "the header `{header}` would not limit the deletion, because all tenants share the same series; omit it"
+        );
+        return Err(ApiError::bad_data(text));
+    }
     let selectors = params.selectors()?;
     if selectors.is_empty() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
+    let selectors =
+        Scope::new(&params, &headers, app.config.limits.labels_per_series_max)?.narrow(&selectors)?;
     if selectors.iter().map(Vec::len).sum::<usize>() > Deletion::MATCHERS_MAX {
         let most = Deletion::MATCHERS_MAX;
         return Err(ApiError::bad_data(format!("one deletion has at most {most} matchers; send several")));
@@ -49,14 +63,10 @@ pub async fn delete_series(
 
 /// Reclaims the disk space of deleted samples on this node now. Otherwise that happens once no new blocks have been
 /// written for a while.
-pub async fn clean_tombstones(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
     let engine = app.database()?.engine.clone();
     refuse_unless_allowed(&app)?;
-    run_blocking(move || {
-        engine.clean(&mut || true)?;
-        engine.maintain()
-    })
-    .await?;
+    run_blocking(move || engine.clean(&mut || true)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -4,21 +4,16 @@
 //! at a time. Memory therefore does not grow with the range, and long empty ranges are cheap. The query permit is
 //! released between response pieces.
 
+use super::endpoint::Read;
 use super::error::ApiError;
+use super::gzip;
 use super::json::{Json, put_float};
 use super::params::Params;
-use super::pieces::{self, PIECE_BYTES, Pieces};
-use super::socket::Client;
-use super::{form, gzip};
-use crate::app::App;
-use axum::body::Body;
-use axum::extract::State;
-use axum::http::{HeaderValue, Request, header};
-use axum::response::{IntoResponse, Response};
-use cluster::node::ReadOptions;
+use super::pieces::{PIECE_BYTES, Pieces};
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
 use model::{Error, Matcher, Samples, Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange};
 use std::collections::HashSet;
-use std::sync::Arc;
 
 /// Maximum time range that is read from a shard at once.
 const WINDOW_MS: i64 = 24 * 3600 * 1000;
@@ -27,24 +22,11 @@ const WINDOW_MS: i64 = 24 * 3600 * 1000;
 const ROWS: usize = 10_000;
 
 /// Streams the series that match any `match[]`, between `start` and `end`.
-pub async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    begin(app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiError> {
-    let db = app.database()?;
-    let (parts, body) = request.into_parts();
-    let needed = parts.extensions.get::<Client>().map(Client::needed);
-    let params = form::params(&app, &parts, body).await?;
-    let options = ReadOptions {
-        consistency: params.consistency(&parts.headers)?,
-        partial: params.partial()?,
-        timeout: Some(app.config.limits.query_timeout),
-    };
-    let export = Export::new(&params, db.cluster.view().shards())?;
-    let gzip = gzip::accepted(&parts.headers).then(gzip::Stream::default);
+pub async fn export(read: Read) -> Result<Response, ApiError> {
+    let export = Export::new(&read.params, read.app.database()?.cluster.view().shards())?;
+    let gzip = gzip::accepted(&read.request.headers).then(gzip::Stream::default);
     let is_gzip = gzip.is_some();
-    let mut response = pieces::respond(app, db, options, needed, gzip, export).await?;
+    let mut response = read.stream(gzip, export).await?;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/stream+json; charset=utf-8"));
     if is_gzip {

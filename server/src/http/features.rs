@@ -8,9 +8,22 @@ use query::FUNCTIONS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+/// The operators and aggregations of PromQL.
+const OPERATORS: &str = "+ - * / % ^ atan2 == != < <= > >= </ >/ =~ !~ @ and or unless \
+    avg bottomk count count_values group limit_ratio limitk max min quantile stddev stdvar sum topk";
+
+/// The keywords and other features of PromQL.
+const PROMQL: &str = "anchored at_modifier bool by duration_expr fill fill_left fill_right group_left group_right \
+    ignoring native_histograms negative_offset offset on per_query_lookback_delta per_step_stats smoothed subqueries \
+    without";
+
 /// Lists the features. All PromQL functions are enabled, including those that need a feature flag in Prometheus.
 pub async fn features(State(app): State<Arc<App>>) -> Response {
     let functions: Value = FUNCTIONS.iter().map(|function| (function.name, true)).collect();
+    let enabled = |names: &str| names.split(' ').map(|name| (name, true)).collect::<Value>();
+    let mut promql = enabled(PROMQL);
+    promql["delayed_name_removal"] = false.into();
+    promql["type_and_unit_labels"] = false.into();
     let features = json!({
         "api": {
             "admin": app.config.http_delete_series,
@@ -26,21 +39,14 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
             "time_range_labels": true,
             "time_range_series": true,
         },
-        "promql": {
-            "anchored": true,
-            "at_modifier": true,
-            "duration_expr": true,
-            "fill": true,
-            "native_histograms": true,
-            "negative_offset": true,
-            "offset": true,
-            "smoothed": true,
-            "subqueries": true,
-        },
+        "otlp_receiver": {"delta_conversion": false, "native_delta_ingestion": false},
+        "prometheus": {"agent_mode": false, "auto_reload_config": false, "server_mode": true},
+        "promql": promql,
         "promql_functions": functions,
+        "promql_operators": enabled(OPERATORS),
         "rules": {"evaluation": false},
         "scrape": {"scraping": false},
-        "tsdb": {"exemplars": true, "native_histograms": true, "out_of_order": true},
+        "tsdb": {"exemplar_storage": true, "exemplars": true, "native_histograms": true, "out_of_order": true},
     });
     data(|json| {
         json.raw(&features.to_string());

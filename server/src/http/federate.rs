@@ -1,17 +1,23 @@
-//! `GET /federate`: the latest samples in the text exposition format, for Prometheus to scrape.
+//! `GET /federate`: the latest samples, for Prometheus to scrape. Only protobuf can carry native histograms whole.
 
-use super::endpoint::Context;
+use super::endpoint::{Context, Read};
 use super::error::ApiError;
 use super::json::put_float;
 use super::params::Params;
+use super::query::lookback_ms;
 use crate::node::query_options;
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use ingest::exposition::encode;
 use model::labels::{METRIC_NAME, is_legacy_name};
-use model::{Error, Labels, MetricType, Samples, Selection, SeriesId, TimeRange, value};
+use model::{Error, Histogram, Labels, MetricType, Samples, Selection, SeriesId, TimeRange, value};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Content type of the text exposition format.
-pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 struct Newest {
     labels: Labels,
@@ -21,23 +27,103 @@ struct Newest {
 
 enum Value {
     Float(f64),
-    /// Count and sum of a native histogram. The text format cannot represent its buckets.
-    Histogram(f64, f64),
+    Histogram(Arc<Histogram>),
 }
 
-/// Returns the newest sample of each series that matches any `match[]`. Omits series that are stale or have no sample
-/// within the lookback window.
-pub fn federate(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+impl Newest {
+    fn name(&self) -> &str {
+        self.labels.metric_name().unwrap_or_default()
+    }
+
+    /// Returns the labels other than the name, with `le` if `bound` is given.
+    fn labels<'a>(&'a self, bound: Option<&'a str>) -> impl Iterator<Item = (&'a str, &'a str)> {
+        // Send an empty `instance` if the series has none. Otherwise the scraper would add this node's address.
+        let instance = self.labels.get("instance").is_none().then_some(("instance", ""));
+        let labels = self.labels.iter().filter(|(name, _)| *name != METRIC_NAME);
+        labels.chain(bound.map(|bound| ("le", bound))).chain(instance)
+    }
+}
+
+/// The series of one metric family, sorted by name and labels.
+struct Family {
+    known: MetricType,
+    series: Vec<Newest>,
+}
+
+/// Responds with the newest sample of each series that matches any `match[]`, in the format that the client prefers.
+pub async fn federate(read: Read) -> Result<Response, ApiError> {
+    let mut response = match prefers_protobuf(accept(&read.request.headers)) {
+        true => read.answer(encode::CONTENT_TYPE, protobuf).await?,
+        false => read.answer(TEXT, text).await?,
+    };
+    response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
+}
+
+fn accept(headers: &HeaderMap) -> &str {
+    headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default()
+}
+
+/// Returns whether an `Accept` header ranks delimited protobuf before plain text.
+fn prefers_protobuf(accept: &str) -> bool {
+    let (mut best, mut is_protobuf) = (0.0, false);
+    for offer in accept.split(',') {
+        let parts: Vec<&str> = offer.split(';').map(str::trim).collect();
+        let weight = parts.iter().find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
+        let is_it = encode::CONTENT_TYPE.split("; ").all(|part| parts.contains(&part));
+        if weight > best && (is_it || parts[0] == "text/plain") {
+            (best, is_protobuf) = (weight, is_it);
+        }
+    }
+    is_protobuf
+}
+
+fn text(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+    let mut text = Text { out: Vec::new(), names: Names::of(context) };
+    for (name, Family { known, series }) in families(context, params)? {
+        let is_native = series.iter().all(|newest| matches!(newest.value, Value::Histogram(_)));
+        text.family(&name, if is_native { MetricType::Histogram } else { known });
+        series.iter().for_each(|newest| text.sample(newest));
+        context.check_answer(text.out.len())?;
+    }
+    Ok(text.out)
+}
+
+fn protobuf(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+    let (mut out, names) = (encode::Families::default(), Names::of(context));
+    for Family { known, series } in families(context, params)?.into_values() {
+        for newest in &series {
+            let value = match &newest.value {
+                Value::Float(value) => encode::Value::Float(*value, known),
+                Value::Histogram(histogram) => encode::Value::Histogram(histogram),
+            };
+            let labels = newest.labels(None).map(|(name, value)| (names.spell(name, false), value));
+            out.push(&names.spell(newest.name(), true), labels, newest.timestamp, value);
+            context.check_answer(out.bytes())?;
+        }
+    }
+    Ok(out.finish())
+}
+
+/// Returns the newest samples by family. Omits series that are stale or have no sample within the lookback window.
+fn families(context: &Context, params: &Params) -> Result<BTreeMap<String, Family>, ApiError> {
     let selectors = params.selectors().map_err(|error| ApiError::parameter("match[]", error.message))?;
     let options = query_options(&context.app.config);
-    let range = TimeRange::new(context.now.0 - options.lookback_ms, context.now.0);
+    // VictoriaMetrics takes a time range here, too.
+    let max = params.optional_time("end")?.unwrap_or(context.now).0;
+    let lookback_ms = lookback_ms(params)?.unwrap_or(options.lookback_ms);
+    let min = params.optional_time("start")?.map_or(max.saturating_sub(lookback_ms), |start| start.0);
+    if max < min {
+        return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
+    }
+    let range = TimeRange::new(min, max);
     let selections: Vec<Selection> = selectors
         .into_iter()
         .map(|matchers| Selection { matchers, range, series_max: options.series_max, shards: None })
         .collect();
     let (mut samples, mut seen) = (Samples::default(), HashSet::<SeriesId>::new());
     // Group by family: a family's series must be adjacent, under a single TYPE line.
-    let mut families: BTreeMap<String, Vec<Newest>> = BTreeMap::new();
+    let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let types: BTreeMap<String, MetricType> =
         context.source.metadata(None)?.into_iter().map(|known| (known.family, known.metric_type)).collect();
     for set in context.source.select_all(&selections)? {
@@ -53,24 +139,17 @@ pub fn federate(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError>
             let (Some(name), Some((timestamp, value))) = (labels.metric_name(), newest(&samples)) else {
                 continue;
             };
-            let family = family(name, &types).to_owned();
-            families.entry(family).or_default().push(Newest { labels, timestamp, value });
+            let family = families.entry(family(name, &types).to_owned()).or_insert_with_key(|name| Family {
+                known: types.get(name).copied().unwrap_or_default(),
+                series: Vec::new(),
+            });
+            family.series.push(Newest { labels, timestamp, value });
         }
     }
-    let names = if context.accept.contains("escaping=allow-utf-8") { Names::Quoted } else { Names::Replaced };
-    let mut text = Text { out: Vec::new(), names };
-    for (family, mut series) in families {
-        series.sort_unstable_by(|a, b| {
-            (a.labels.metric_name(), &a.labels).cmp(&(b.labels.metric_name(), &b.labels))
-        });
-        let is_native = series.iter().all(|newest| matches!(newest.value, Value::Histogram(..)));
-        let known =
-            if is_native { MetricType::Histogram } else { types.get(&family).copied().unwrap_or_default() };
-        text.family(&family, known);
-        series.iter().for_each(|newest| text.sample(newest));
-        context.check_answer(text.out.len())?;
+    for family in families.values_mut() {
+        family.series.sort_unstable_by(|a, b| (a.name(), &a.labels).cmp(&(b.name(), &b.labels)));
     }
-    Ok(text.out)
+    Ok(families)
 }
 
 /// Returns the newest sample, or `None` if there is none or it is a stale marker.
@@ -78,7 +157,7 @@ fn newest(samples: &Samples) -> Option<(i64, Value)> {
     let float = samples.timestamps.last().map(|&at| (at, samples.values[samples.values.len() - 1]));
     match (float, samples.histograms.last()) {
         (float, Some((at, _, histogram))) if float.is_none_or(|(before, _)| before < *at) => {
-            (!histogram.is_stale()).then(|| (*at, Value::Histogram(histogram.count(), histogram.sum)))
+            (!histogram.is_stale()).then(|| (*at, Value::Histogram(histogram.clone())))
         }
         (Some((at, float)), _) => (!value::is_stale(float)).then_some((at, Value::Float(float))),
         (None, _) => None,
@@ -102,6 +181,25 @@ enum Names {
     Replaced,
 }
 
+impl Names {
+    fn of(context: &Context) -> Names {
+        let allows_utf8 = accept(&context.request.headers).contains("escaping=allow-utf-8");
+        if allows_utf8 { Names::Quoted } else { Names::Replaced }
+    }
+
+    /// Returns a name as the client accepts it, without quotes. `colons` is true for metric names, which may contain
+    /// colons.
+    fn spell(self, name: &str, colons: bool) -> Cow<'_, str> {
+        if matches!(self, Names::Quoted) || is_legacy_name(name, colons) {
+            return name.into();
+        }
+        let is_fine = |i: usize, c: char| {
+            c.is_ascii_alphabetic() || c == '_' || (colons && c == ':') || (i > 0 && c.is_ascii_digit())
+        };
+        name.chars().enumerate().map(|(i, c)| if is_fine(i, c) { c } else { '_' }).collect()
+    }
+}
+
 struct Text {
     out: Vec<u8>,
     names: Names,
@@ -112,23 +210,10 @@ impl Text {
         self.out.extend_from_slice(text.as_bytes());
     }
 
-    /// Appends a name, quoted or sanitized if necessary. `colons` is true for metric names, which may contain colons.
+    /// Appends a name, quoted or sanitized if necessary.
     fn name(&mut self, name: &str, colons: bool) {
-        match self.names {
-            _ if is_legacy_name(name, colons) => self.raw(name),
-            Names::Quoted => self.quoted(name),
-            Names::Replaced => {
-                let is_fine = |(i, c): (usize, char)| {
-                    c.is_ascii_alphabetic()
-                        || c == '_'
-                        || (colons && c == ':')
-                        || (i > 0 && c.is_ascii_digit())
-                };
-                let plain: String =
-                    name.chars().enumerate().map(|(i, c)| if is_fine((i, c)) { c } else { '_' }).collect();
-                self.raw(&plain);
-            }
-        }
+        let name = self.names.spell(name, colons);
+        if is_legacy_name(&name, colons) { self.raw(&name) } else { self.quoted(&name) }
     }
 
     fn quoted(&mut self, text: &str) {
@@ -149,18 +234,18 @@ impl Text {
     }
 
     fn sample(&mut self, newest: &Newest) {
-        match newest.value {
-            Value::Float(value) => self.line(newest, "", None, value),
-            Value::Histogram(count, sum) => {
-                self.line(newest, "_bucket", Some("+Inf"), count);
-                self.line(newest, "_sum", None, sum);
-                self.line(newest, "_count", None, count);
+        match &newest.value {
+            Value::Float(value) => self.line(newest, "", None, *value),
+            Value::Histogram(histogram) => {
+                self.line(newest, "_bucket", Some("+Inf"), histogram.count());
+                self.line(newest, "_sum", None, histogram.sum);
+                self.line(newest, "_count", None, histogram.count());
             }
         }
     }
 
     fn line(&mut self, newest: &Newest, suffix: &str, bound: Option<&str>, value: f64) {
-        let name = format!("{}{suffix}", newest.labels.metric_name().unwrap_or_default());
+        let name = format!("{}{suffix}", newest.name());
         let is_quoted = matches!(self.names, Names::Quoted) && !is_legacy_name(&name, true);
         if is_quoted {
             self.raw("{");
@@ -170,10 +255,7 @@ impl Text {
             self.name(&name, true);
             self.raw("{");
         }
-        // Send an empty `instance` if the series has none. Otherwise the scraper would add this node's address.
-        let instance = newest.labels.get("instance").is_none().then_some(("instance", ""));
-        let labels = newest.labels.iter().filter(|(name, _)| *name != METRIC_NAME);
-        for (i, (name, value)) in labels.chain(bound.map(|bound| ("le", bound))).chain(instance).enumerate() {
+        for (i, (name, value)) in newest.labels(bound).enumerate() {
             self.raw(if i > 0 { "," } else { "" });
             self.name(name, false);
             self.raw("=");

@@ -1,135 +1,195 @@
 //! Import endpoints for Prometheus's exposition formats and for JSON lines.
+//!
+//! Lines are stored as they arrive, so the size of a body is unlimited. An error therefore says how much was stored.
 
-use super::body::Incoming;
-use super::write::{Failure, Way, answer, respond, take, text};
-use super::{params::Params, target};
+use super::body::{Incoming, STEP};
+use super::params::Params;
+use super::write::{self, Failure, Way, answer, answer_with, text};
 use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use flate2::write::MultiGzDecoder;
-use ingest::json_lines::{self, Lines, Pieces};
-use ingest::store::Decoded;
-use ingest::{Refusal, Reply, Stored, exposition};
+use ingest::{Import, Refusal, Stored, exposition};
 use model::{Batch, Timestamp};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Amount of buffered text at which a JSON lines import stores a batch.
-const PIECE_BYTES: usize = 1 << 20;
-
-/// Maximum input bytes to decompress at once. Files compress by about 100 times at best, so this yields a few pieces.
-const COMPRESSED_BYTES: usize = 16 << 10;
+/// Maximum input bytes to decompress at once. Gzip expands by at most 1,032 times, so this yields about one piece.
+const COMPRESSED_BYTES: usize = 1 << 10;
 
 /// Maximum time that an import keeps retrying one batch while the node is busy.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally gzipped. Parameters: `timestamp`
-/// (the default for lines without one), `timestamp_unit` (`s` or `ms`) and `extra_label=name=value` (for every series).
+/// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally gzipped.
 pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    match text_options(target::query(request.extensions(), request.uri())) {
-        Ok(options) => answer(None, exposed(&app, request, options, None).await),
-        Err(refusal) => respond(Reply::refused(None, &refusal)),
-    }
+    exposed(&app, request, Vec::new(), None).await
 }
 
-/// Stores a body in a Prometheus exposition format, followed by the text lines in `and`. The body may be empty if `and`
-/// is given.
+/// Returns the parameters of [`exposed`].
+pub(super) fn exposed_params() -> Vec<&'static str> {
+    [&["timestamp", "timestamp_unit"][..], &write::PARAMS].concat()
+}
+
+/// Stores a body in a Prometheus exposition format, with `labels` on every series, followed by the lines in `trailer`.
 pub(super) async fn exposed(
     app: &Arc<App>,
     request: Request<Body>,
-    options: exposition::Options,
-    and: Option<String>,
-) -> Result<Stored, Failure> {
-    let headers = request.headers();
-    let gzip = is_gzip(headers).map_err(Failure::Refused)?;
-    let kind = text(headers, header::CONTENT_TYPE).map(str::to_string);
-    let (limits, stamped) = (app.ingest(), Some(Timestamp(options.default_timestamp)));
-    let decode = |body: &[u8], batch: &mut Batch, key| {
-        batch.bytes.clear();
-        // Detect gzip by its magic bytes, in case the sender omitted `Content-Encoding`.
-        let plain = if gzip || body.starts_with(b"\x1f\x8b") { Some(gunzip(body, &limits)?) } else { None };
-        let body = plain.as_deref().unwrap_or(body);
-        let decoded = match &and {
-            Some(_) if body.is_empty() => Decoded::default(),
-            _ => exposition::import(body, kind.as_deref(), &options, batch, key, &limits)?,
-        };
-        if let Some(lines) = &and {
-            exposition::parse(lines.as_bytes(), exposition::Format::Text, &options, batch, key, &limits)?;
-        }
-        Ok(decoded)
-    };
-    take(app, request, stamped, decode).await
-}
-
-fn text_options(query: &str) -> Result<exposition::Options, Refusal> {
-    let params = Params::new(query, b"");
-    let mut options =
-        exposition::Options { default_timestamp: crate::time::now().0, ..exposition::Options::default() };
-    options.timestamp(params.get("timestamp"), params.get("timestamp_unit"))?;
-    params.all("extra_label").try_for_each(|label| options.extra_label(label))?;
-    Ok(options)
-}
-
-/// `POST /api/v1/import`: imports JSON lines, optionally gzipped. Lines are stored as they arrive, so the body size is
-/// unlimited. `extra_label=name=value` adds a label to every series.
-pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    answer(None, import_lines(&app, request).await)
-}
-
-async fn import_lines(app: &Arc<App>, request: Request<Body>) -> Result<Stored, Failure> {
+    labels: Vec<(String, String)>,
+    trailer: Option<String>,
+) -> Response {
     let (parts, body) = request.into_parts();
-    let mut options = exposition::Options::default();
-    let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
-    params.all("extra_label").try_for_each(|label| options.extra_label(label)).map_err(Failure::Refused)?;
-    let limits = app.ingest();
-    let way = Way::open(app, &parts)?;
-    let mut incoming = Incoming::new(body, app.config.limits.body_rate_min.0);
-    let mut plain = Plain::new(is_gzip(&parts.headers).map_err(Failure::Refused)?);
-    let mut pieces = Pieces::new(limits.line_bytes_max);
-    let (mut batch, mut all) = (Arc::new(Batch::default()), Stored::nothing());
-    loop {
-        let came = incoming.next().await?;
-        let is_end = came.is_none();
-        let came = came.unwrap_or_default();
-        for bytes in came.chunks(COMPRESSED_BYTES).chain(is_end.then_some(&[][..])) {
-            plain.read(bytes, |text| pieces.push(text)).map_err(Failure::Refused)?;
-            if pieces.waiting() < PIECE_BYTES && !is_end {
-                continue;
-            }
-            let lines = pieces.take(is_end).map_err(Failure::Refused)?;
-            all.add(store(&way, &mut batch, &lines, &options, &limits).await?);
-        }
-        if is_end {
-            return Ok(all);
+    let begin = || {
+        let params = Params::of_url(&parts);
+        let (way, extra_labels) = Way::open(app, &parts, &params, &exposed_params(), labels)?;
+        let default_timestamp = crate::time::now().0;
+        let mut options = exposition::Options { default_timestamp, extra_labels, ..Default::default() };
+        options.timestamp(params.get("timestamp"), params.get("timestamp_unit"))?;
+        let stamped = Some(Timestamp(options.default_timestamp));
+        let mut import =
+            Import::exposition(text(&parts.headers, header::CONTENT_TYPE), options, app.ingest());
+        import.trailer = trailer;
+        Ok(Upload { stamped, is_text: true, ..Upload::new(app, way, import) })
+    };
+    run(begin(), &parts.headers, body).await
+}
+
+/// `POST /api/v1/import`: imports JSON lines, optionally gzipped.
+pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
+    let (parts, body) = request.into_parts();
+    let opened = Way::open(&app, &parts, &Params::of_url(&parts), &write::PARAMS, Vec::new());
+    let upload = opened.map(|(way, labels)| Upload::new(&app, way, Import::json_lines(labels, app.ingest())));
+    run(upload.map_err(Failure::Api), &parts.headers, body).await
+}
+
+/// Receives and stores the body, and responds with an account of it.
+async fn run(upload: Result<Upload<'_>, Failure>, headers: &HeaderMap, body: Body) -> Response {
+    let mut upload = match upload {
+        Ok(upload) => upload,
+        Err(failure) => return answer(None, Err(failure)),
+    };
+    let outcome = upload.receive(headers, body).await;
+    let Upload { stored, lines, .. } = upload;
+    let rejected: u64 = stored.problems.tallies().map(|(_, tally)| tally.rows).sum();
+    let counts = format!("samples stored: {}, rejected: {rejected}", stored.written.samples);
+    match outcome {
+        Ok(()) => answer_with(None, Ok(stored), &format!("\n{counts}")),
+        Err(failure) if lines == 0 => answer(None, Err(failure)),
+        Err(failure) => {
+            let problems = stored.problems.text();
+            let note = format!(
+                "\nthe import stopped after line {lines} ({counts}); sending it again is safe\n{problems}"
+            );
+            answer_with(None, Err(failure), &note)
         }
     }
 }
 
-/// Stores `lines`, retrying while the node is busy. Failing instead would force the sender to restart a long upload.
-async fn store(
-    way: &Way<'_>,
-    batch: &mut Arc<Batch>,
-    lines: &Lines,
-    options: &exposition::Options,
-    limits: &ingest::Limits,
-) -> Result<Stored, Failure> {
-    let until = Instant::now() + PATIENCE;
-    loop {
-        let decode = |rows: &mut Batch, key| {
-            rows.bytes.clear();
-            json_lines::decode(lines, &options.extra_labels, rows, key, limits)
-        };
-        match way.store(batch, None, decode).await {
-            Err(Failure::Sink(model::Error::Busy { retry_after_s, .. }))
-                if Instant::now() + Duration::from_secs(retry_after_s.into()) < until =>
-            {
-                tokio::time::sleep(Duration::from_secs(retry_after_s.into())).await;
+/// An import in progress.
+struct Upload<'a> {
+    app: &'a App,
+    way: Way<'a>,
+    import: Import,
+    /// The timestamp of samples that have none.
+    stamped: Option<Timestamp>,
+    /// Whether the body is in an exposition format. Those may be buffered, and are mostly sent by clients that do not
+    /// wait long.
+    is_text: bool,
+    batch: Arc<Batch>,
+    /// One permit for each [`STEP`] of buffered text.
+    memory: Vec<OwnedSemaphorePermit>,
+    stored: Stored,
+    /// Number of lines whose samples are in `stored`.
+    lines: u64,
+}
+
+impl<'a> Upload<'a> {
+    fn new(app: &'a App, way: Way<'a>, import: Import) -> Upload<'a> {
+        let (batch, memory, stored) = (Arc::default(), Vec::new(), Stored::nothing());
+        Upload { app, way, import, stamped: None, is_text: false, batch, memory, stored, lines: 0 }
+    }
+
+    async fn receive(&mut self, headers: &HeaderMap, body: Body) -> Result<(), Failure> {
+        let is_declared = is_gzip(headers)?;
+        let mut incoming = Incoming::new(body, self.app.config.limits.body_rate_min.0);
+        // Detect gzip by its magic bytes, in case the sender omitted `Content-Encoding`.
+        let mut head = Vec::new();
+        while head.len() < 2
+            && let Some(bytes) = incoming.next().await?
+        {
+            head.extend_from_slice(&bytes);
+        }
+        let mut gzip =
+            (is_declared || head.starts_with(b"\x1f\x8b")).then(|| MultiGzDecoder::new(Vec::new()));
+        let mut next = Some(bytes::Bytes::from(head));
+        while let Some(bytes) = next {
+            match &mut gzip {
+                None => self.take(&bytes).await?,
+                Some(gzip) => {
+                    for chunk in bytes.chunks(COMPRESSED_BYTES) {
+                        gzip.write_all(chunk).map_err(not_gzip)?;
+                        self.take(&std::mem::take(gzip.get_mut())).await?;
+                    }
+                }
             }
-            outcome => return outcome,
+            next = incoming.next().await?;
+        }
+        if let Some(gzip) = gzip {
+            self.take(&gzip.finish().map_err(not_gzip)?).await?;
+        }
+        self.import.push(&[])?;
+        self.store_pieces().await
+    }
+
+    /// Buffers decompressed bytes, and stores the pieces that they complete.
+    async fn take(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.import.push(bytes)?;
+        self.store_pieces().await?;
+        if self.is_text {
+            // The gate is guaranteed to hold one body of the maximum size, but no more.
+            let held = (self.import.waiting() as u64).min(self.app.config.limits.write_body_bytes_max.0);
+            let steps = held.div_ceil(STEP) as usize;
+            self.memory.truncate(steps);
+            while self.memory.len() < steps {
+                self.memory.push(self.app.bodies.enter(1).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_pieces(&mut self) -> Result<(), Failure> {
+        while self.import.advance()? {
+            let stored = self.store().await?;
+            self.stored.add(stored);
+            self.lines = self.import.lines();
+            // A piece without samples awaits nothing, and a run of those would occupy the thread.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Stores the current piece, retrying while the node is busy. Failing instead would force the sender to restart a
+    /// long upload.
+    async fn store(&mut self) -> Result<Stored, Failure> {
+        let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
+        let until = Instant::now() + if is_short_text { Duration::ZERO } else { PATIENCE };
+        loop {
+            let decode = |rows: &mut Batch, key| self.import.decode(rows, key);
+            match self.way.store(&mut self.batch, self.stamped, decode).await {
+                Err(Failure::Sink(model::Error::Busy { retry_after_s, .. }))
+                    if Instant::now() + Duration::from_secs(retry_after_s.into()) < until =>
+                {
+                    tokio::time::sleep(Duration::from_secs(retry_after_s.into())).await;
+                }
+                outcome => return outcome,
+            }
         }
     }
 }
@@ -146,67 +206,6 @@ fn is_gzip(headers: &HeaderMap) -> Result<bool, Refusal> {
     }
 }
 
-/// Decompresses `body`, stopping at the size or ratio limit so that a decompression bomb cannot exhaust memory.
-fn gunzip(body: &[u8], limits: &ingest::Limits) -> Result<Vec<u8>, Refusal> {
-    let by_ratio = body.len().saturating_mul(limits.decoded_ratio_max);
-    let (max, key) = if by_ratio < limits.decoded_bytes_max {
-        (by_ratio, ingest::limits::DECODED_RATIO_MAX)
-    } else {
-        (limits.decoded_bytes_max, ingest::limits::DECODED_BYTES_MAX)
-    };
-    let mut plain = Vec::new();
-    let mut decoder = flate2::read::MultiGzDecoder::new(body).take(max as u64 + 1);
-    decoder.read_to_end(&mut plain).map_err(not_gzip)?;
-    if plain.len() > max {
-        let message =
-            format!("the body decompresses to more than {max} bytes; send smaller requests or raise `{key}`");
-        return Err(Refusal { status: 413, message, limit: Some(key) });
-    }
-    Ok(plain)
-}
-
 fn not_gzip(error: std::io::Error) -> Refusal {
     Refusal::new(400, format!("the body is not gzip: {error}"))
-}
-
-/// Decoder for a stream that may be gzipped.
-enum Plain {
-    /// No gzip encoding was declared, and no bytes have arrived yet to detect it from.
-    Unknown,
-    As,
-    Gzip(Box<MultiGzDecoder<Vec<u8>>>),
-}
-
-impl Plain {
-    fn new(is_gzip: bool) -> Plain {
-        if is_gzip { Plain::Gzip(Box::new(MultiGzDecoder::new(Vec::new()))) } else { Plain::Unknown }
-    }
-
-    /// Decodes `bytes` and passes the output to `each`. An empty slice marks the end of the stream, for both.
-    fn read(
-        &mut self,
-        bytes: &[u8],
-        mut each: impl FnMut(&[u8]) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
-        if matches!(self, Plain::Unknown) && !bytes.is_empty() {
-            // Detect gzip by its first magic byte, in case the sender omitted `Content-Encoding`.
-            *self = if bytes[0] == 0x1f { Plain::new(true) } else { Plain::As };
-        }
-        match self {
-            Plain::Gzip(decoder) if bytes.is_empty() => {
-                decoder.try_finish().map_err(not_gzip)?;
-                let text = std::mem::take(decoder.get_mut());
-                if !text.is_empty() {
-                    each(&text)?;
-                }
-                each(&[])
-            }
-            Plain::Gzip(decoder) => {
-                decoder.write_all(bytes).map_err(not_gzip)?;
-                let text = std::mem::take(decoder.get_mut());
-                if text.is_empty() { Ok(()) } else { each(&text) }
-            }
-            Plain::Unknown | Plain::As => each(bytes),
-        }
-    }
 }

@@ -9,7 +9,7 @@ use model::{LabelQuery, Limited};
 
 /// `/api/v1/series`
 pub fn series(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    if params.all("match[]").next().is_none() {
+    if !params.has("match[]") {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
     let (asked, ours) = limits(params, context.app.config.limits.lookup_series_max)?;
@@ -33,7 +33,7 @@ pub fn labels(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
 
 /// `/api/v1/label/{name}/values`
 pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let name = context.path.rsplit('/').nth(1).unwrap_or("");
+    let name = context.request.uri.path().rsplit('/').nth(1).unwrap_or("");
     let decoded: Vec<u8> = percent_encoding::percent_decode_str(name).collect();
     let name = String::from_utf8(decoded).map_err(|e| {
         ApiError::bad_data(format!("invalid label name: \"{}\"", e.as_bytes().escape_ascii()))

@@ -19,7 +19,6 @@ mod explain;
 mod export;
 mod features;
 mod federate;
-mod form;
 mod front;
 mod gzip;
 mod health;
@@ -40,6 +39,7 @@ mod read;
 mod reload;
 pub mod retention;
 mod rules;
+mod scope;
 mod scraping;
 mod search;
 pub mod serve;
@@ -59,21 +59,23 @@ use axum::http::StatusCode;
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post};
-use endpoint::Handler;
+use endpoint::{Handler, Read};
+use params::NoParams;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+const JSON: &str = "application/json";
+
 /// Returns every route with its access rule.
+///
+/// A handler that reads series takes [`Read`], one that writes them opens a [`write::Way`], and one that administers
+/// takes [`params::Typed`]. Tests walk this table and check each route's treatment of parameters.
 pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
-    let read = |handler: Handler| {
-        get(move |app, request| endpoint::run(app, request, handler))
-            .post(move |app, request| endpoint::run(app, request, handler))
-    };
-    let read_only = |handler: Handler| get(move |app, request| endpoint::run(app, request, handler));
-    let lines = |handler: Handler| {
-        get(move |app, request| endpoint::run_as(search::LINES, app, request, handler))
-            .post(move |app, request| endpoint::run_as(search::LINES, app, request, handler))
-    };
+    let answer = |content_type, handler: Handler| move |read: Read| read.answer(content_type, handler);
+    let read_only = |handler: Handler| get(answer(JSON, handler));
+    let read = |handler: Handler| read_only(handler).post(answer(JSON, handler));
+    let lines = |handler: Handler| get(answer(search::LINES, handler)).post(answer(search::LINES, handler));
+    let drain = |app: State<Arc<App>>, _: NoParams| health::drain(app);
     let pushes = || post(push::push).put(push::push).delete(push::forget);
     let probes = vec![
         ("/-/healthy", get(health::healthy)),
@@ -135,7 +137,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/", get(status::index)),
         ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
-        ("/federate", get(|app, request| endpoint::run_as(federate::TEXT, app, request, federate::federate))),
+        ("/federate", get(federate::federate)),
     ];
     let settings = vec![
         ("/api/v1/admin/namespaces", get(cluster::namespaces).post(cluster::apply_namespaces)),
@@ -156,7 +158,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/cluster/throttle", post(operations::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(operations::start)),
         ("/api/v1/admin/jobs/{id}/{step}", post(operations::step)),
-        ("/drain", get(health::drain).post(health::drain)),
+        ("/drain", get(drain).post(drain)),
         ("/-/reload", post(reload::reload).put(reload::reload)),
     ];
     let groups = [
@@ -217,5 +219,5 @@ async fn count(app: &App, path: &'static str, answer: impl Future<Output = Respo
 
 /// Wraps serialized JSON in a response.
 fn json_response(body: Vec<u8>) -> Response {
-    ([(axum::http::header::CONTENT_TYPE, "application/json")], body).into_response()
+    ([(axum::http::header::CONTENT_TYPE, JSON)], body).into_response()
 }

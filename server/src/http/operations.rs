@@ -3,16 +3,14 @@
 //! Every operation is a job ([`cluster::jobs`]). The job is committed before the response is sent, and then runs
 //! independently of the client.
 
-use super::body::{self, Bounds};
-use super::cluster::{BODY_BYTES_MAX, propose, try_to_catch_up};
+use super::cluster::{propose, try_to_catch_up};
 use super::error::{ApiError, Kind};
+use super::params::{NoParams, Typed};
 use super::status::data;
 use crate::app::{App, Database};
 use crate::time;
 use api::{OperationRequest, Throttle};
-use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::Request;
 use axum::response::Response;
 use cluster::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
 use cluster::node::Status;
@@ -30,11 +28,10 @@ const BY_CHARS_MAX: usize = 60;
 pub async fn start(
     State(app): State<Arc<App>>,
     Path(operation): Path<String>,
-    request: Request<Body>,
+    Typed(ask): Typed<OperationRequest>,
 ) -> Result<Response, ApiError> {
     let operation = operation.as_str();
     let db = app.database()?;
-    let ask: OperationRequest = read_json(&app, request, form(operation)).await?;
     if !ask.dry_run {
         // Catch up first, so that the request is not validated against a stale view.
         db.cluster.catch_up().await.map_err(super::cluster::failed)?;
@@ -59,27 +56,12 @@ pub async fn start(
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
-/// Reads a JSON request body, treating an empty body as `{}`. `form` shows the expected shape in the error message.
-pub(super) async fn read_json<T: serde::de::DeserializeOwned>(
-    app: &App,
-    request: Request<Body>,
-    form: &str,
-) -> Result<T, ApiError> {
-    let (parts, body) = request.into_parts();
-    let mut text = Vec::new();
-    let rate_min = app.config.limits.body_rate_min.0;
-    let bounds = Bounds { bytes_max: BODY_BYTES_MAX, key: model::error::FIXED, rate_min, memory: None };
-    body::receive(&parts.headers, body, &mut text, bounds).await?;
-    let text = if text.is_empty() { b"{}" } else { &text[..] };
-    serde_json::from_slice(text)
-        .map_err(|error| ApiError::bad_data(format!("the body is not of the form {form}: {error}")))
-}
-
 /// `POST /api/v1/admin/cluster/throttle`
-pub async fn throttle(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn throttle(
+    State(app): State<Arc<App>>,
+    Typed(Throttle { bytes_per_second }): Typed<Throttle>,
+) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let form = r#"{"bytes_per_second":16777216}, or null for what each node is configured with"#;
-    let Throttle { bytes_per_second } = read_json(&app, request, form).await?;
     if bytes_per_second == Some(0) {
         return Err(ApiError::bad_data(
             "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)",
@@ -126,6 +108,21 @@ fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operatio
             ));
         }
     };
+    let given = [
+        ("node", ask.node.is_some()),
+        ("old", ask.old.is_some()),
+        ("new", ask.new.is_some()),
+        ("factor", ask.factor.is_some()),
+    ];
+    let needed: &[&str] = match kind {
+        Operation::Replace { .. } => &["old", "new"],
+        Operation::ReplicationFactor { .. } => &["factor"],
+        Operation::Rebalance => &[],
+        _ => &["node"],
+    };
+    if let Some((name, _)) = given.iter().find(|(name, is_given)| *is_given && !needed.contains(name)) {
+        return Err(ApiError::parameter(name, format_args!("`{operation}` takes {}", form(operation))));
+    }
     match ask.lost && !matches!(kind, Operation::Remove(_) | Operation::Replace { .. }) {
         true => Err(ApiError::bad_data("only a node that is removed or replaced can be `lost`")),
         false => Ok(kind),
@@ -183,12 +180,16 @@ fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
 }
 
 /// `GET /api/v1/admin/jobs`
-pub async fn jobs(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+pub async fn jobs(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
     Ok(answer(&all(&newest_status(&app).await?)))
 }
 
 /// `GET /api/v1/admin/jobs/{id}`
-pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, ApiError> {
+pub async fn job(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    _: NoParams,
+) -> Result<Response, ApiError> {
     let status = newest_status(&app).await?;
     let (id, job) = find_job(&status.view, &id)?;
     Ok(answer(&describe_job(id, job, &status.outlook)))
@@ -198,6 +199,7 @@ pub async fn job(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<
 pub async fn step(
     State(app): State<Arc<App>>,
     Path((id, step)): Path<(String, String)>,
+    _: NoParams,
 ) -> Result<Response, ApiError> {
     let (id, step) = (id.as_str(), step.as_str());
     let db = app.database()?;
@@ -438,6 +440,7 @@ mod tests {
         let ask = OperationRequest { node: Some("2".into()), lost: true, ..OperationRequest::default() };
         assert!(kind(&view, "drain", &ask).unwrap_err().message.contains("removed or replaced"));
         assert_eq!(kind(&view, "remove", &ask).unwrap(), Operation::Remove(NodeId(2)));
+        assert!(kind(&view, "rebalance", &ask).unwrap_err().message.contains("parameter \"node\""));
         assert!(kind(&view, "replace", &ask).unwrap_err().message.contains("OLD-ID"));
         assert_eq!(kind(&view, "explode", &ask).unwrap_err().status().as_u16(), 404);
     }

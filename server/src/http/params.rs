@@ -1,4 +1,12 @@
-//! Parses API parameters from the URL or a form body.
+//! The parameters of a request, from its URL, a form or a JSON object.
+//!
+//! Routes that only read ignore unknown parameters, as in Prometheus. All other routes refuse them ([`Params::only`],
+//! [`Typed`]). The brackets that end a name such as `match[]` are optional.
+
+mod source;
+mod typed;
+
+pub use typed::{NoParams, Typed};
 
 use super::error::ApiError;
 use crate::time;
@@ -6,30 +14,73 @@ use axum::http::HeaderMap;
 use cluster::quorum::Consistency;
 use model::{Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
+use std::collections::BTreeMap;
 use std::num::IntErrorKind;
 
 /// Name of the header that selects the consistency level of a read or write.
 pub const CONSISTENCY: &str = "x-sarsen-consistency";
 
-/// Request parameters with the precedence of Go's `FormValue`: the body before the URL, and the first value wins.
+/// Parameters that may have several values.
+const LISTS: [&str; 3] = ["match", "extra_label", "extra_filters"];
+
+/// Maximum number of characters of an unknown name that are compared and shown.
+const NAME_CHARS_MAX: usize = 60;
+
+/// Request parameters, in order of precedence.
 #[derive(Debug, Default)]
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// Parses the URL's query string and the URL-encoded form body.
-    pub fn new(url_query: &str, form: &[u8]) -> Params {
-        let pairs = form_urlencoded::parse(form).chain(form_urlencoded::parse(url_query.as_bytes()));
-        Params(pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect())
-    }
-
     /// Returns the first value of `name`, or `None` if it is absent or empty.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str()).filter(|v| !v.is_empty())
+        self.all(name).next().filter(|value| !value.is_empty())
     }
 
     /// Returns all values of `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
+        self.0.iter().filter(move |(given, _)| stem(given) == stem(name)).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns whether `name` is present, even without a value.
+    pub fn has(&self, name: &str) -> bool {
+        self.all(name).next().is_some()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// Refuses every parameter that is not in `known`, and conflicting values of one parameter.
+    pub fn only(&self, known: &[&str]) -> Result<(), ApiError> {
+        if let Some(name) = self.names().find(|name| !is_among(name, known)) {
+            return Err(unknown(name, known));
+        }
+        for name in known.iter().filter(|name| !LISTS.contains(&stem(name))) {
+            let mut values = self.all(name);
+            if let Some(first) = values.next()
+                && let Some(other) = values.find(|other| *other != first)
+            {
+                return Err(conflict(name, first, other));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the parameters named `GROUP.NAME`, which JSON spells `{"GROUP":{"NAME":…}}`, and returns them by group.
+    pub fn take_groups(&mut self) -> Result<BTreeMap<String, BTreeMap<String, String>>, ApiError> {
+        let mut groups = BTreeMap::<String, BTreeMap<String, String>>::new();
+        for (path, value) in self.0.extract_if(.., |(path, _)| path.contains('.')) {
+            let (group, name) = path.rsplit_once('.').unwrap_or_default();
+            let group = groups.entry(group.to_owned()).or_default();
+            let is_empty_object = name.is_empty() && value.is_empty();
+            if !is_empty_object
+                && let Some(first) =
+                    group.insert(name.to_owned(), value.clone()).filter(|first| *first != value)
+            {
+                return Err(conflict(&path, &first, &value));
+            }
+        }
+        Ok(groups)
     }
 
     fn time(&self, name: &str) -> Result<Option<Timestamp>, ApiError> {
@@ -94,20 +145,15 @@ impl Params {
         Ok(TimeRange { min, max })
     }
 
-    /// Parses a boolean in any spelling that Go accepts. Defaults to false.
+    /// Parses a boolean. Defaults to false.
     pub fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        match self.get(name) {
-            None | Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-            Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-            Some(text) => {
-                Err(ApiError::parameter(name, format_args!("{text:?} is neither `true` nor `false`")))
-            }
-        }
+        self.get(name).map_or(Ok(false), boolean).map_err(|why| ApiError::parameter(name, why))
     }
 
     /// Returns whether the client accepts partial results when some data is unavailable.
     pub fn partial(&self) -> Result<bool, ApiError> {
-        Ok(self.flag("partial")? || self.flag("partial_response")?)
+        Ok((self.flag("partial")? || self.flag("partial_response")?)
+            && !self.flag("deny_partial_response")?)
     }
 
     /// Returns the requested consistency level. The `consistency` parameter takes precedence over the header.
@@ -124,8 +170,55 @@ impl Params {
     }
 }
 
+fn stem(name: &str) -> &str {
+    name.strip_suffix("[]").unwrap_or(name)
+}
+
+/// Returns whether `name` is one of `names`, with or without its brackets.
+pub fn is_among(name: &str, names: &[&str]) -> bool {
+    names.iter().any(|other| stem(other) == stem(name))
+}
+
+/// Parses a boolean in any spelling that Go accepts.
+fn boolean(text: &str) -> Result<bool, String> {
+    match text {
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        _ => Err(format!("{text:?} is neither `true` nor `false`")),
+    }
+}
+
+/// Returns the error for an unknown parameter, which suggests the most similar of the `known` names.
+pub fn unknown(name: &str, known: &[&str]) -> ApiError {
+    let name: String = name.chars().take(NAME_CHARS_MAX).collect();
+    let letters = |name: &str| name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
+    let likeness = |other: &str| strsim::normalized_damerau_levenshtein(&letters(&name), &letters(other));
+    let nearest = known.iter().chain(&["dry_run"]).max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
+    let fix = match nearest.filter(|nearest| likeness(nearest) >= 0.5) {
+        Some(nearest) if known.contains(nearest) => format!("did you mean `{nearest}`?"),
+        Some(_) => "this route has no dry run, and did nothing".to_owned(),
+        None if known.is_empty() => "this route takes none".to_owned(),
+        None => format!("this route takes `{}`", known.join("`, `")),
+    };
+    ApiError::bad_data(format!("unknown parameter {name:?}; {fix}"))
+}
+
+fn conflict(name: &str, first: &str, other: &str) -> ApiError {
+    ApiError::parameter(name, format_args!("it is given as both {first:?} and {other:?}; give it once"))
+}
+
 fn cannot_parse(name: &str, text: &str, what: &str) -> ApiError {
     ApiError::parameter(name, format_args!("cannot parse {text:?} to a valid {what}"))
+}
+
+/// Parses a series selector that may match every series, such as `{env!="test"}`.
+pub fn filter(text: &str) -> Result<Vec<Matcher>, ApiError> {
+    selector(text).or_else(|error| {
+        // The parser demands a matcher that excludes the empty string, so one is added and removed again.
+        let extended =
+            text.trim_start().strip_prefix('{').and_then(|rest| selector(&format!("{{a='a',{rest}")).ok());
+        extended.map(|mut matchers| matchers.split_off(1)).ok_or(error)
+    })
 }
 
 /// Parses one `match[]` value. The error has no "invalid parameter" prefix; callers such as `series` add it.
@@ -182,16 +275,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_wins_over_the_url_and_the_first_value_counts() {
-        let params = Params::new("query=url&match[]=a&match%5B%5D=b", b"query=form%20%2B+1&query=second");
+    fn the_first_value_counts_and_brackets_are_optional() {
+        let params = Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second");
         assert_eq!(params.get("query"), Some("form + 1"));
-        assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["a", "b", "c"]);
         assert_eq!(params.get("time"), None);
     }
 
     #[test]
+    fn an_unknown_parameter_gets_a_suggestion() {
+        for (name, known, fix) in [
+            ("dryRun", &["dry_run", "trust_clock"][..], "did you mean `dry_run`?"),
+            ("matches", &["match[]", "start"], "did you mean `match[]`?"),
+            ("dry-run", &["skip_head"], "this route has no dry run, and did nothing"),
+            ("force", &["start", "end"], "this route takes `start`, `end`"),
+            ("force", &[], "this route takes none"),
+        ] {
+            assert_eq!(unknown(name, known).message, format!("unknown parameter {name:?}; {fix}"));
+        }
+    }
+
+    #[test]
+    fn a_filter_may_match_every_series() {
+        let printed = |text| format!("{:?}", filter(text).unwrap());
+        assert_eq!(printed(" {b!='c',a=~'.*'}"), r#"[b!="c", a=~".*"]"#);
+        assert_eq!(printed("{}"), "[]");
+        for bad in ["", "{", "{} or {}", "{a=''} offset 1m"] {
+            assert!(filter(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
     fn errors_are_in_prometheus_words() {
-        let params = Params::new("time=foo&step=bar&limit=-1&start=5&end=4", b"");
+        let params = Params::decode(b"time=foo&step=bar&limit=-1&start=5&end=4");
         let text = |e: Result<(), ApiError>| e.unwrap_err().message;
         assert_eq!(
             text(params.time("time").map(drop)),
@@ -209,14 +325,14 @@ mod tests {
             text(params.optional_time("time").map(drop)),
             r#"invalid parameter "time": Invalid time value for 'time': cannot parse "foo" to a valid timestamp"#
         );
-        let text_of = |query: &str| text(Params::new(query, b"").limit().map(drop));
+        let text_of = |query: &str| text(Params::decode(query.as_bytes()).limit().map(drop));
         assert_eq!(
             text_of("limit=x"),
             r#"invalid parameter "limit": strconv.Atoi: parsing "x": invalid syntax"#
         );
         let huge = "9".repeat(20);
         assert!(text_of(&format!("limit={huge}")).ends_with("value out of range"));
-        let params_of = |query: &str| text(Params::new(query, b"").required_span("step").map(drop));
+        let params_of = |query: &str| text(Params::decode(query.as_bytes()).required_span("step").map(drop));
         assert_eq!(
             params_of("step=1e300"),
             r#"invalid parameter "step": cannot parse "1e300" to a valid duration. It overflows int64"#
@@ -234,7 +350,7 @@ mod tests {
             if let Some(value) = header {
                 headers.insert(CONSISTENCY, axum::http::HeaderValue::from_static(value));
             }
-            Params::new(query, b"").consistency(&headers)
+            Params::decode(query.as_bytes()).consistency(&headers)
         };
         assert_eq!(of("", None).unwrap(), None);
         assert_eq!(of("consistency=all", Some("one")).unwrap(), Some(Consistency::All));
@@ -247,9 +363,10 @@ mod tests {
 
     #[test]
     fn partial_answers_are_given_only_to_who_asks() {
-        let of = |query: &str| Params::new(query, b"").partial();
+        let of = |query: &str| Params::decode(query.as_bytes()).partial();
         assert!(!of("").unwrap() && !of("partial=false").unwrap());
         assert!(of("partial=1").unwrap() && of("partial_response=true").unwrap());
+        assert!(!of("partial=true&deny_partial_response=1").unwrap());
         assert!(of("partial=maybe").unwrap_err().message.contains("`true` nor `false`"));
     }
 

@@ -3,47 +3,39 @@
 //! The Pushgateway repeats pushed values on every scrape, forever. Here a push stores one ordinary sample per series,
 //! so queries must look back for it, for example with `last_over_time`.
 
-use super::import::exposed;
+use super::import::{exposed, exposed_params};
 use super::params::Params;
-use super::target;
-use super::write::{answer, respond};
+use super::write::answer;
 use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, StatusCode};
+use axum::http::{Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use ingest::{Refusal, Reply, exposition};
+use ingest::Refusal;
 use std::sync::Arc;
 
 /// `PUT` or `POST /metrics/job/<job>/<label>/<value>…`: stores the samples, adding the path's labels to every series.
 pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let group = match group(request.uri().path()) {
         Ok(group) => group,
-        Err(refusal) => return respond(Reply::refused(None, &refusal)),
+        Err(refusal) => return answer(None, Err(refusal.into())),
     };
-    let now = crate::time::now().0;
-    let mut options =
-        exposition::Options { default_timestamp: now, extra_labels: group, ..exposition::Options::default() };
-    let params = Params::new(target::query(request.extensions(), request.uri()), b"");
-    if let Err(refusal) = params.all("extra_label").try_for_each(|label| options.extra_label(label)) {
-        return respond(Reply::refused(None, &refusal));
-    }
     // Alerts use this metric to detect jobs that have stopped running.
-    let pushed = format!("# TYPE push_time_seconds gauge\npush_time_seconds {}\n", now as f64 / 1000.0);
-    match exposed(&app, request, options, Some(pushed)).await {
-        // The Go client treats only 200 and 202 as success.
-        Ok(stored) if stored.problems.is_empty() => StatusCode::OK.into_response(),
-        outcome => answer(None, outcome),
-    }
+    let now = crate::time::now().0 as f64 / 1000.0;
+    let pushed = format!("# TYPE push_time_seconds gauge\npush_time_seconds {now}\n");
+    let response = exposed(&app, request, group, Some(pushed)).await;
+    // The Go client treats only 200 and 202 as success.
+    if response.status().is_success() { StatusCode::OK.into_response() } else { response }
 }
 
 /// `DELETE /metrics/job/…`: succeeds without deleting anything. There is no group state, and stored samples are kept.
-pub async fn forget(request: Request<Body>) -> Response {
-    match group(request.uri().path()) {
-        Ok(_) => StatusCode::ACCEPTED.into_response(),
-        Err(refusal) => respond(Reply::refused(None, &refusal)),
+pub async fn forget(uri: Uri, params: Params) -> Response {
+    match (group(uri.path()), params.only(&exposed_params())) {
+        (Err(refusal), _) => answer(None, Err(refusal.into())),
+        (_, Err(error)) => answer(None, Err(error.into())),
+        _ => StatusCode::ACCEPTED.into_response(),
     }
 }
 

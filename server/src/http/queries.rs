@@ -2,7 +2,7 @@
 
 use super::error::{ApiError, Kind};
 use super::operations::answer;
-use super::params::Params;
+use super::params::{NoParams, Params};
 use crate::app::App;
 use crate::query_log::shorten;
 use axum::extract::{Path, State};
@@ -18,7 +18,11 @@ pub async fn list(State(app): State<Arc<App>>) -> Response {
 }
 
 /// `POST /api/v1/admin/queries/{id}/stop`
-pub async fn stop(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn stop(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    _: NoParams,
+) -> Result<StatusCode, ApiError> {
     if id.parse().is_ok_and(|id| app.query_log.stop(id)) {
         tracing::info!(id, "stopped a query on request");
         return Ok(StatusCode::NO_CONTENT);

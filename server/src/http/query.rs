@@ -9,7 +9,7 @@ use super::params::Params;
 use super::tree;
 use crate::time;
 use model::Limited;
-use query::{Answer, Value};
+use query::{Answer, Point, Value};
 use std::time::Instant;
 
 /// Prometheus's warning for truncated results.
@@ -22,7 +22,7 @@ pub fn instant(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> 
     let text = text(context, params)?;
     let settings = settings(context, params)?;
     let started = Instant::now();
-    let answer = evaluate(|| engine(context).instant(&*context.source, text, at, &settings))?;
+    let answer = evaluate(|| engine(context).instant(context.source, text, at, &settings))?;
     respond(context, params, answer, limit, started)
 }
 
@@ -51,7 +51,7 @@ pub fn range(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let text = text(context, params)?;
     let settings = settings(context, params)?;
     let started = Instant::now();
-    let answer = evaluate(|| engine(context).range(&*context.source, text, start, end, step, &settings))?;
+    let answer = evaluate(|| engine(context).range(context.source, text, start, end, step, &settings))?;
     respond(context, params, answer, limit, started)
 }
 
@@ -118,17 +118,20 @@ fn text<'a>(context: &Context, params: &'a Params) -> Result<&'a str, ApiError> 
     Ok(text)
 }
 
-fn settings(context: &Context, params: &Params) -> Result<query::Params, ApiError> {
-    let lookback_ms = match params.get("lookback_delta") {
-        None => None,
-        Some(text) => Some(time::parse_span_ms(text).ok_or_else(|| {
-            ApiError::bad_data(format!(
-                "error parsing lookback delta duration: cannot parse {text:?} to a valid duration"
-            ))
-        })?),
-    };
+/// Returns the lookback that a request asks for, in milliseconds. `max_lookback` is VictoriaMetrics's name for it.
+pub fn lookback_ms(params: &Params) -> Result<Option<i64>, ApiError> {
+    let Some(text) = params.get("lookback_delta").or(params.get("max_lookback")) else { return Ok(None) };
+    let millis = time::parse_span_ms(text).ok_or_else(|| {
+        ApiError::bad_data(format!(
+            "error parsing lookback delta duration: cannot parse {text:?} to a valid duration"
+        ))
+    })?;
     // As in Prometheus, zero and negative values select the default.
-    let lookback_ms = lookback_ms.filter(|ms| *ms > 0);
+    Ok((millis > 0).then_some(millis))
+}
+
+fn settings(context: &Context, params: &Params) -> Result<query::Params, ApiError> {
+    let lookback_ms = lookback_ms(params)?;
     let explain = params.get("explain").is_some_and(|value| !matches!(value, "" | "0" | "false"));
     let by_step = params.get("stats") == Some("all");
     Ok(query::Params { lookback_ms, cancel: Some(context.cancel.clone()), explain, by_step })
@@ -145,6 +148,11 @@ fn respond(
     context.app.metrics.query(answer.samples_read, context.queued);
     if cut(&mut answer.value, limit) {
         answer.warnings.push(TRUNCATED.to_string());
+    }
+    if let Some(digits) =
+        params.int("round_digits").map_err(|why| ApiError::parameter("round_digits", why))?
+    {
+        round(&mut answer.value, digits);
     }
     let notes =
         Notes { warnings: std::mem::take(&mut answer.warnings), infos: std::mem::take(&mut answer.infos) };
@@ -176,6 +184,32 @@ fn cut(value: &mut Value, limit: Option<usize>) -> bool {
         Value::Vector(items) => truncate(items, limit),
         Value::Matrix(items) => truncate(items, limit),
         Value::Scalar(..) | Value::String(..) => false,
+    }
+}
+
+/// Rounds the floats of `value` to `digits` decimal places. As in VictoriaMetrics, 100 or more means no rounding.
+fn round(value: &mut Value, digits: i64) {
+    let Ok(digits @ -99..=99) = i32::try_from(digits) else { return };
+    let scale = 10f64.powi(digits.abs());
+    let float = |value: &mut f64| {
+        let rounded =
+            if digits < 0 { (*value / scale).round() * scale } else { (*value * scale).round() / scale };
+        if rounded.is_finite() {
+            *value = rounded;
+        }
+    };
+    let point = |point: &mut Point| {
+        if let Point::Float(value) = point {
+            float(value);
+        }
+    };
+    match value {
+        Value::Scalar(_, value) => float(value),
+        Value::Vector(items) => items.iter_mut().for_each(|(.., one)| point(one)),
+        Value::Matrix(items) => {
+            items.iter_mut().flat_map(|(_, points)| points).for_each(|(_, one)| point(one))
+        }
+        Value::String(..) => {}
     }
 }
 

@@ -5,24 +5,21 @@
 
 use super::Rejected;
 use super::body::{self, Bounds};
-use super::endpoint::{self, Asked, Context};
+use super::endpoint::{Context, Read};
 use super::error::{ApiError, Kind};
 use super::params::Params;
-use super::pieces::{self, PIECE_BYTES, Pieces};
-use super::socket::Client;
-use super::{target, write};
+use super::pieces::{PIECE_BYTES, Pieces};
+use super::write;
 use crate::app::App;
 use crate::node::{SAMPLE_BYTES, query_options};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cluster::node::ReadOptions;
 use ingest::remote_read::{self, Frames, Query, ResponseType, Results};
 use model::{Error, Labels, Samples, Selection, SeriesSet, Source, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::time::Instant;
 
 /// Configuration key that limits the request size. A read request is the equivalent of a query's text.
 const REQUEST_BYTES_MAX: &str = "limits.query_text_bytes_max";
@@ -41,29 +38,20 @@ pub async fn remote_read(State(app): State<Arc<App>>, request: Request<Body>) ->
 }
 
 async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiError> {
-    let (now, received) = (crate::time::now(), Instant::now());
-    let db = app.database()?;
     let (parts, body) = request.into_parts();
-    let needed = parts.extensions.get::<Client>().map(Client::needed);
-    let params = Params::new(target::query(&parts.extensions, &parts.uri), b"");
-    let options = ReadOptions {
-        consistency: params.consistency(&parts.headers)?,
-        partial: params.partial()?,
-        timeout: Some(app.config.limits.query_timeout),
-    };
+    let params = Params::of_url(&parts);
+    let read = Read::new(app.clone(), parts, params)?;
     let limits = &app.config.limits;
     let bytes_max = limits.query_text_bytes_max.0;
     let bounds = Bounds { bytes_max, key: REQUEST_BYTES_MAX, rate_min: limits.body_rate_min.0, memory: None };
     let mut bytes = Vec::new();
-    body::receive(&parts.headers, body, &mut bytes, bounds).await?;
+    body::receive(&read.request.headers, body, &mut bytes, bounds).await?;
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     let request = remote_read::Request::decode(&bytes, bytes_max, REQUEST_BYTES_MAX).map_err(refused)?;
     let response_type = request.response_type().map_err(refused)?;
     match response_type {
         ResponseType::Samples => {
-            let asked = Asked { now, received, path: String::new(), accept: String::new(), options };
-            let body = endpoint::evaluate(app, db, asked, move |context| samples(context, &request.queries));
-            let body = body.await?;
+            let body = read.evaluate(move |context, _| samples(context, &request.queries)).await?;
             let headers = [
                 (header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf")),
                 (header::CONTENT_ENCODING, HeaderValue::from_static("snappy")),
@@ -72,7 +60,7 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         }
         ResponseType::StreamedXorChunks => {
             let stream = Stream::new(&app, request.queries);
-            let mut response = pieces::respond(app, db, options, needed, None, stream).await?;
+            let mut response = read.stream(None, stream).await?;
             response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(STREAM));
             Ok(response)
         }
@@ -141,7 +129,7 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
         let (mut results, mut samples, mut held) = (Results::default(), Samples::default(), 0);
         for (place, query) in queries.iter().enumerate() {
             results.begin();
-            let mut found = Found::select(&*context.source, place, query, options.series_max)?;
+            let mut found = Found::select(context.source, place, query, options.series_max)?;
             while let Some(labels) = found.read_next(&mut samples)? {
                 if context.cancel.load(Ordering::Relaxed) {
                     return Err(Error::Canceled);

@@ -1,5 +1,6 @@
 //! `/-/reload`.
 
+use super::params::NoParams;
 use crate::app::App;
 use crate::reload;
 use axum::extract::State;
@@ -8,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
 /// Reloads the configuration. The response lists the settings that changed and those that need a restart.
-pub async fn reload(State(app): State<Arc<App>>) -> Response {
+pub async fn reload(State(app): State<Arc<App>>, _: NoParams) -> Response {
     match reload::run(&app) {
         Ok(reloaded) => {
             let mut text = String::new();

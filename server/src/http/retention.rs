@@ -1,27 +1,36 @@
 //! Reports on samples hidden by the retention, and `POST /api/v1/admin/purge`, which deletes them without waiting for
 //! the grace period.
 
+mod shortened;
+
+pub use shortened::shortened_sentence;
+
 use super::error::{ApiError, Kind};
-use super::operations::{answer, read_json, run_blocking};
+use super::operations::{answer, run_blocking};
+use super::params::Typed;
 use crate::app::{App, Database};
-use crate::clock;
 use crate::time::{print_duration_ms, print_rfc3339};
-use axum::body::Body;
+use crate::{clock, namespaces};
 use axum::extract::State;
-use axum::http::Request;
 use axum::response::Response;
 use cluster::view::Namespace;
 use model::clock::{Clock, Standing};
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Amount, Engine, Shortened};
+use storage::Amount;
 
 /// `POST /api/v1/admin/purge`: immediately deletes this node's expired samples.
-pub async fn purge(State(app): State<Arc<App>>, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn purge(
+    State(app): State<Arc<App>>,
+    Typed(api::PurgeRequest { dry_run, trust_clock }): Typed<api::PurgeRequest>,
+) -> Result<Response, ApiError> {
     let db = app.database()?;
-    let api::PurgeRequest { dry_run, trust_clock } =
-        read_json(&app, request, r#"{"dry_run":false,"trust_clock":false}"#).await?;
-    if trust_clock {
+    if dry_run && trust_clock && db.engine.clock().doubt().is_some() {
+        // Confirming the clock would let expiry begin. While it is doubted, nothing is hidden yet.
+        let namespace = db.cluster.view().namespaces.get(namespaces::DEFAULT).copied().unwrap_or_default();
+        return Ok(answer(&hidden_by(&app, &db, &namespace).await.amount));
+    }
+    if trust_clock && !dry_run {
         db.engine.clock().confirm();
     }
     if let Some(doubt) = db.engine.clock().doubt() {
@@ -51,7 +60,8 @@ fn describe_amount(Amount { samples, bytes, oldest }: Amount) -> api::Amount {
 
 /// Returns how much of this node's data the retention of `namespace` would hide, and the grace period before deletion.
 pub(super) async fn hidden_by(app: &App, db: &Database, namespace: &Namespace) -> api::Hidden {
-    let (engine, retention_ms) = (db.engine.clone(), i64::try_from(namespace.retention_ms).ok());
+    let (engine, retention_ms) =
+        (db.engine.clone(), i64::try_from(namespace.retention_ms).ok().filter(|&ms| ms > 0));
     let hidden = tokio::task::spawn_blocking(move || engine.hidden_by(retention_ms)).await;
     api::Hidden { amount: describe_amount(hidden.unwrap_or_default()), removed_after: grace(app) }
 }
@@ -80,17 +90,4 @@ pub fn describe_clock(machine: &Clock) -> api::Clock {
         doubt,
         nodes_ahead_ms: nodes,
     }
-}
-
-/// Describes the samples hidden by a shortened retention and how to restore them. Returns `None` if there are none.
-pub fn shortened_sentence(engine: &Engine) -> Option<String> {
-    let Shortened { was_ms, left_ms } = engine.shortened()?;
-    let Amount { samples, oldest, .. } = engine.hidden();
-    let oldest = print_rfc3339(oldest?);
-    let was = was_ms.map_or("forever".to_owned(), print_duration_ms);
-    let left = print_duration_ms(i64::try_from(left_ms / 60_000 * 60_000).unwrap_or(i64::MAX).max(60_000));
-    Some(format!(
-        "the retention was shortened: {samples} samples from {oldest} on are hidden, and removed for good after {left} of running time. \
-         `sarsen ns apply default retention={was}` brings them back; `sarsen ns purge` frees the space now"
-    ))
 }

@@ -3,14 +3,11 @@
 use super::error::ApiError;
 use super::params::Params;
 use super::status::data;
-use super::target;
-use axum::body::Body;
-use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 
 /// `/api/v1/rules`
-pub async fn rules(request: Request<Body>) -> Response {
-    match check(&Params::new(target::query(request.extensions(), request.uri()), b"")) {
+pub async fn rules(params: Params) -> Response {
+    match check(&params) {
         Ok(()) => data(|json| {
             json.raw("{\"groups\":[]}");
         }),

@@ -3,9 +3,6 @@
 use super::error::ApiError;
 use super::params::{Params, selector};
 use super::status::data;
-use super::target;
-use axum::body::Body;
-use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 
 /// `/api/v1/targets`
@@ -16,8 +13,7 @@ pub async fn targets() -> Response {
 }
 
 /// `/api/v1/targets/metadata`
-pub async fn metadata(request: Request<Body>) -> Response {
-    let params = Params::new(target::query(request.extensions(), request.uri()), b"");
+pub async fn metadata(params: Params) -> Response {
     let check = || {
         params.int("limit").map_err(|_| ApiError::bad_data("limit must be a number"))?;
         params.get("match_target").map(selector).transpose()

@@ -1,7 +1,7 @@
-//! `search/…`: substring and fuzzy search over metric names, label names and label values, for autocompletion.
+//! `search/…`: fuzzy search over metric names, label names and label values, for autocompletion.
 //!
 //! ```text
-//! {"results":[{"name":"up"},…]}              one line per batch
+//! {"results":[{"name":"up"},…]}              one line per batch, and at least one
 //! {"status":"success","has_more":false}      the last line
 //! ```
 
@@ -20,25 +20,41 @@ pub const LINES: &str = "application/x-ndjson; charset=utf-8";
 /// Default for both the result limit and the batch size.
 const RESULTS: usize = 100;
 
+/// Maximum number of `search[]` terms, as in Prometheus.
+const TERMS_MAX: usize = 32;
+
 /// `/api/v1/search/metric_names`
 pub fn metric_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let mut known = HashMap::new();
     if params.flag("include_metadata")? {
         known = context.source.metadata(None)?.into_iter().map(|one| (one.family.clone(), one)).collect();
     }
-    let found = context.source.label_values(METRIC_NAME, &query(context, params)?)?;
-    Search::new(params)?.write(found, &known)
+    Search::new(params)?.write(
+        context.source.label_values(METRIC_NAME, &query(context, params)?)?,
+        &["name"],
+        &known,
+    )
 }
 
 /// `/api/v1/search/label_names`
 pub fn label_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    Search::new(params)?.write(context.source.label_names(&query(context, params)?)?, &HashMap::new())
+    Search::new(params)?.write(
+        context.source.label_names(&query(context, params)?)?,
+        &["name"],
+        &HashMap::new(),
+    )
 }
 
 /// `/api/v1/search/label_values`
 pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let label = params.get("label").ok_or_else(|| ApiError::parameter("label", "it says whose values"))?;
-    Search::new(params)?.write(context.source.label_values(label, &query(context, params)?)?, &HashMap::new())
+    let label = params.get("label").ok_or_else(|| ApiError::parameter("label", "it is required"))?;
+    // Prometheus's key is `value`. Clients of earlier releases read `name`.
+    let keys = ["value", "name"];
+    Search::new(params)?.write(
+        context.source.label_values(label, &query(context, params)?)?,
+        &keys,
+        &HashMap::new(),
+    )
 }
 
 /// Builds the lookup that fetches the candidate names.
@@ -77,18 +93,29 @@ impl Search {
                 ApiError::parameter(name, format_args!("{text:?} is none of `{known}`"))
             }),
         };
-        let threshold = count("fuzz_threshold")?.unwrap_or(100);
+        let threshold = count("fuzz_threshold")?.unwrap_or(0);
         if threshold > 100 {
             return Err(ApiError::parameter("fuzz_threshold", "it goes from 0 to 100"));
         }
+        if params.all("search[]").count() > TERMS_MAX {
+            return Err(ApiError::parameter(
+                "search[]",
+                format_args!("at most {TERMS_MAX} terms are allowed"),
+            ));
+        }
+        let (likeness, threshold): (Likeness, _) = match one_of("fuzz_alg", &["subsequence", "jarowinkler"])?
+        {
+            0 => (subsequence, threshold),
+            // Almost any two words are somewhat similar, so a threshold of 0 turns this algorithm off.
+            _ => (strsim::jaro_winkler, if threshold == 0 { 100 } else { threshold }),
+        };
         let case_sensitive = params.get("case_sensitive").is_none() || params.flag("case_sensitive")?;
         let word = |word: &str| if case_sensitive { word.to_owned() } else { word.to_lowercase() };
         let by_score = one_of("sort_by", &["alpha", "score"])? == 1;
         let direction = one_of("sort_dir", &["", "asc", "desc", "dsc"])?;
         Ok(Search {
             words: params.all("search[]").filter(|word| !word.is_empty()).map(word).collect(),
-            likeness: [strsim::jaro_winkler, subsequence as Likeness]
-                [one_of("fuzz_alg", &["jarowinkler", "subsequence"])?],
+            likeness,
             likeness_min: threshold as f64 / 100.0,
             case_sensitive,
             by_score,
@@ -111,10 +138,16 @@ impl Search {
             return Some(1.0);
         }
         let best = self.words.iter().map(|word| (self.likeness)(word, name)).fold(0.0, f64::max);
-        (self.likeness_min < 1.0 && best >= self.likeness_min).then_some(best)
+        (best > 0.0 && best >= self.likeness_min).then_some(best)
     }
 
-    fn write(&self, names: Limited<String>, known: &HashMap<String, Metadata>) -> Result<Vec<u8>, ApiError> {
+    /// Writes the matching names, each under all of `keys`.
+    fn write(
+        &self,
+        names: Limited<String>,
+        keys: &[&str],
+        known: &HashMap<String, Metadata>,
+    ) -> Result<Vec<u8>, ApiError> {
         let mut found: Vec<(f64, String)> =
             names.items.into_iter().filter_map(|name| Some((self.score(&name)?, name))).collect();
         if self.by_score {
@@ -129,9 +162,11 @@ impl Search {
         let has_more = names.truncated || found.len() > self.limit;
         found.truncate(self.limit);
         let mut json = Json::default();
-        for batch in found.chunks(self.batch) {
+        for batch in found.chunks(self.batch).chain(found.is_empty().then_some(&found[..])) {
             json.raw("{\"results\":").list(batch, |json, (score, name)| {
-                json.raw("{\"name\":").string(name);
+                for (i, key) in keys.iter().enumerate() {
+                    json.raw(if i == 0 { "{" } else { "," }).string(key).raw(":").string(name);
+                }
                 if self.with_score {
                     json.raw(&format!(",\"score\":{score}"));
                 }

@@ -2,40 +2,32 @@
 
 use super::error::{ApiError, Kind};
 use super::operations::{answer, run_blocking};
-use super::params::Params;
-use super::target;
+use super::params::Typed;
 use crate::app::App;
 use crate::time;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use std::sync::Arc;
 
 /// Subdirectory of the data directory that holds snapshots.
 const FOLDER: &str = "snapshots";
 
-/// Takes a snapshot. With `skip_head=true` it contains only the data that is already in blocks.
-pub async fn snapshot(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    taken(&app, target::query(request.extensions(), request.uri()))
-        .await
-        .unwrap_or_else(IntoResponse::into_response)
+/// The parameters of a snapshot.
+#[derive(serde::Deserialize)]
+pub struct Ask {
+    /// Whether to include only the data that is already in blocks.
+    #[serde(default)]
+    skip_head: bool,
 }
 
-async fn taken(app: &App, query: &str) -> Result<Response, ApiError> {
+/// Takes a snapshot.
+pub async fn snapshot(State(app): State<Arc<App>>, Typed(ask): Typed<Ask>) -> Result<Response, ApiError> {
     let engine = app.database()?.engine.clone();
-    let with_head = match Params::new(query, &[]).get("skip_head") {
-        None | Some("false" | "0") => true,
-        Some("true" | "1") => false,
-        Some(other) => {
-            return Err(ApiError::parameter("skip_head", format!("{other:?} is neither true nor false")));
-        }
-    };
     let name = name();
     let path = std::path::absolute(app.config.data_dir.join(FOLDER).join(&name))
         .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
     let to = path.clone();
-    let taken = run_blocking(move || engine.snapshot(&to, with_head)).await?;
+    let taken = run_blocking(move || engine.snapshot(&to, !ask.skip_head)).await?;
     tracing::info!(path = %path.display(), blocks = taken.blocks, bytes = taken.bytes, "took a snapshot");
     let (blocks, bytes) = (taken.blocks, taken.bytes);
     Ok(answer(&api::Snapshot { name, path: path.display().to_string(), blocks, bytes }))

@@ -12,10 +12,12 @@ use crate::app::{App, Phase, VERSION};
 use crate::conditions::{self, Conditions};
 use crate::metrics::plain::plain;
 use crate::namespaces;
+use crate::time::print_rfc3339;
 use axum::extract::State;
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use cluster::safety;
+use model::Replica;
 use std::sync::Arc;
 
 /// The Prometheus version whose API and PromQL Sarsen implements. Clients use it to decide which features to use.
@@ -44,15 +46,26 @@ pub async fn buildinfo() -> Response {
     })
 }
 
-/// `/api/v1/status/runtimeinfo`
+/// `/api/v1/status/runtimeinfo`. The fields that describe Go's runtime have the values of an unconfigured one.
 pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
-    let series = app.opened().map_or(0, |db| db.engine.series_count());
-    data(|json| {
-        let start = crate::time::print_rfc3339(model::Timestamp(app.started_at));
-        json.raw("{\"startTime\":").string(&start).raw(",\"storageRetention\":");
-        json.string(&in_force(&app, "retention"));
-        json.raw(&format!(",\"GOMAXPROCS\":{},\"timeSeriesCount\":{series}}}", crate::app::cpus()));
-    })
+    let (is_loaded, loaded_at) = app.config.last_load();
+    let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    answer(&serde_json::json!({
+        "startTime": print_rfc3339(model::Timestamp(app.started_at)),
+        "CWD": std::env::current_dir().unwrap_or_default().display().to_string(),
+        "hostname": hostname.trim(),
+        "serverTime": print_rfc3339(crate::time::now()),
+        "reloadConfigSuccess": is_loaded,
+        "lastConfigTime": print_rfc3339(loaded_at),
+        "timeSeriesCount": app.opened().map_or(0, |db| db.engine.series_count()),
+        "corruptionCount": app.opened().map_or(0, |db| db.engine.damage().len()),
+        "goroutineCount": tokio::runtime::Handle::current().metrics().num_alive_tasks(),
+        "GOMAXPROCS": crate::app::cpus(),
+        "GOMEMLIMIT": i64::MAX,
+        "GOGC": "",
+        "GODEBUG": "",
+        "storageRetention": in_force(&app, "retention"),
+    }))
 }
 
 /// Returns a setting of the `default` namespace, or the node's configured value while the node is starting.
@@ -88,7 +101,15 @@ pub async fn flags(State(app): State<Arc<App>>) -> Response {
 
 /// `/api/v1/status/tsdb`
 pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let limit = params.int("limit").unwrap_or(Some(0)).unwrap_or(10);
+    let db = context.unrestricted()?;
+    // These select series in VictoriaMetrics.
+    if let Some(name) = ["match[]", "date", "focusLabel"].into_iter().find(|name| params.get(name).is_some())
+    {
+        let text = "this route covers all series in memory; /api/v1/status/cardinality takes `match[]`, `time` and `label`";
+        return Err(ApiError::parameter(name, text));
+    }
+    let limit =
+        params.int(if params.has("limit") { "limit" } else { "topN" }).unwrap_or(Some(0)).unwrap_or(10);
     let limit = usize::try_from(limit).unwrap_or(0);
     if limit == 0 {
         return Err(ApiError::bad_data("limit must be a positive number"));
@@ -97,7 +118,7 @@ pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
         return Err(ApiError::bad_data("limit must not exceed 10000"));
     }
     json::success(&Notes::default(), |json| {
-        write_tsdb(json, &context.db.engine, limit);
+        write_tsdb(json, &db.engine, limit);
         Ok(())
     })
 }
@@ -125,7 +146,7 @@ pub fn write_tsdb(json: &mut Json, engine: &storage::Engine, limit: usize) {
 
 /// `/api/v1/status/tsdb/blocks`: the blocks on this node.
 pub fn blocks(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
-    let mut blocks = context.db.engine.blocks();
+    let mut blocks = context.unrestricted()?.engine.blocks();
     blocks.sort_unstable_by_key(|block| (block.span.min, block.span.max, block.id));
     json::success(&Notes::default(), |json| {
         json.raw("{\"blocks\":").list(&blocks, |json, block| {
@@ -172,8 +193,8 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
 ///
 /// `brief=true` omits `storage`, whose statistics visit every series under its shard's lock. This matters for the web
 /// UI, which polls every second.
-pub async fn node(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let is_brief = Params::new(uri.query().unwrap_or_default(), b"").flag("brief")?;
+pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Response, ApiError> {
+    let is_brief = params.flag("brief")?;
     let stats = app.opened().filter(|_| !is_brief).map(|db| db.engine.stats());
     let usage = crate::process::Usage::read();
     let (phase, conditions) = (app.phase(), conditions::now(&app));

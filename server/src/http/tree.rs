@@ -1,6 +1,9 @@
 //! Converts a query's syntax tree to the JSON of `parse_query`, which Prometheus's web UI uses.
 
-use query::ast::{At, Binary, Cardinality, Duration, Expr, Extension, Kind, VectorSelector};
+use query::ast::{
+    At, Binary, Cardinality, Duration, DurationExpr, DurationKind, Expr, Extension, Kind, Notation,
+    VectorSelector,
+};
 use query::{Argument, Function};
 use serde_json::{Value, json};
 
@@ -31,16 +34,19 @@ pub fn json(expr: &Expr) -> Value {
             json!({"type": "call", "func": function(call.function), "args": call.args.iter().map(json).collect::<Value>()})
         }
         Kind::Vector(selector) => with(selected("vectorSelector", selector), json!({})),
-        Kind::Matrix(node) => {
-            with(selected("matrixSelector", &node.selector), json!({"range": millis(&node.range)}))
-        }
+        Kind::Matrix(node) => with(
+            selected("matrixSelector", &node.selector),
+            json!({"range": millis(&node.range), "rangeExpr": expression(&node.range)}),
+        ),
         Kind::Subquery(node) => with(
             when(&node.at, &node.offset),
             json!({
                 "type": "subquery",
                 "expr": json(&node.expr),
                 "range": millis(&node.range),
+                "rangeExpr": expression(&node.range),
                 "step": node.step.as_ref().map_or(0, millis),
+                "stepExpr": node.step.as_ref().map(expression),
             }),
         ),
     }
@@ -70,6 +76,32 @@ fn millis(duration: &Duration) -> i64 {
     }
 }
 
+/// Returns the tree of a duration expression, or null for a constant.
+fn expression(duration: &Duration) -> Value {
+    match duration {
+        Duration::Millis(_) => Value::Null,
+        Duration::Expr(expr) => duration_node(expr, false),
+    }
+}
+
+fn duration_node(expr: &DurationExpr, is_wrapped: bool) -> Value {
+    let (op, lhs, rhs) = match &expr.kind {
+        DurationKind::Number(seconds, notation) => {
+            let is_duration = matches!(notation, Notation::Duration);
+            return json!({"type": "numberLiteral", "val": number(*seconds), "duration": is_duration});
+        }
+        DurationKind::Paren(inner) => return duration_node(inner, true),
+        DurationKind::Step => ("step".to_owned(), None, None),
+        DurationKind::Range => ("range".to_owned(), None, None),
+        DurationKind::Min(lhs, rhs) => ("min_of".to_owned(), Some(lhs), Some(rhs)),
+        DurationKind::Max(lhs, rhs) => ("max_of".to_owned(), Some(lhs), Some(rhs)),
+        DurationKind::Unary(op, operand) => (op.to_string(), None, Some(operand)),
+        DurationKind::Binary(op, lhs, rhs) => (op.symbol().to_owned(), Some(lhs), Some(rhs)),
+    };
+    let [lhs, rhs] = [lhs, rhs].map(|side| side.map(|side| duration_node(side, false)));
+    json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": is_wrapped})
+}
+
 fn when(at: &Option<At>, offset: &Option<Duration>) -> Value {
     let (timestamp, edge) = match at {
         None => (None, None),
@@ -77,7 +109,12 @@ fn when(at: &Option<At>, offset: &Option<Duration>) -> Value {
         Some(At::Start) => (None, Some("start")),
         Some(At::End) => (None, Some("end")),
     };
-    json!({"timestamp": timestamp, "startOrEnd": edge, "offset": offset.as_ref().map_or(0, millis)})
+    json!({
+        "timestamp": timestamp,
+        "startOrEnd": edge,
+        "offset": offset.as_ref().map_or(0, millis),
+        "offsetExpr": offset.as_ref().map(expression),
+    })
 }
 
 fn selected(kind: &str, selector: &VectorSelector) -> Value {

@@ -7,7 +7,7 @@ use super::Rejected;
 use super::body::{self, Bounds};
 use super::error::{ApiError, Kind};
 use super::params::Params;
-use super::target;
+use super::scope;
 use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
@@ -22,6 +22,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// The parameters of every write. The last six have no effect on a write: vmagent sends one, and proxies add the
+/// others to all requests.
+pub(super) const PARAMS: [&str; 8] = [
+    "consistency",
+    "extra_label",
+    "extra_filters[]",
+    "get_vm_proto_version",
+    "nocache",
+    "partial",
+    "partial_response",
+    "deny_partial_response",
+];
+
 /// `POST /api/v1/write`
 pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let headers = request.headers();
@@ -30,17 +43,21 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
         Ok(protocol) => protocol,
         Err(refusal) => return respond(Reply::refused(None, &refusal)),
     };
-    let limits = app.ingest();
-    let decode = |body: &[u8], batch: &mut Batch, key| {
-        remote_write::decompress(body, &mut batch.bytes, &limits)?;
-        remote_write::decode(protocol, batch, key, &app.seen, &limits)
-    };
-    answer(Some(protocol), take(&app, request, None, decode).await)
+    answer(Some(protocol), take(&app, request, protocol).await)
 }
 
 /// Converts the outcome of a write to a response.
 pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure>) -> Response {
-    let (reply, rejected) = match outcome {
+    answer_with(protocol, outcome, "")
+}
+
+/// Like [`answer`], and appends `note` to the text of an error.
+pub(super) fn answer_with(
+    protocol: Option<Protocol>,
+    outcome: Result<Stored, Failure>,
+    note: &str,
+) -> Response {
+    let (mut reply, rejected) = match outcome {
         Ok(stored) => (Reply::stored(protocol, &stored), None),
         Err(Failure::Refused(refusal)) => {
             (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected::by))
@@ -53,6 +70,9 @@ pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure
             (reply, error.rejected)
         }
     };
+    if !reply.body.is_empty() {
+        reply.body.push_str(note);
+    }
     let mut response = respond(reply);
     if let Some(rejected) = rejected {
         response.extensions_mut().insert(rejected);
@@ -76,16 +96,16 @@ impl From<ApiError> for Failure {
     }
 }
 
-/// Receives a body, decodes it into a batch and stores the batch. `stamped` is the timestamp that this node assigns to
-/// samples without one; the clock check ignores those samples.
-pub(super) async fn take(
-    app: &Arc<App>,
-    request: Request<Body>,
-    stamped: Option<Timestamp>,
-    decode: impl Fn(&[u8], &mut Batch, SeriesKey) -> Result<Decoded, Refusal>,
-) -> Result<Stored, Failure> {
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure::Refused(refusal)
+    }
+}
+
+/// Receives a remote write body, decodes it into a batch and stores the batch.
+async fn take(app: &Arc<App>, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
-    let way = Way::open(app, &parts)?;
+    let (way, extra_labels) = Way::open(app, &parts, &Params::of_url(&parts), &PARAMS, Vec::new())?;
     let (mut buffer, mut batch) = app.buffers.take();
     let limits = &app.config.limits;
     let bounds = Bounds {
@@ -95,7 +115,14 @@ pub(super) async fn take(
         memory: Some(&app.bodies),
     };
     let memory = body::receive(&parts.headers, body, &mut buffer, bounds).await?;
-    let stored = way.store(&mut batch, stamped, |rows, key| decode(&buffer, rows, key)).await;
+    let limits = app.ingest();
+    let decode = |rows: &mut Batch, key| {
+        remote_write::decompress(&buffer, &mut rows.bytes, &limits)?;
+        let decoded = remote_write::decode(protocol, rows, key, &app.seen, &limits)?;
+        ingest::add_labels(rows, &extra_labels, key, &limits)?;
+        Ok(decoded)
+    };
+    let stored = way.store(&mut batch, None, decode).await;
     app.buffers.give((buffer, batch));
     drop(memory);
     stored
@@ -108,16 +135,27 @@ pub(super) struct Way<'a> {
 }
 
 impl Way<'_> {
-    /// Creates the writer. Fails if the database is not open or series are being created too fast.
-    pub fn open<'a>(app: &'a Arc<App>, request: &Parts) -> Result<Way<'a>, ApiError> {
+    /// Returns the writer, and the labels to set on every series: `labels` and those that the request adds.
+    ///
+    /// Fails if a parameter is not in `known`, the database is not open, or series are being created too fast.
+    pub fn open<'a>(
+        app: &'a Arc<App>,
+        request: &Parts,
+        params: &Params,
+        known: &[&str],
+        labels: Vec<(String, String)>,
+    ) -> Result<(Way<'a>, Vec<(String, String)>), ApiError> {
         let db = app.database()?;
         app.check_creation()?;
-        let params = Params::new(target::query(&request.extensions, &request.uri), b"");
         let consistency = params.consistency(&request.headers)?;
-        Ok(Way { app, sink: db.cluster.sink(consistency) })
+        params.only(known)?;
+        let labels =
+            scope::extra_labels(params, &request.headers, labels, app.config.limits.labels_per_series_max)?;
+        Ok((Way { app, sink: db.cluster.sink(consistency) }, labels))
     }
 
-    /// Decodes into `batch`, stores it, and waits until it is durable.
+    /// Decodes into `batch`, stores it, and waits until it is durable. `stamped` is the timestamp that this node assigns
+    /// to samples without one; the clock check ignores those samples.
     pub async fn store(
         &self,
         batch: &mut Arc<Batch>,
@@ -166,7 +204,7 @@ pub(super) fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-pub(super) fn respond(reply: Reply) -> Response {
+fn respond(reply: Reply) -> Response {
     let status = StatusCode::from_u16(reply.status).expect("BUG: not a status");
     let mut body = reply.body;
     if !body.is_empty() && !body.ends_with('\n') {

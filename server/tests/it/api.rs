@@ -166,7 +166,7 @@ fn what_prometheus_takes_without_a_word_is_taken() {
     assert_eq!(node.get("/api/v1/metadata?limit=0").json()["data"], json!({}));
     let late = node.get("/api/v1/query?query=1&timeout=0");
     assert_eq!((late.status, late.json()["errorType"].as_str()), (503, Some("timeout")));
-    // A body that is not a form is ignored, so the URL's parameters apply.
+    // The URL takes precedence over a body that is not declared as a form.
     let post = node.post("/api/v1/query?query=2&time=1", &[("Content-Type", "text/plain")], b"query=1");
     assert_eq!(post.json()["data"]["result"], json!([1, "2"]));
 }
@@ -310,6 +310,31 @@ fn what_a_database_has_not_is_empty_in_the_form_that_clients_know() {
 }
 
 #[test]
+fn runtime_information_and_features_have_the_fields_of_prometheus() {
+    let node = Node::start();
+    let info = node.get("/api/v1/status/runtimeinfo").json()["data"].clone();
+    let fields = "startTime CWD hostname serverTime reloadConfigSuccess lastConfigTime corruptionCount goroutineCount \
+        GOMAXPROCS GOMEMLIMIT GOGC GODEBUG storageRetention";
+    assert!(fields.split(' ').all(|field| !info[field].is_null()), "{info}");
+    let features = node.get("/api/v1/features").json()["data"].clone();
+    assert_eq!(
+        (&features["promql"]["group_left"], &features["promql_operators"]["limitk"]),
+        (&json!(true), &json!(true))
+    );
+    for op in features["promql_operators"].as_object().unwrap().keys() {
+        let uses = [
+            format!("a {op} b"),
+            format!("a {op} 1"),
+            format!("a{{b{op}'c'}}"),
+            format!("{op}(a)"),
+            format!("{op}(1, a)"),
+            format!("{op}('l', a)"),
+        ];
+        assert!(uses.iter().any(|text| query::parser::parse(text).is_ok()), "{op}");
+    }
+}
+
+#[test]
 fn blocks_are_listed_with_what_is_in_them() {
     let node = filled();
     assert_eq!(node.get("/drain").status, 200);
@@ -329,12 +354,13 @@ fn a_query_is_parsed_into_prometheus_tree() {
     };
     let selector = |kind: &str, name: &str| {
         json!({
-            "type": kind, "name": name, "offset": 0, "timestamp": null, "startOrEnd": null, "anchored": false, "smoothed": false,
+            "type": kind, "name": name, "offset": 0, "offsetExpr": null, "timestamp": null, "startOrEnd": null, "anchored": false, "smoothed": false,
             "matchers": [{"type": "=", "name": "__name__", "value": name}],
         })
     };
     let mut range = selector("matrixSelector", "m");
     (range["range"], range["offset"], range["startOrEnd"]) = (300_000.into(), 60_000.into(), "end".into());
+    range["rangeExpr"] = json!(null);
     let rate = json!({"name": "rate", "argTypes": ["matrix"], "variadic": 0, "returnType": "vector"});
     assert_eq!(
         parse("sum by (a) (rate(m[5m] @ end() offset 1m)) / on (a) group_left (b) -(n) > bool 1.5"),
@@ -361,6 +387,17 @@ fn a_query_is_parsed_into_prometheus_tree() {
     assert_eq!(
         (&subquery["type"], &subquery["range"], &subquery["step"]),
         (&json!("subquery"), &json!(3_600_000), &json!(300_000))
+    );
+    let node_of = |op: &str, lhs, rhs, wrapped: bool| json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": wrapped});
+    let (step, minute) = (
+        node_of("step", json!(null), json!(null), false),
+        json!({"type": "numberLiteral", "val": "60", "duration": true}),
+    );
+    let subquery = parse("m[1m + step():step()] offset (step() * 1m)");
+    assert_eq!(subquery["rangeExpr"], node_of("+", minute.clone(), step.clone(), false));
+    assert_eq!(
+        (&subquery["stepExpr"], &subquery["offsetExpr"]),
+        (&step, &node_of("*", step.clone(), minute, true))
     );
     assert_eq!(node.get("/api/v1/parse_query?query=(").status, 400);
 }

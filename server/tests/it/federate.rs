@@ -1,4 +1,4 @@
-//! `/federate`: the latest samples in the text exposition format.
+//! `/federate`: the latest samples as text or protobuf.
 
 use crate::node::{Node, request};
 use ingest::remote_write::encode::{self, Series};
@@ -72,6 +72,29 @@ fn the_newest_samples_are_text_with_types_and_times() {
     let expected =
         format!("# TYPE \"http.size\" untyped\n{{\"http.size\",instance=\"a\",\"my.label\"=\"a\"}} 1 {t}\n");
     assert_eq!(answer.text(), expected);
+
+    // A scraper that prefers protobuf gets the buckets of native histograms.
+    let protobuf =
+        "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited";
+    let scrape = |weight: &str| {
+        let accept = format!("{protobuf};q={weight},text/plain;version=0.0.4;q=0.4,*/*;q=0.1");
+        request(&node.url, "GET", path, &[("Accept", &accept)], &[])
+    };
+    assert_eq!(scrape("0.3").body, node.get(path).body);
+    let (answer, other) = (scrape("0.6"), Node::start());
+    let kind = answer.header("content-type").unwrap();
+    assert_eq!(kind.replace(' ', ""), protobuf);
+    let span_and_deltas = b"\x6a\x02\x02\x02\x62\x02\x10\x02";
+    assert!(answer.body.windows(span_and_deltas.len()).any(|bytes| bytes == span_and_deltas));
+    assert_eq!(other.post("/api/v1/import/prometheus", &[("Content-Type", kind)], &answer.body).status, 204);
+    let samples = |node: &Node| {
+        let text = node.get(path).text();
+        text.lines()
+            .filter(|line| !line.starts_with('#'))
+            .map(str::to_owned)
+            .collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(samples(&other), samples(&node));
 
     // The output can be imported into another node.
     let text = node.get(path).body;

@@ -99,9 +99,11 @@ fn urls_and_forms_are_as_long_as_dashboards_write_them() {
     }
     // Endpoints other than queries also see the parameters of a long URL.
     let long = "x".repeat(61_000);
-    for path in ["write?consistency=all-of-them", "admin/tsdb/snapshot?skip_head=maybe"] {
-        let (status, text) = connection.ask("POST", format!("/api/v1/{path}&{long}").as_bytes(), "", b"");
-        assert!(status == 400 && text.contains("invalid parameter"), "{path}: {status} {text}");
+    for path in
+        ["write?consistency=all-of-them", "admin/tsdb/snapshot?skip_head=maybe", "import?dry_run=true"]
+    {
+        let (status, text) = connection.ask("POST", format!("/api/v1/{path}{long}").as_bytes(), "", b"");
+        assert!(status == 400 && text.contains(" parameter "), "{path}: {status} {text}");
     }
     let (status, text) = connection.get(format!("/api/v1/query?query={}", pods(100_000)));
     assert!(status == 414 && text.contains("form"), "{status} {text}");

@@ -66,7 +66,7 @@ fn a_decompression_bomb_costs_no_memory() {
     bomb.extend_from_slice(&[declared as u8, 0x00, b'a']);
     bomb.extend_from_slice(&[0xfe, 0x01, 0x00].repeat(10_000));
     let mut zipped = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-    zipped.write_all(&vec![b'\n'; 300 << 20]).unwrap();
+    zipped.write_all(&vec![b'x'; 300 << 20]).unwrap();
     let zipped = zipped.finish().unwrap();
     for _ in 0..5 {
         for (path, coding, body) in
@@ -78,7 +78,7 @@ fn a_decompression_bomb_costs_no_memory() {
         }
     }
     let grown = node.resident_bytes().saturating_sub(before);
-    // The gzip bomb may expand up to the 32 MiB limit before it is rejected.
+    // The gzip bomb may expand up to the limit of a line or of buffered text before it is rejected.
     assert!(grown < 100 << 20, "grew by {grown} bytes");
 }
 

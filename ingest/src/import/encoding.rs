@@ -9,20 +9,8 @@ use crate::Refusal;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 
-/// Converts the body to UTF-8, or returns it as is if no other encoding applies. `charset` is from `Content-Type`.
-pub(super) fn to_utf8<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, [u8]>, Refusal> {
-    let Some(encoding) = utf16(body)? else { return named(body, charset) };
-    let text = body.strip_prefix(b"\xff\xfe").or(body.strip_prefix(b"\xfe\xff")).unwrap_or(body);
-    if !text.is_empty() && !text.contains(&0) {
-        return Err(Refusal::bad(
-            "the body begins as UTF-16 but has no zero bytes: `curl -d` takes them away; send files with `curl --data-binary`",
-        ));
-    }
-    encoding.decode_without_bom_handling_and_without_replacement(text).map(into_bytes).ok_or_else(not_utf16)
-}
-
 /// Detects UTF-16 and its byte order from the first bytes of `text`. Fails for UTF-32.
-pub(crate) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
+pub(super) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
     match text {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
             Err(Refusal::bad("the body is UTF-32, which is not read here; save the file as UTF-8"))
@@ -35,15 +23,21 @@ pub(crate) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
     }
 }
 
-pub(crate) fn not_utf16() -> Refusal {
+pub(super) fn not_utf16() -> Refusal {
     Refusal::bad(
         "the body begins as UTF-16 and does not go on so: it was cut off, or joined with text in another encoding; save the file as UTF-8",
     )
 }
 
-/// Decodes the body as `charset`. Valid UTF-8 is left unchanged, since many clients declare a code page regardless of
+pub(super) fn no_zero_bytes() -> Refusal {
+    Refusal::bad(
+        "the body begins as UTF-16 but has no zero bytes: `curl -d` takes them away; send files with `curl --data-binary`",
+    )
+}
+
+/// Decodes complete lines as `charset`. Valid UTF-8 is left unchanged, since many clients declare a code page regardless of
 /// the content.
-fn named<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, [u8]>, Refusal> {
+pub(super) fn named<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, [u8]>, Refusal> {
     let Some(charset) = charset else { return Ok(body.into()) };
     let encoding = Encoding::for_label(charset.as_bytes());
     // Real UTF-16 would already have been detected from the first bytes.
