@@ -17,6 +17,13 @@ use tests::namespaces::{inside, run};
 /// The join token of the recorded clusters.
 const TOKEN: &str = "released";
 
+/// The bucket bounds that the releases printed, each with the bound of Prometheus that replaces it.
+const CORRECTED_BOUNDS: [(&str, &str); 3] = [
+    (r#""0.7071067811865476""#, r#""0.7071067811865475""#),
+    (r#""1.4142135623730951""#, r#""1.414213562373095""#),
+    (r#""2.8284271247461903""#, r#""2.82842712474619""#),
+];
+
 /// A cluster running on the data of a released build, with the results that the release returned.
 struct Released {
     cluster: Cluster,
@@ -30,6 +37,7 @@ struct Released {
 fn start(dir: &Path, name: &str) -> Released {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
     let text = fs::read_to_string(packed.with_extension("json")).expect("a release has its answers");
+    let text = CORRECTED_BOUNDS.iter().fold(text, |text, (old, new)| text.replace(old, new));
     let told: Value = serde_json::from_str(&text).expect("the answers are JSON");
     run(&format!("tar -xzf {} -C {}", packed.with_extension("tar.gz").display(), dir.display()));
     let ports = told["nodes"].as_object().expect("a release has nodes");
