@@ -161,8 +161,8 @@ impl Rate {
         let levels = &track.values;
         let restarts = restarts(&self.restarts);
         let mut resets = restarts.within(first + 1..inside.end);
-        // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave its
-        // schema, its zero threshold or a sum of NaN in the result.
+        // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave
+        // its schema, its zero threshold or a sum of NaN in the result.
         let origin = if resets.first() == Some(&(first + 1)) { levels[first + 1].emptied() } else { None };
         if origin.is_some() {
             resets = &resets[1..];
