@@ -1,12 +1,13 @@
-//! Tests of exporting and importing series as JSON lines.
+//! Tests of exporting and importing series as JSON lines, and of federation.
 
 use std::collections::BTreeMap;
 use tests::client::Client;
 use tests::cluster::Cluster;
 use tests::peers;
-use tests::process::BOUND;
+use tests::process::{BOUND, free_port};
 use tests::random::now;
 use tests::until::until;
+use tests::wire::{self, Buckets, Series};
 
 /// Sample values, keyed by labels and timestamp.
 type Samples = BTreeMap<(String, i64), f64>;
@@ -57,6 +58,10 @@ fn any_node_of_a_cluster_exports_all_of_it_even_with_one_gone() {
     let whole = exported(&cluster.nodes[0].client).expect("an export");
     assert_eq!(whole.len(), 40 * 241);
     assert!(exported(&cluster.nodes[1].client).expect("an export") == whole);
+    let some = "extra_filters[]=%7Btank=~%221|2%22%7D&extra_filters[]=%7Btank!~%22..|[^23]%22%7D";
+    let get = |path: &str| cluster.nodes[1].client.get(&format!("/api/v1/{path}&{some}")).expect("an answer");
+    assert_eq!(get("label/tank/values?").json()["data"], serde_json::json!(["1", "2", "3"]));
+    assert_eq!(get("query?query=count(level)").json()["data"]["result"][0]["value"][1], "3");
     cluster.nodes[0].kill();
     until("an export without one node", BOUND, || match exported(&cluster.nodes[2].client)? == whole {
         true => Ok(()),
@@ -101,4 +106,45 @@ fn series_move_from_victoria_metrics_and_back() {
         true => Ok(()),
         false => Err("it is not whole".into()),
     });
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn prometheus_federates_native_histograms_with_their_buckets() {
+    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let cluster = Cluster::start(dir.path(), 1);
+    let ours = &cluster.nodes[0].client;
+    let at = now().as_millis() as i64;
+    let buckets = Buckets {
+        count: 7,
+        sum: 20.5,
+        schema: 1,
+        zero_count: 1,
+        positive_spans: vec![(-1, 1), (2, 2)],
+        positive_deltas: vec![3, -2, 1],
+        custom_values: Vec::new(),
+    };
+    let series = [
+        Series::named("wait", "job", "a").histogram(wire::histogram(at, &buckets)),
+        Series::named("level", "job", "a").sample(at, 1.5),
+    ];
+    let written = ours.post_bytes("/api/v1/write", &wire::v1::request(&series).snappy());
+    assert_eq!(written.expect("an answer").0, 204);
+    let config = format!(
+        "scrape_configs:\n- {{job_name: federate, scrape_interval: 1s, honor_labels: true, metrics_path: /federate, \
+         params: {{'match[]': [wait, level]}}, static_configs: [{{targets: ['{}']}}]}}\n",
+        ours.url().trim_start_matches("http://")
+    );
+    let theirs =
+        peers::prometheus_with(dir.path(), free_port(), &config, &["--enable-feature=native-histograms"]);
+    for metric in ["wait", "level"] {
+        let time = (at / 1000 + 1).to_string();
+        let fields = [("query", metric), ("time", &time)];
+        let expected = ours.data("/api/v1/query", &fields).expect("an answer");
+        assert_eq!(expected["result"][0]["metric"]["job"], "a");
+        until("Prometheus to scrape", BOUND, || {
+            let found = theirs.client.data("/api/v1/query", &fields)?;
+            if found == expected { Ok(()) } else { Err(format!("{found} is not {expected}")) }
+        });
+    }
 }
