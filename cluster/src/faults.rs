@@ -132,10 +132,22 @@ pub enum Mistake {
     PeersFromView,
     /// A node reports an epoch to the leader as accepted although it could not accept it.
     ClaimAcceptance,
+    /// A copy of a data directory starts although the original still runs.
+    SkipCopyCheck,
+    /// A node counts as a copy while it is heard, even if writes do not reach it.
+    CountUnreachable,
+    /// A retry of a read-index request invalidates the earlier attempts.
+    ForgetEarlierAttempts,
+    /// The election timeout does not grow with the round trip.
+    FixedElectionTimeout,
+    /// A patch is resolved without the log entries that precede it.
+    PatchStaleState,
+    /// The id of a command is ignored, so a repeated command applies again.
+    IgnoreCommandId,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 62] = [
+    pub const ALL: [Mistake; 68] = [
         Mistake::AcknowledgeAtOne,
         Mistake::CountHint,
         Mistake::AcknowledgeBeforeSync,
@@ -198,6 +210,12 @@ impl Mistake {
         Mistake::KeepHintsOfRemoved,
         Mistake::PeersFromView,
         Mistake::ClaimAcceptance,
+        Mistake::SkipCopyCheck,
+        Mistake::CountUnreachable,
+        Mistake::ForgetEarlierAttempts,
+        Mistake::FixedElectionTimeout,
+        Mistake::PatchStaleState,
+        Mistake::IgnoreCommandId,
     ];
 }
 

@@ -10,6 +10,7 @@ pub mod jobs;
 pub mod machine;
 pub mod node;
 pub mod placement;
+pub mod probe;
 pub mod quorum;
 pub mod raft;
 pub mod read;

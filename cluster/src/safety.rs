@@ -1,20 +1,24 @@
 //! Assesses whether the cluster's data is safe, and explains which failures could lose it.
+//!
+//! A replica counts while its peers' writes reach it and it accepts them ([`crate::probe`]). Every verdict and count
+//! in the status and the metrics comes from [`copies`].
 
 use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
-use crate::view::{Health, Peer, View};
+use crate::view::{Health, Obstacle, Peer, View};
 use model::Shard;
+use std::collections::BTreeMap;
 
 /// The safety level of a cluster's data, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Safety {
     /// Any single node can fail right now without data loss or downtime.
     Safe,
-    /// Every shard has its configured number of replicas, but that is one or two: too few to tolerate a node failure.
+    /// Every shard has its configured number of replicas, but the settings do not tolerate a node failure.
     AsConfigured,
     /// The cluster has one node, and a replication factor above one. Reads and writes work, but no second copy exists.
     OneNode,
-    /// Some replicas are missing, damaged or read-only. Reads and writes work.
+    /// Some replicas are missing, damaged or do not take every write. Reads and writes work.
     Degraded,
     /// Reads work, but writes to some shards are rejected because too many nodes are read-only.
     ReadOnly,
@@ -58,191 +62,344 @@ pub fn state(peer: &Peer) -> &'static str {
     }
 }
 
+/// The most severe problem of a node. The variants are ordered from most to least severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    Down,
+    Silent,
+    Unreachable,
+    Starting,
+    Behind,
+    Stalled,
+    ReadOnly,
+    Stopping,
+    SeriesLimit,
+    PartlyUnreachable,
+    Damaged,
+}
+
+impl Problem {
+    fn of(peer: &Peer) -> Option<Problem> {
+        let obstacle = peer.obstacle.map(|obstacle| match obstacle {
+            Obstacle::Starting => Problem::Starting,
+            Obstacle::Behind => Problem::Behind,
+            Obstacle::Unreachable => Problem::Unreachable,
+            Obstacle::Stalled => Problem::Stalled,
+            Obstacle::Stopping => Problem::Stopping,
+            Obstacle::SeriesLimit => Problem::SeriesLimit,
+            Obstacle::PartlyUnreachable => Problem::PartlyUnreachable,
+        });
+        let health = match peer.health {
+            Health::Down => Some(Problem::Down),
+            // A node that is about to stop is suspect too, so that reads prefer other replicas.
+            Health::Suspect if obstacle != Some(Problem::Stopping) => Some(Problem::Silent),
+            Health::Suspect | Health::Up => None,
+        };
+        let disk =
+            [peer.is_read_only.then_some(Problem::ReadOnly), peer.is_damaged.then_some(Problem::Damaged)];
+        [health, obstacle].into_iter().chain(disk).flatten().min()
+    }
+
+    fn blocks_reads(self) -> bool {
+        self <= Problem::Behind
+    }
+
+    fn blocks_writes(self) -> bool {
+        self <= Problem::ReadOnly
+    }
+
+    /// Returns the predicate of a sentence about one node, and about several.
+    fn predicates(self) -> (&'static str, &'static str) {
+        match self {
+            Problem::Down => ("is down", "are down"),
+            Problem::Silent => ("does not answer", "do not answer"),
+            Problem::Unreachable => (
+                "cannot be reached at its address (check `--cluster-advertise` and firewalls)",
+                "cannot be reached at their addresses (check `--cluster-advertise` and firewalls)",
+            ),
+            Problem::Starting => ("is starting", "are starting"),
+            Problem::Behind => {
+                ("has not accepted the current placement", "have not accepted the current placement")
+            }
+            Problem::Stalled => ("has a disk that completes no writes", "have disks that complete no writes"),
+            Problem::ReadOnly => ("takes no writes", "take no writes"),
+            Problem::Stopping => ("is about to stop", "are about to stop"),
+            Problem::SeriesLimit => (
+                "is at its series limit (`limits.series_max`) and stores no new series",
+                "are at their series limit (`limits.series_max`) and store no new series",
+            ),
+            Problem::PartlyUnreachable => {
+                ("cannot be reached by all nodes", "cannot be reached by all nodes")
+            }
+            Problem::Damaged => ("has damaged samples", "have damaged samples"),
+        }
+    }
+}
+
 /// Returns an explanation for the user if a node needs attention.
-pub fn explain(id: NodeId, peer: &Peer) -> Option<String> {
-    let own = match (peer.state, peer.health) {
+pub fn explain(view: &View, id: NodeId) -> Option<String> {
+    let peer = view.nodes.get(&id)?;
+    Some(match (peer.state, Problem::of(peer)) {
         (NodeState::Lost, _) => {
             "was away for too long: its copies are made on others, and it is welcome when it is back"
                 .to_owned()
         }
-        (_, Health::Down) => "is down; when it is back, it gets what it missed".to_owned(),
-        (_, Health::Suspect) => {
+        (_, Some(Problem::Down)) => "is down; when it is back, it gets what it missed".to_owned(),
+        (_, Some(Problem::Silent)) => {
             "does not answer, or is about to stop: it counts as away until it answers again".to_owned()
         }
-        (NodeState::Joining, _) => {
+        (_, Some(Problem::PartlyUnreachable)) => {
+            let senders: Vec<String> =
+                peer.unreachable_from.iter().map(|node| view.address_of(*node)).collect();
+            format!("cannot be reached from {}; check the network between them", senders.join(", "))
+        }
+        (NodeState::Joining, None) => {
             format!("has joined and stands by without copies; `sarsen cluster add {id}` gives it its share")
         }
-        _ if peer.is_read_only => {
+        (_, Some(Problem::ReadOnly)) => {
             format!("takes no writes; `sarsen status --url http://{}` says why", peer.http_address)
         }
-        _ if peer.is_damaged => {
+        (_, Some(Problem::Damaged)) => {
             "has damaged samples on its disk, which are brought from other copies if there are any".to_owned()
         }
-        _ => return None,
-    };
-    Some(own)
+        (_, Some(problem)) => problem.predicates().0.to_owned(),
+        (_, None) if open_nodes(view).contains(&id) => {
+            "serves all data without credentials, unlike other nodes; restart it with `--web-config-file`"
+                .to_owned()
+        }
+        (_, None) => return None,
+    })
+}
+
+/// Returns the nodes that serve clients without credentials although another node demands them.
+pub fn open_nodes(view: &View) -> Vec<NodeId> {
+    let is_mixed = view.nodes.values().any(|peer| peer.is_open == Some(false));
+    view.nodes.iter().filter(|(_, peer)| is_mixed && peer.is_open == Some(true)).map(|(id, _)| *id).collect()
 }
 
 /// Replica counts of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
-    /// Number of readable replicas on nodes that are up.
+    /// Number of complete replicas that serve reads now.
+    pub serving: usize,
+    /// Like `serving`, but without the nodes that are about to stop.
     pub live: usize,
-    /// Number of readable replicas according to the placement.
+    /// Number of complete replicas according to the placement.
     pub listed: usize,
     /// Number of replicas that a majority read needs.
     pub need: usize,
-    /// Number of further node failures that the shard tolerates. Damaged replicas do not count for reads, nor read-only
-    /// replicas for writes. During a move, writes need a majority of both the old and the new replicas.
+    /// Number of further node failures that the shard tolerates. Only replicas without any problem count. During a
+    /// move, writes need a majority of both the old and the new replicas.
     pub spare: usize,
+    /// Whether enough replicas respond to form the read and write quorums.
+    pub is_available: bool,
     /// Whether enough replicas are writable to reach the write quorum.
     pub takes_writes: bool,
 }
 
+/// Returns the replica counts of each shard.
 pub fn copies(view: &View) -> Vec<Copies> {
-    let peer = |node: &NodeId| view.nodes.get(node).filter(|peer| peer.health == Health::Up);
-    let live = |set: &[NodeId]| set.iter().filter(|node| peer(node).is_some()).count();
-    let sound = |set: &[NodeId]| set.iter().filter(|node| peer(node).is_some_and(|p| !p.is_damaged)).count();
-    let writable =
-        |set: &[NodeId]| set.iter().filter(|node| peer(node).is_some_and(|p| !p.is_read_only)).count();
+    // A removed node stays in the placement until its replicas are rebuilt.
+    let problem = |node: &NodeId| view.nodes.get(node).map_or(Some(Problem::Down), Problem::of);
+    let count = |set: &[NodeId], blocks: fn(Problem) -> bool| {
+        set.iter().filter(|node| !problem(node).is_some_and(blocks)).count()
+    };
     let of = |(shard, replicas): (usize, &Vec<Replica>)| {
         let (may, need) = readers(replicas, Consistency::Majority);
         let old = view.placement.old_replicas(Shard(shard as u16));
         let stays = replicas.iter().filter(|replica| replica.state != ReplicaState::Leaving);
         let new: Vec<NodeId> = stays.map(|replica| replica.node).collect();
-        let majority = |set: &[NodeId]| Consistency::Majority.need(set.len());
-        let spare = [
-            sound(&may).saturating_sub(need),
-            writable(&old).saturating_sub(majority(&old)),
-            writable(&new).saturating_sub(majority(&new)),
-        ];
+        // Returns the smallest surplus over a majority, or `None` if a set lacks one.
+        let surplus = |blocks: fn(Problem) -> bool| {
+            let of_set =
+                |set: &Vec<NodeId>| count(set, blocks).checked_sub(Consistency::Majority.need(set.len()));
+            [&old, &new].map(of_set).into_iter().min().flatten()
+        };
         Copies {
-            live: live(&may),
+            serving: count(&may, Problem::blocks_reads),
+            live: count(&may, |problem| problem.blocks_reads() || problem == Problem::Stopping),
             listed: may.len(),
             need,
-            spare: spare.into_iter().min().unwrap_or(0),
-            takes_writes: [&old, &new].iter().all(|set| writable(set) >= majority(set)),
+            spare: surplus(|_| true).unwrap_or(0),
+            is_available: surplus(Problem::blocks_reads).is_some(),
+            takes_writes: surplus(Problem::blocks_writes).is_some(),
         }
     };
     view.placement.shards().iter().enumerate().map(of).collect()
 }
 
-/// Returns "id (address)" for each node that holds replicas and satisfies `is`.
-fn holders(view: &View, is: impl Fn(&Peer) -> bool) -> Vec<String> {
-    let held = view.nodes.iter().filter(|(id, peer)| is(peer) && !view.held_by(**id).is_empty());
-    held.map(|(id, peer)| format!("{id} ({})", peer.address)).collect()
+/// Shard counts by replication status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shards {
+    pub total: u32,
+    /// Number of shards with fewer live replicas than the replication factor.
+    pub under_replicated: u32,
+    /// Number of shards without a live majority.
+    pub unavailable: u32,
+    /// Number of shards being moved.
+    pub moving: u32,
+    /// Lowest number of live, complete replicas of any shard.
+    pub min_copies: u32,
 }
 
-/// Formats a list of nodes in the singular or plural: "node 1 (…) is down", "2 nodes are down: …".
-fn several(nodes: &[String], one: &str, many: &str) -> Option<String> {
-    match nodes {
-        [] => None,
-        [node] => Some(format!("node {node} {one}")),
-        all => Some(format!("{} nodes {many}: {}", all.len(), all.join(", "))),
+/// Counts the shards by replication status.
+pub fn shards(view: &View) -> Shards {
+    let copies = copies(view);
+    Shards {
+        total: view.shards(),
+        under_replicated: copies.iter().filter(|c| c.live < usize::from(view.replication_factor)).count()
+            as u32,
+        unavailable: copies.iter().filter(|c| !c.is_available).count() as u32,
+        moving: view.placement.moving().count() as u32,
+        min_copies: copies.iter().map(|c| c.live).min().unwrap_or(0) as u32,
     }
+}
+
+/// Describes the problems of the nodes that hold replicas, if any satisfies `is`: "node 1 (…) is down, and 2 nodes
+/// take no writes: …".
+fn describe(view: &View, is: impl Fn(Problem) -> bool) -> Option<String> {
+    let mut nodes: BTreeMap<Problem, Vec<String>> = BTreeMap::new();
+    for (id, peer) in &view.nodes {
+        if let Some(problem) =
+            Problem::of(peer).filter(|problem| is(*problem) && view.placement.is_held_by(*id))
+        {
+            nodes.entry(problem).or_default().push(format!("{id} ({})", peer.address));
+        }
+    }
+    let clauses = nodes.iter().map(|(problem, nodes)| match &nodes[..] {
+        [node] => format!("node {node} {}", problem.predicates().0),
+        all => format!("{} nodes {}: {}", all.len(), problem.predicates().1, all.join(", ")),
+    });
+    clauses.reduce(|all, clause| format!("{all}, and {clause}"))
 }
 
 /// Returns the safety level, and a message that describes the situation and how to improve it.
 pub fn assess(view: &View) -> (Safety, String) {
     let copies = copies(view);
-    let wanted = usize::from(view.replication_factor);
-    let (total, (_, unavailable)) = (copies.len(), view.under_replicated());
-    let fewest = copies.iter().map(|c| c.live).min().unwrap_or(0);
-    let down = holders(view, |peer| peer.health == Health::Down);
-    let suspect = holders(view, |peer| peer.health == Health::Suspect);
-    let away = [several(&down, "is down", "are down"), several(&suspect, "does not answer", "do not answer")];
-    let away = away.into_iter().flatten().collect::<Vec<_>>().join(", and ");
-    let read_only = several(&holders(view, |peer| peer.is_read_only), "takes no writes", "take no writes");
-    let members = view.nodes.values().filter(|peer| peer.state != NodeState::Joining).count();
-    let is_alone = members == 1 && wanted > 1;
+    outage(view, &copies)
+        .or_else(|| degradation(view, &copies).map(|text| (Safety::Degraded, text)))
+        .unwrap_or_else(|| tolerance(view, &copies))
+}
+
+/// Describes the requests that fail now, if any.
+fn outage(view: &View, copies: &[Copies]) -> Option<(Safety, String)> {
+    let (total, unavailable) = (copies.len(), copies.iter().filter(|c| !c.is_available).count());
     if unavailable > 0 {
-        let why = if away.is_empty() { "too few nodes answer".to_string() } else { away };
-        return (
-            Safety::Unavailable,
-            format!(
-                "{unavailable} of {total} shards lack a majority of their copies, since {why}. Their writes and majority reads \
-                 answer 503 until it is back; nothing that was acknowledged is lost"
-            ),
+        let why = describe(view, Problem::blocks_reads).unwrap_or_else(|| "too few nodes answer".to_owned());
+        let text = format!(
+            "{unavailable} of {total} shards lack a majority of their copies, since {why}. Their writes and majority reads \
+             answer 503 until it is back; nothing that was acknowledged is lost"
         );
+        return Some((Safety::Unavailable, text));
     }
     let refusing = copies.iter().filter(|c| !c.takes_writes).count();
-    if let Some(nodes) = read_only.as_ref().filter(|_| refusing > 0) {
-        return (
-            Safety::ReadOnly,
-            format!(
-                "writes of {refusing} of {total} shards are refused, since {nodes}. Queries are answered, and nothing that was acknowledged is \
-                 lost. A full disk is the usual reason: writes go on by themselves when there is more room than `limits.disk_free_min`"
-            ),
+    if refusing > 0 {
+        let text = format!(
+            "writes of {refusing} of {total} shards are refused, since {}. Queries are answered, and nothing that was acknowledged is \
+             lost. A full disk is the usual reason: writes go on by themselves when there is more room than `limits.disk_free_min`",
+            describe(view, Problem::blocks_writes)?
         );
+        return Some((Safety::ReadOnly, text));
     }
-    if fewest < wanted && !is_alone {
-        let short = copies.iter().filter(|c| c.live < wanted).count();
-        let why = if !away.is_empty() {
-            format!("{away}; when it is back, it gets what it missed")
-        } else if members < wanted {
-            format!("{members} of {wanted} nodes are there; add nodes with `sarsen server --join`")
-        } else {
-            match view.placement.moving().count() {
-                0 => "copies are to be made".to_string(),
-                1 => "copies are being made, of 1 shard now".to_string(),
-                n => format!("copies are being made, of {n} shards now"),
+    let namespace = view.namespace();
+    let (setting, why) = match (namespace.write, namespace.read) {
+        (Consistency::All, _) => ("write_consistency", describe(view, Problem::blocks_writes)?),
+        (_, Consistency::All) => ("read_consistency", describe(view, Problem::blocks_reads)?),
+        _ => return None,
+    };
+    let text = format!(
+        "some requests answer 503, since `{setting}` is `all` and {why}; nothing that was acknowledged is lost"
+    );
+    Some((Safety::Unavailable, text))
+}
+
+/// Returns the number of nodes that may hold replicas.
+fn members(view: &View) -> usize {
+    view.nodes.values().filter(|peer| peer.state != NodeState::Joining).count()
+}
+
+/// Describes why the cluster tolerates fewer failures than it is configured for, if it does.
+fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
+    let (wanted, members) = (usize::from(view.replication_factor), members(view));
+    let (fewest, moving) = (copies.iter().map(|c| c.serving).min()?, view.placement.moving().count());
+    let impaired = describe(view, |problem| !problem.blocks_reads() && problem != Problem::Damaged);
+    if fewest < wanted && members > 1 {
+        let (short, total) = (copies.iter().filter(|c| c.serving < wanted).count(), copies.len());
+        let why = match (describe(view, Problem::blocks_reads), moving) {
+            (Some(away), _) => format!("{away}; when it is back, it gets what it missed"),
+            _ if members < wanted => {
+                format!("{members} of {wanted} nodes are there; add nodes with `sarsen server --join`")
             }
+            (None, 0) => "copies are to be made".to_owned(),
+            (None, 1) => "copies are being made, of 1 shard now".to_owned(),
+            (None, n) => format!("copies are being made, of {n} shards now"),
         };
         let one = if fewest == 1 { "losing one disk can lose data" } else { "no single loss loses data" };
-        return (
-            Safety::Degraded,
-            format!(
-                "{short} of {total} shards have {fewest} of {wanted} copies: {one}. Reads and writes work; {why}"
-            ),
-        );
+        let also = impaired.map_or(String::new(), |nodes| format!(". Also, {nodes}"));
+        return Some(format!(
+            "{short} of {total} shards have {fewest} of {wanted} copies: {one}. Reads and writes work; {why}{also}"
+        ));
     }
-    if let Some(nodes) = read_only {
-        let text = format!(
+    if let Some(nodes) = impaired {
+        return Some(format!(
             "reads and writes work, and one more loss can stop writes: {nodes}. `sarsen status` there says why"
-        );
-        return (Safety::Degraded, text);
+        ));
     }
-    let damaged = holders(view, |peer| peer.is_damaged);
-    if let Some(nodes) = several(&damaged, "has damaged samples", "have damaged samples") {
+    if let Some(nodes) = describe(view, |problem| problem == Problem::Damaged) {
         let other =
             if fewest == 1 { "there is no other copy of them" } else { "other copies bring them back" };
-        return (Safety::Degraded, format!("reads and writes work; {nodes}, and {other}"));
+        return Some(format!("reads and writes work; {nodes}, and {other}"));
     }
-    if is_alone {
-        return (
-            Safety::OneNode,
-            format!(
-                "reads and writes work, and the data is on this node's disk only: losing the disk loses the data. With {} more nodes \
-                 (`sarsen server --join`) there are {wanted} copies",
-                wanted - 1
-            ),
+    if wanted < 3 || members == 1 {
+        return None;
+    }
+    if copies.iter().any(|c| c.spare == 0) {
+        return Some(format!(
+            "every shard has its {wanted} copies, but until the moves of {moving} shards end, losing a node can stop their writes"
+        ));
+    }
+    let is_up = |voter: &&NodeId| view.nodes.get(voter).is_some_and(|peer| peer.health == Health::Up);
+    let (up, voters) = (view.voters.iter().filter(is_up).count(), view.voters.len());
+    (up <= Consistency::Majority.need(voters)).then(|| {
+        format!(
+            "every shard has its {wanted} copies, but the control plane has {up} of {voters} voters up: losing one would stop changes of the cluster"
+        )
+    })
+}
+
+/// Describes the failures that a healthy cluster tolerates.
+fn tolerance(view: &View, copies: &[Copies]) -> (Safety, String) {
+    let (wanted, namespace) = (view.replication_factor, view.namespace());
+    if members(view) == 1 && wanted > 1 {
+        let text = format!(
+            "reads and writes work, and the data is on this node's disk only: losing the disk loses the data. With {} more nodes \
+             (`sarsen server --join`) there are {wanted} copies",
+            wanted - 1
         );
+        return (Safety::OneNode, text);
     }
-    match (copies.iter().map(|c| c.spare).min().unwrap_or(0), wanted) {
-        (0, 1) => (
-            Safety::AsConfigured,
-            "everything has its one copy: reads and writes work, and losing a disk loses the data on it"
-                .to_string(),
-        ),
-        (0, _) => (
-            Safety::AsConfigured,
-            format!(
-                "everything has its {wanted} copies: losing one disk loses nothing, and while a node is away, writes and reads of its shards stop"
-            ),
-        ),
-        (1, _) => (
-            Safety::Safe,
-            format!(
-                "every shard has its {wanted} copies: any one node can be lost without losing or stopping anything"
-            ),
-        ),
-        (spare, _) => (
-            Safety::Safe,
-            format!(
-                "every shard has its {wanted} copies: any {spare} nodes can be lost without losing or stopping anything"
-            ),
-        ),
-    }
+    let spare = copies.iter().map(|c| c.spare).min().unwrap_or(0);
+    let limit = match (namespace.write, namespace.read) {
+        _ if spare == 0 && wanted == 1 => {
+            let text =
+                "everything has its one copy: reads and writes work, and losing a disk loses the data on it";
+            return (Safety::AsConfigured, text.to_owned());
+        }
+        (Consistency::One, _) => "with `write_consistency=one`, losing a node can lose its latest writes",
+        _ if spare == 0 => {
+            "losing one disk loses nothing, and while a node is away, writes and reads of its shards stop"
+        }
+        (Consistency::All, _) => "with `write_consistency=all`, writes stop while a node is away",
+        (_, Consistency::All) => "with `read_consistency=all`, reads stop while a node is away",
+        _ => {
+            let nodes = if spare == 1 { "one node".to_owned() } else { format!("{spare} nodes") };
+            let text = format!(
+                "every shard has its {wanted} copies: any {nodes} can be lost without losing or stopping anything"
+            );
+            return (Safety::Safe, text);
+        }
+    };
+    (Safety::AsConfigured, format!("everything has its {wanted} copies: {limit}"))
 }
 
 #[cfg(test)]
@@ -270,8 +427,11 @@ mod tests {
             capacity: 1,
             state: NodeState::Up,
             health: if down.contains(&id) { Health::Down } else { Health::Up },
+            obstacle: None,
+            unreachable_from: Vec::new(),
             is_read_only: false,
             is_damaged: false,
+            is_open: None,
             starts: 1,
         };
         let nodes = (1..=nodes).map(|id| (NodeId(id), peer(id))).collect();
@@ -376,6 +536,57 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_is_heard_but_does_not_take_every_write_is_no_spare_copy() {
+        use Obstacle::*;
+        for (obstacle, cause, without_another) in [
+            (Starting, "is starting", Safety::Unavailable),
+            (Behind, "has not accepted", Safety::Unavailable),
+            (Unreachable, "cannot be reached at its address", Safety::Unavailable),
+            (Stalled, "has a disk", Safety::ReadOnly),
+            (Stopping, "is about to stop", Safety::Degraded),
+            (SeriesLimit, "is at its series limit", Safety::Degraded),
+            (PartlyUnreachable, "cannot be reached by all", Safety::Degraded),
+        ] {
+            for (down, expected) in [(&[][..], Safety::Degraded), (&[3], without_another)] {
+                let mut view = view(3, 3, 3, down);
+                view.nodes.get_mut(&NodeId(2)).unwrap().obstacle = Some(obstacle);
+                let (safety, text) = assess(&view);
+                assert_eq!(safety, expected, "{text}");
+                assert!(text.contains(&format!("node 2 (10.0.0.2:7421) {cause}")), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_grows_is_degraded_until_its_moves_end_and_three_nodes_vote() {
+        let mut view = view(3, 2, 3, &[]);
+        let mut change = |change: fn(Shard, u64) -> Change| {
+            let changes = (0..8).map(Shard).map(|shard| change(shard, view.placement.changed(shard)));
+            view.placement = view.placement.change(&changes.collect::<Vec<_>>()).unwrap();
+            verdict_text(view.clone())
+        };
+        change(|shard, _| Change::Begin { shard, from: None, to: Some(NodeId(3)) });
+        let text = change(|shard, since| Change::CutOver { shard, since });
+        assert!(text.starts_with("degraded") && text.contains("until the moves of 8 shards end"), "{text}");
+        let text = change(|shard, since| Change::Finish { shard, since });
+        assert!(text.starts_with("degraded") && text.contains("2 of 2 voters"), "{text}");
+        view.voters.insert(NodeId(3));
+        assert_eq!(assess(&view).0, Safety::Safe);
+    }
+
+    #[test]
+    fn the_verdict_follows_the_consistency_of_the_namespace() {
+        let verdict = |write, down: &[u128]| {
+            let mut view = view(3, 3, 3, down);
+            view.namespaces.get_mut("default").unwrap().write = write;
+            assess(&view).0
+        };
+        assert_eq!(verdict(Consistency::One, &[]), Safety::AsConfigured);
+        assert_eq!(verdict(Consistency::All, &[]), Safety::AsConfigured);
+        assert_eq!(verdict(Consistency::All, &[2]), Safety::Unavailable);
+    }
+
+    #[test]
     fn when_writes_are_refused_everywhere_the_first_line_says_so() {
         let mut view = view(3, 3, 3, &[]);
         view.nodes.values_mut().for_each(|peer| peer.is_read_only = true);
@@ -393,10 +604,10 @@ mod tests {
         let mut view = view(2, 1, 3, &[]);
         let peer = view.nodes.get_mut(&NodeId(2)).unwrap();
         peer.state = NodeState::Joining;
-        let why = explain(NodeId(2), peer).unwrap();
+        let why = explain(&view, NodeId(2)).unwrap();
         assert!(why.contains("`sarsen cluster add 2`"), "{why}");
         assert_eq!(assess(&view).0, Safety::OneNode, "it has no copies");
-        assert_eq!(explain(NodeId(1), &view.nodes[&NodeId(1)]), None);
+        assert_eq!(explain(&view, NodeId(1)), None);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Fatal errors that stop a node or prevent its start. Each has a message for users and a category for supervisors.
 
+use crate::placement::NodeId;
 use std::{fmt, io};
 
 /// The category of a fatal error.
@@ -97,6 +98,15 @@ impl Stop {
     pub fn other(why: impl Into<String>) -> Stop {
         Stop::new(Reason::Other, why)
     }
+}
+
+/// Returns the message for a process that claims the identity of `node`, which runs at `address`.
+pub(crate) fn copied(node: NodeId, address: &str) -> String {
+    format!(
+        "node {node} is running at {address}, and two processes must not use copies of one data directory. To start the \
+         copies as a separate cluster, give each of them `--fork NAME` with a new name, and all but one `--join` with the \
+         address of that one. To move the node, stop the original first"
+    )
 }
 
 impl From<disk::Error> for Stop {

@@ -2,9 +2,9 @@
 
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
-use crate::quorum::{Consistency, is_available, readers};
+use crate::quorum::{Consistency, readers};
 use model::{Deletion, SeriesKey, Shard, ShardSet};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The cluster as one node sees it.
@@ -32,6 +32,8 @@ pub struct View {
     pub deletions: Arc<[Arc<Deletion>]>,
     /// The Raft leader, if known. Reads and writes do not need a leader.
     pub leader: Option<NodeId>,
+    /// The voting members of the Raft group.
+    pub voters: BTreeSet<NodeId>,
     /// Whether any write may have been acknowledged. While this is false, the placement is replaced without moving data
     /// when nodes join, so writes require it to be true. The coordinator of the first write proposes
     /// [`crate::state::Command::NoteData`] and waits for the resulting view.
@@ -59,12 +61,37 @@ pub struct Peer {
     pub state: NodeState,
     /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
     pub health: Health,
+    /// The most severe reason why the node does not take every write, according to the latest [probes](crate::probe).
+    pub obstacle: Option<Obstacle>,
+    /// The other nodes that report that their writes do not reach this one.
+    pub unreachable_from: Vec<NodeId>,
     /// Whether the node rejects writes because its disk is nearly full or has failed.
     pub is_read_only: bool,
     /// Whether the node has damaged or missing samples that have not yet been repaired from other replicas.
     pub is_damaged: bool,
+    /// Whether the node's HTTP API serves clients without credentials, if known.
+    pub is_open: Option<bool>,
     /// Committed start count. A node that reports a lower count is running on a stale copy of its data directory.
     pub starts: u64,
+}
+
+/// A reason why a running node does not take every write. The variants are ordered from most to least severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The node has not opened its data yet.
+    Starting,
+    /// The node has not accepted the current placement.
+    Behind,
+    /// Writes from this node, or from most nodes, do not reach it.
+    Unreachable,
+    /// The node's disk has not completed a write for several seconds.
+    Stalled,
+    /// The node still serves, but is about to stop.
+    Stopping,
+    /// The node rejects new series.
+    SeriesLimit,
+    /// Writes from a minority of the nodes do not reach it.
+    PartlyUnreachable,
 }
 
 /// A permanently removed node.
@@ -102,6 +129,26 @@ pub struct Namespace {
     pub read: Consistency,
 }
 
+/// New values for some of a namespace's settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NamespacePatch {
+    pub retention_ms: Option<u64>,
+    pub fsync: Option<bool>,
+    pub write: Option<Consistency>,
+    pub read: Option<Consistency>,
+}
+
+impl NamespacePatch {
+    pub fn apply(&self, to: Namespace) -> Namespace {
+        Namespace {
+            retention_ms: self.retention_ms.unwrap_or(to.retention_ms),
+            fsync: self.fsync.unwrap_or(to.fsync),
+            write: self.write.unwrap_or(to.write),
+            read: self.read.unwrap_or(to.read),
+        }
+    }
+}
+
 impl Default for Namespace {
     fn default() -> Namespace {
         Namespace { retention_ms: 0, fsync: true, write: Consistency::Majority, read: Consistency::Majority }
@@ -118,8 +165,11 @@ impl View {
             capacity: node.capacity.get(),
             state: node.state,
             health: Health::Up,
+            obstacle: None,
+            unreachable_from: Vec::new(),
             is_read_only: false,
             is_damaged: false,
+            is_open: None,
             starts: 1,
         };
         View {
@@ -135,6 +185,7 @@ impl View {
             deleted: 0,
             deletions: Arc::default(),
             leader: None,
+            voters: nodes.iter().map(|node| node.id).collect(),
             has_data: true,
             move_bytes_per_second: None,
             autopilot_paused: false,
@@ -206,26 +257,5 @@ impl View {
     /// Returns whether a node is a member and not down. A removed node may stay in the placement until its moves end.
     pub fn is_live(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
-    }
-
-    /// Counts the under-replicated shards and the shards without a majority, considering only nodes that are up.
-    pub fn under_replicated(&self) -> (usize, usize) {
-        let up = |node: NodeId| self.answers(node);
-        let (mut under, mut unavailable) = (0, 0);
-        for replicas in self.placement.shards() {
-            let (may, _) = readers(replicas, Consistency::Majority);
-            let live = may.into_iter().filter(|node| up(*node)).count();
-            under += usize::from(live < usize::from(self.replication_factor));
-            unavailable += usize::from(!is_available(replicas, up));
-        }
-        (under, unavailable)
-    }
-
-    /// Returns the minimum, over all shards, of the number of readable replicas on nodes that are up.
-    pub fn fewest_copies(&self) -> usize {
-        let live = |replicas: &Vec<Replica>| {
-            readers(replicas, Consistency::Majority).0.into_iter().filter(|node| self.answers(*node)).count()
-        };
-        self.placement.shards().iter().map(live).min().unwrap_or(0)
     }
 }

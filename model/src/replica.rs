@@ -69,6 +69,11 @@ pub trait Replica: Sink + Source {
         false
     }
 
+    /// Returns whether the replica currently rejects new series because it holds the maximum number.
+    fn is_at_series_limit(&self) -> bool {
+        false
+    }
+
     /// Clears the damage record `number`. Call this once its range has been durably refetched from other replicas.
     fn mended(&self, number: u64) -> Result<(), Error>;
 

@@ -1,11 +1,11 @@
 //! State shared by all requests: configuration, the open database, concurrency gates and metrics.
 
-use crate::conditions::Noticed;
 use crate::config::{Auto, Bytes, Config};
 use crate::gate::Gate;
 use crate::http::Rejected;
 use crate::http::body;
 use crate::http::error::ApiError;
+use crate::http::retention::Shortening;
 use crate::latency::Writes;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
@@ -16,7 +16,8 @@ use crate::security::Security;
 use crate::systemd;
 use ingest::remote_write::Seen;
 use model::Batch;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
@@ -110,8 +111,9 @@ pub struct App {
     pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
     /// Cache of the series that senders repeat.
     pub seen: Seen,
-    /// Conditions reported by background tasks.
-    pub noticed: Noticed,
+    /// Names of the background work whose last run panicked.
+    pub panicked_work: Mutex<BTreeSet<&'static str>>,
+    pub shortening: Shortening,
     pub metrics: Metrics,
     /// Histogram of recent write latencies.
     pub latency: Writes,
@@ -179,7 +181,8 @@ impl App {
             seen: Seen::default(),
             query_log: QueryLog::default(),
             security: Arc::default(),
-            noticed: Noticed::default(),
+            panicked_work: Mutex::default(),
+            shortening: Shortening::default(),
             metrics: Metrics::new(),
             latency: Writes::default(),
             started: Instant::now(),

@@ -1,8 +1,6 @@
 //! Creates the node's clock, and warns when other evidence contradicts it or a shortened retention hides samples.
 
 use crate::app::App;
-use crate::conditions::Condition;
-use crate::http::retention;
 use crate::time;
 use model::clock::{Clock, Doubt};
 use std::future::Future;
@@ -11,8 +9,6 @@ use std::time::{Duration, Instant};
 
 /// Interval between clock checks.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between recounts of the samples hidden by a shortened retention.
-const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Creates the node's clock, initially unconfirmed. `future_max` is how far in the future a sample may be. Clocks
 /// count as agreeing within half of that, because a sender's clock may be off in the opposite direction.
@@ -30,11 +26,11 @@ pub fn sentence(doubt: Doubt) -> String {
     )
 }
 
-/// Logs when the clock becomes doubted or stops being doubted, and maintains the `RetentionShortened` condition.
+/// Logs when the clock becomes doubted or stops being doubted, and counts the samples that a lowered limit hides.
 /// Runs until `stopped` resolves.
 pub async fn watch(app: Arc<App>, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
-    let (mut doubted, mut counted) = (None, None::<Instant>);
+    let mut doubted = None;
     loop {
         let doubt = app.clock.doubt();
         match (doubted, doubt) {
@@ -43,29 +39,16 @@ pub async fn watch(app: Arc<App>, stopped: impl Future<Output = ()>) {
             (_, None) => tracing::info!("nothing contradicts this machine's clock any more"),
         }
         doubted = doubt.map(Doubt::word);
-        if counted.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
-            let told = notice_shortened(&app).await;
-            counted = told.then(Instant::now);
+        if let Some(engine) =
+            app.opened().map(|db| db.engine.clone()).filter(|engine| engine.shortened().is_some())
+        {
+            let app = app.clone();
+            // The panic hook logs a panic.
+            let _ = tokio::task::spawn_blocking(move || app.shortening.count(&engine)).await;
         }
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
             () = &mut stopped => return,
         }
     }
-}
-
-/// Updates the `RetentionShortened` condition. Returns whether a shortened retention hides any samples.
-async fn notice_shortened(app: &App) -> bool {
-    let Some(db) = app.opened().filter(|db| db.engine.shortened().is_some()) else {
-        app.noticed.clear(Condition::RetentionShortened);
-        return false;
-    };
-    let engine = db.engine.clone();
-    let counting = tokio::task::spawn_blocking(move || retention::shortened_sentence(&engine));
-    let Ok(Some(sentence)) = counting.await else { return false };
-    if !crate::conditions::now(app).contains_key(&Condition::RetentionShortened) {
-        tracing::warn!("{sentence}");
-    }
-    app.noticed.set(Condition::RetentionShortened, sentence);
-    true
 }

@@ -1,11 +1,12 @@
 //! Abnormal conditions of this node. The status, readiness, metrics and `/` endpoints all report this one list.
 //!
-//! To add a condition, add it to the table below and give it a message. Either compute the message in [`now`], or have
-//! the task that detects the condition call [`Noticed::set`] and [`Noticed::clear`].
+//! Every condition is derived from the current state in [`now`], so none can outlive its cause.
 
 use crate::app::{App, Phase};
 use crate::{clock, security};
-use parking_lot::Mutex;
+use cluster::safety;
+use cluster::view::View;
+use model::Replica;
 use std::collections::{BTreeMap, BTreeSet};
 
 macro_rules! conditions {
@@ -38,10 +39,14 @@ conditions! {
     RetentionShortened = "retention_shortened",
     /// Samples on this node's disk are damaged or missing.
     Damage = "damage",
-    /// A thread panicked, and its work was begun anew.
+    /// The node rejects new series.
+    SeriesLimit = "series_limit",
+    /// Background work panicked and has not succeeded since.
     WorkRestarted = "work_restarted",
     /// The HTTP port is on a network and lets every client do everything.
     Unauthenticated = "unauthenticated",
+    /// Some nodes demand credentials, and others serve every client.
+    OpenNode = "open_node",
     /// Connections between nodes are not encrypted.
     Unencrypted = "unencrypted",
     /// A certificate from a file ends soon, or has ended.
@@ -53,29 +58,29 @@ conditions! {
 /// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.
 pub type Conditions = BTreeMap<Condition, String>;
 
-/// Conditions reported by background tasks.
-#[derive(Debug, Default)]
-pub struct Noticed(Mutex<Conditions>);
-
-impl Noticed {
-    /// Marks `condition` as active, replacing any earlier message.
-    pub fn set(&self, condition: Condition, sentence: impl Into<String>) {
-        self.0.lock().insert(condition, sentence.into());
-    }
-
-    pub fn clear(&self, condition: Condition) {
-        self.0.lock().remove(&condition);
-    }
-}
-
 /// Returns the active conditions. Cheap enough to call on every `/-/ready` probe.
 pub fn now(app: &App) -> Conditions {
-    let mut all = app.noticed.0.lock().clone();
+    let mut all = Conditions::new();
+    if let Some(name) = app.panicked_work.lock().first() {
+        let text = format!(
+            "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
+        );
+        all.insert(Condition::WorkRestarted, text);
+    }
     all.extend(security::conditions(app));
     all.extend(app.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::sentence(doubt))));
     if let Some(db) = app.opened() {
         all.extend(db.engine.read_only().map(|why| (Condition::ReadOnly, why)));
-        all.extend(damage(&model::Replica::damage(&*db.engine)).map(|what| (Condition::Damage, what)));
+        all.extend(damage(&db.engine.damage()).map(|what| (Condition::Damage, what)));
+        all.extend(app.shortening.sentence(&db.engine).map(|text| (Condition::RetentionShortened, text)));
+        all.extend(open_nodes(&db.cluster.view()).map(|text| (Condition::OpenNode, text)));
+        if db.engine.is_at_series_limit() {
+            let count = db.engine.series_count();
+            let text = format!(
+                "this node has {count} active series and rejects new ones; raise `limits.series_max`, or send fewer"
+            );
+            all.insert(Condition::SeriesLimit, text);
+        }
     }
     all
 }
@@ -101,19 +106,13 @@ fn damage(found: &[model::Damage]) -> Option<String> {
     Some(format!("samples on this node's disk are damaged or missing: {first}{more}"))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Config;
-
-    #[test]
-    fn what_background_work_notices_is_listed_until_it_is_taken_back() {
-        let app = App::new(Config::default());
-        assert_eq!(now(&app), Conditions::new());
-        app.noticed.set(Condition::ClockDoubted, "an hour ahead");
-        app.noticed.set(Condition::ClockDoubted, "two hours ahead");
-        assert_eq!(now(&app), [(Condition::ClockDoubted, "two hours ahead".to_string())].into());
-        app.noticed.clear(Condition::ClockDoubted);
-        assert_eq!(now(&app), Conditions::new());
-    }
+/// Counts the nodes that serve every client beside protected ones. Clients without credentials can read conditions, so
+/// the message names no address.
+fn open_nodes(view: &View) -> Option<String> {
+    let (open, all) = (safety::open_nodes(view).len(), view.nodes.len());
+    (open > 0).then(|| {
+        format!(
+            "{open} of {all} nodes serve all data without credentials, unlike the others; `sarsen cluster nodes` names them: restart them with --web-config-file"
+        )
+    })
 }

@@ -6,7 +6,7 @@
 use crate::config::{Durability, Retention, Setting};
 use api::SettingChange;
 use cluster::quorum::Consistency;
-use cluster::view::Namespace;
+use cluster::view::{Namespace, NamespacePatch};
 use std::collections::BTreeMap;
 
 /// The namespace that all series belong to.
@@ -29,7 +29,7 @@ pub fn durability(namespace: &Namespace) -> Durability {
     if namespace.fsync { Durability::Fsync } else { Durability::Interval }
 }
 
-/// Returns the value of `setting` as text that [`set`] accepts. Panics if it is not one of [`SETTINGS`].
+/// Returns the value of `setting` as text that an update accepts. Panics if it is not one of [`SETTINGS`].
 pub fn get(namespace: &Namespace, setting: &str) -> String {
     match setting {
         "retention" => retention(namespace).print(),
@@ -41,31 +41,31 @@ pub fn get(namespace: &Namespace, setting: &str) -> String {
 }
 
 /// Parses `text` and assigns it to `setting`. The error is a message for the user.
-pub fn set(namespace: &mut Namespace, setting: &str, text: &str) -> Result<(), String> {
+fn set(patch: &mut NamespacePatch, setting: &str, text: &str) -> Result<(), String> {
     let bad = |expects: &str| format!("`{setting}` is set to `{text}`, but takes {expects}");
     let consistency = || text.parse::<Consistency>().map_err(|_| bad("`one`, `majority` or `all`"));
     match setting {
         "retention" => match Retention::parse(text).ok_or_else(|| bad(Retention::EXPECTS))? {
-            Retention::Forever => namespace.retention_ms = 0,
-            Retention::Millis(ms) => namespace.retention_ms = ms.unsigned_abs(),
+            Retention::Forever => patch.retention_ms = Some(0),
+            Retention::Millis(ms) => patch.retention_ms = Some(ms.unsigned_abs()),
         },
         "durability" => {
             let durability = Durability::parse(text).ok_or_else(|| bad(Durability::EXPECTS))?;
-            namespace.fsync = durability == Durability::Fsync;
+            patch.fsync = Some(durability == Durability::Fsync);
         }
-        "write_consistency" => namespace.write = consistency()?,
-        "read_consistency" => namespace.read = consistency()?,
+        "write_consistency" => patch.write = Some(consistency()?),
+        "read_consistency" => patch.read = Some(consistency()?),
         _ => return Err(format!("unknown setting `{setting}`; a namespace has {}", SETTINGS.join(", "))),
     }
     Ok(())
 }
 
-/// Applies `wanted` to a copy of `now`. Returns the namespaces that would change, and the individual changes.
-pub fn apply(
+/// Parses `wanted`. Returns the patch of each namespace, and the changes that the patches would make to `now`.
+pub fn plan(
     now: &BTreeMap<String, Namespace>,
     wanted: &Wanted,
-) -> Result<(BTreeMap<String, Namespace>, Vec<SettingChange>), String> {
-    let (mut changed, mut changes) = (BTreeMap::new(), Vec::new());
+) -> Result<(BTreeMap<String, NamespacePatch>, Vec<SettingChange>), String> {
+    let (mut patches, mut changes) = (BTreeMap::new(), Vec::new());
     for (name, settings) in wanted {
         let before = now.get(name).ok_or_else(|| {
             format!(
@@ -73,10 +73,11 @@ pub fn apply(
                  so another namespace would hold nothing"
             )
         })?;
-        let mut after = *before;
+        let mut patch = NamespacePatch::default();
         for (setting, text) in settings {
-            set(&mut after, setting, text).map_err(|why| format!("namespace `{name}`: {why}"))?;
+            set(&mut patch, setting, text).map_err(|why| format!("namespace `{name}`: {why}"))?;
         }
+        let after = patch.apply(*before);
         let keeps = |namespace: &Namespace| match namespace.retention_ms {
             0 => u64::MAX,
             ms => ms,
@@ -94,11 +95,9 @@ pub fn apply(
                 });
             }
         }
-        if after != *before {
-            changed.insert(name.clone(), after);
-        }
+        patches.insert(name.clone(), patch);
     }
-    Ok((changed, changes))
+    Ok((patches, changes))
 }
 
 /// Returns the reason why the namespace cannot be deleted, or `None` if it can.
@@ -131,7 +130,9 @@ mod tests {
     #[test]
     fn only_what_is_different_is_a_change() {
         let asked = [("retention", "30d"), ("durability", "fsync"), ("read_consistency", "one")];
-        let (changed, changes) = apply(&now(), &wanted(DEFAULT, &asked)).unwrap();
+        let (patches, changes) = plan(&now(), &wanted(DEFAULT, &asked)).unwrap();
+        assert_eq!((patches[DEFAULT].fsync, patches[DEFAULT].write), (Some(true), None));
+        let changed = BTreeMap::from([(DEFAULT.to_owned(), patches[DEFAULT].apply(Namespace::default()))]);
         let told: Vec<_> =
             changes.iter().map(|c| (c.setting.as_str(), c.from.as_str(), c.to.as_str(), c.removes)).collect();
         assert_eq!(
@@ -139,16 +140,15 @@ mod tests {
             [("retention", "forever", "30d", true), ("read_consistency", "majority", "one", false)]
         );
         assert_eq!(changed[DEFAULT].retention_ms, 30 * 86_400_000);
-        let again = apply(&changed, &wanted(DEFAULT, &asked)).unwrap();
-        assert_eq!(again, (BTreeMap::new(), vec![]));
-        let (_, longer) = apply(&changed, &wanted(DEFAULT, &[("retention", "forever")])).unwrap();
+        assert_eq!(plan(&changed, &wanted(DEFAULT, &asked)).unwrap().1, []);
+        let (_, longer) = plan(&changed, &wanted(DEFAULT, &[("retention", "forever")])).unwrap();
         assert!(!longer[0].removes, "keeping more removes nothing");
     }
 
     #[test]
     fn what_is_not_there_or_makes_no_sense_is_refused_with_the_reason() {
         let why = |name: &str, setting: &str, text: &str| {
-            apply(&now(), &wanted(name, &[(setting, text)])).unwrap_err()
+            plan(&now(), &wanted(name, &[(setting, text)])).unwrap_err()
         };
         assert!(why("other", "retention", "1d").contains("every series belongs to `default`"));
         assert!(why(DEFAULT, "retention", "15m").contains("at least 1h"));
@@ -171,9 +171,10 @@ mod tests {
             read: Consistency::One,
         };
         for namespace in [Namespace::default(), other] {
-            let mut copy = Namespace { retention_ms: 5, fsync: !namespace.fsync, ..Namespace::default() };
-            SETTINGS.iter().for_each(|setting| set(&mut copy, setting, &get(&namespace, setting)).unwrap());
-            assert_eq!(copy, namespace);
+            let mut patch = NamespacePatch::default();
+            SETTINGS.iter().for_each(|setting| set(&mut patch, setting, &get(&namespace, setting)).unwrap());
+            let before = Namespace { retention_ms: 5, fsync: !namespace.fsync, ..Namespace::default() };
+            assert_eq!(patch.apply(before), namespace);
         }
     }
 }

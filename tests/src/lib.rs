@@ -6,6 +6,7 @@ pub mod certificates;
 pub mod client;
 pub mod clock;
 pub mod cluster;
+pub mod distance;
 pub mod expressions;
 pub mod files;
 pub mod load;

@@ -16,12 +16,10 @@ use crate::jobs::Outlook;
 use crate::machine::{Machine, Now};
 use crate::placement::{Domain, NodeId, NodeState, Phase as MovePhase};
 use crate::raft::{self, Durable, Member, Membership};
-use crate::state::{
-    Cluster, Command, FEATURES, Fault, Gone, Outcome, Profile, Refusal, Request, State, Table,
-};
+use crate::state::{Cluster, Command, FEATURES, Fault, Outcome, Profile, Refusal, Request, State};
 use crate::stop::{Reason, Stop};
-use crate::view::{Departed, Health, Peer, View};
-use model::{Deletion, Shard};
+use crate::view::{Health, View};
+use model::Shard;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -77,7 +75,7 @@ pub struct Controller {
     pub(super) copies: Copies,
     pub(super) proposals: BTreeMap<u64, Proposal>,
     pub(super) waiting: BTreeMap<u64, Waiting>,
-    /// Pending calls by id: (purpose, deadline).
+    /// Pending calls by id: (purpose, time sent).
     pub(super) calls: BTreeMap<u64, (Purpose, u64)>,
     pub(super) count: u64,
     pub(super) now_ms: u64,
@@ -88,11 +86,13 @@ pub struct Controller {
     probes: Vec<String>,
     next_probe_ms: u64,
     pub(super) meeting: Meeting,
-    view: Option<Arc<View>>,
+    pub(super) view: Option<Arc<View>>,
     stays_under: Option<u64>,
     pub(super) stale: bool,
     /// Applied index of the last published view.
-    shown: u64,
+    pub(super) shown: u64,
+    /// Whether the log must be compacted because it contains the selectors of a completed deletion.
+    must_compact: bool,
     said: String,
     pub(super) out: Vec<Effect>,
     /// Whether the node is shutting down. It then transfers leadership, and peers prefer other replicas.
@@ -120,7 +120,7 @@ impl Machine for Controller {
             Event::Request { from, id, body } => self.requested(from, id, &body),
             Event::Reply { id, body } => self.replied(id, &body),
             Event::Failed { id, why } => self.failed(id, why),
-            Event::Local { token, command } => self.propose_local(token, command),
+            Event::Local { token, id, command } => self.propose_local(token, id, command),
             Event::Create { token, cluster } => self.create_when_asked(token, cluster),
             Event::Read { token } => self.read(token),
             Event::Report(report) => self.report = report,
@@ -132,7 +132,11 @@ impl Machine for Controller {
             }
             Event::Seen(node) => self.watch.seen(self.now_ms, node),
             Event::Unwelcome(why) => self.stop(why),
-            Event::Lost(node) => self.watch.lost(self.now_ms, node),
+            Event::Probed { node, evidence } => self.stale |= self.watch.probed(node, evidence),
+            Event::Lost(node) => {
+                self.watch.lost(self.now_ms, node);
+                self.stale = true;
+            }
             Event::Started { node, starts, boot } => {
                 self.unregistered.insert(node, (self.now_ms, starts, boot));
             }
@@ -193,6 +197,7 @@ impl Controller {
             stays_under: None,
             stale: true,
             shown: 0,
+            must_compact: false,
             said: String::new(),
             out: Vec::new(),
             leaving: false,
@@ -233,7 +238,7 @@ impl Controller {
     /// Creates the cluster described by `file`, after persisting `file` if it has changed.
     fn create(&mut self, file: NodeFile) -> Result<(), Refusal> {
         let Make { shards, replication_factor } = self.make;
-        let cluster = Cluster { id: file.cluster, shards };
+        let cluster = Cluster { id: file.cluster, shards, origin: None };
         let has_data = file.phase == Phase::Adopting;
         let own = (file.disk, file.incarnation);
         let state =
@@ -373,9 +378,15 @@ impl Controller {
 
     fn tick(&mut self) {
         self.watch.tick();
-        self.with_member(Member::tick);
+        let voters = self.voters();
+        let heard = voters.iter().filter(|voter| !self.watch.is_silent(**voter, &self.options));
+        let round_trip_ms = heard.filter_map(|voter| self.watch.round_trip_ms(*voter)).max().unwrap_or(0);
+        self.with_member(|member| {
+            member.set_round_trip((round_trip_ms / TICK_MS) as usize);
+            member.tick()
+        });
         self.expire_calls();
-        self.ask_the_silent();
+        self.ping(&voters);
         self.introduce();
         let own = self.state.as_ref().and_then(|state| state.nodes().get(&self.file.node));
         if self.leaving || own.is_some_and(|own| own.state == NodeState::Draining) {
@@ -394,13 +405,14 @@ impl Controller {
         self.drive_autopilot();
     }
 
-    /// Pings peers that have been silent briefly; any response counts. An open connection proves nothing, because it
-    /// can outlive a frozen process by seconds.
-    fn ask_the_silent(&mut self) {
+    /// Pings the voters and the peers that have been silent briefly; any response counts. An open connection proves
+    /// nothing, because it can outlive a frozen process by seconds.
+    fn ping(&mut self, voters: &BTreeSet<NodeId>) {
         let nodes = self.state.iter().flat_map(State::nodes);
         let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let silent = others.filter(|(id, _)| self.watch.is_to_be_asked(**id, &self.options));
-        for id in silent.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let due =
+            others.filter(|(id, _)| self.watch.is_to_be_asked(**id, voters.contains(id), &self.options));
+        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
         }
     }
@@ -474,18 +486,24 @@ impl Controller {
         if cluster != 0 && own != 0 && cluster != own {
             return self.respond(id, Answer::Foreign(own));
         }
-        let speaks_for = match &call {
-            Call::Propose(Request { command: Command::AddNode { id, .. }, .. }) => Some(*id),
-            Call::Propose(Request { command: Command::RegisterStart { node, .. }, .. }) => Some(*node),
+        let claim = match &call {
+            Call::Propose(Request {
+                command:
+                    Command::AddNode { id: node, profile, .. } | Command::RegisterStart { node, profile, .. },
+                ..
+            }) => Some((*node, profile.starts, profile.boot)),
             _ => None,
         };
-        if let (Some(from), Some(other)) = (from, speaks_for)
+        if let (Some(from), Some((other, ..))) = (from, claim)
             && from != other
         {
             return self.refuse(Some(from), format!("it speaks for node {other}, which it is not"));
         }
         if call == Call::Features {
             return self.respond(id, Answer::Features(FEATURES));
+        }
+        if call == Call::Identify {
+            return self.respond(id, Answer::Node(self.file.node));
         }
         if let Call::Introduce(state) = &call {
             if from.is_some() && !self.leads() {
@@ -499,18 +517,19 @@ impl Controller {
         if !self.leads() {
             return self.respond(id, Answer::NotLeader(self.leader_address()));
         }
+        // The transport has already checked the claims of callers that identify themselves as members.
+        if let (None, Some((node, starts, boot))) = (from, claim)
+            && let Some(answer) = self.contest(node, starts, boot)
+        {
+            return self.respond(id, answer);
+        }
         match call {
-            Call::Whose | Call::Features | Call::Introduce(_) => self.respond(id, Answer::NotLeader(None)),
+            Call::Whose | Call::Features | Call::Identify | Call::Introduce(_) => {
+                self.respond(id, Answer::NotLeader(None))
+            }
             Call::Heartbeat(beat, tidings) => self.receive_beat(from, id, beat, tidings),
             Call::Propose(_) if self.waiting.len() >= WAITING_MAX => self.respond(id, Answer::Busy),
-            Call::Propose(request) => {
-                let joins =
-                    matches!(request.command, Command::AddNode { .. } | Command::RegisterStart { .. });
-                self.count += 1;
-                let token = self.count;
-                self.waiting.insert(token, Waiting::Request { id, joins });
-                self.with_member(|member| member.propose(request.encode(), token));
-            }
+            Call::Propose(request) => self.submit(request, Waiting::Request { id, joins: claim.is_some() }),
         }
     }
 
@@ -604,6 +623,7 @@ impl Controller {
                 raft::Effect::Dropped { token, why } => self.dropped(token, why),
                 raft::Effect::Changed { token, .. } => {
                     token.map(|token| self.waiting.remove(&token));
+                    self.stale = true;
                 }
                 raft::Effect::Leader { leader, .. } => {
                     self.stale = true;
@@ -658,13 +678,13 @@ impl Controller {
         }
         let result = state.apply(index, &request);
         self.stale = true;
-        match token.and_then(|token| self.waiting.remove(&token)) {
-            Some(Waiting::Proposal(key)) => self.answered(key, index, result),
-            Some(Waiting::Request { id, joins }) => {
-                let state = (joins && result.is_ok()).then(|| state.encode());
-                self.respond(id, Answer::Taken { index, result, state });
-            }
-            _ => {}
+        self.must_compact |= matches!(request.command, Command::Delete { .. });
+        // The leader's reply may be lost or late, so a proposer also finds its result in the log.
+        for proposal in self.proposals.values_mut().filter(|proposal| proposal.awaits(request.token)) {
+            proposal.answer = Some((index, result.clone()));
+        }
+        if let Some(waiting) = token.and_then(|token| self.waiting.remove(&token)) {
+            self.report_result(waiting, index, result);
         }
     }
 
@@ -685,7 +705,19 @@ impl Controller {
         if self.file.cluster != 0 && self.file.cluster != cluster {
             return self.foreign("a node there", cluster);
         }
+        if self.file.origin.is_some() && self.file.epoch > state.placement().epoch() {
+            return self.stop_for(Reason::Other, format!(
+                "this copy has placement {}, which is newer than the fork's ({}); copy all directories again while no \
+                 job or deletion is running",
+                self.file.epoch,
+                state.placement().epoch()
+            ));
+        }
         self.file.cluster = cluster;
+        if self.file.origin != state.cluster().origin {
+            self.file.origin = state.cluster().origin;
+            self.out.push(Effect::Remember(self.file));
+        }
         if self.member.is_none() {
             self.joined(&state);
         }
@@ -712,9 +744,9 @@ impl Controller {
     }
 
     fn joined(&mut self, state: &State) {
-        let Cluster { id, shards } = state.cluster();
+        let Cluster { id, shards, origin } = state.cluster();
         let (node, disk) = (self.file.node, self.file.disk);
-        self.out.push(Effect::Joined(Directory { cluster: id, node, disk, shards }));
+        self.out.push(Effect::Joined(Directory { cluster: origin.unwrap_or(id), node, disk, shards }));
     }
 
     fn remember_member(&mut self) {
@@ -738,6 +770,10 @@ impl Controller {
         }
         self.check_own_start();
         if !self.stopped {
+            if let Some(state) = self.state.as_ref().filter(|_| self.must_compact).map(State::encode) {
+                self.must_compact = false;
+                self.with_member(|member| member.snapshot(member.delivered(), state));
+            }
             self.publish();
             self.seek();
             self.drive_proposals();
@@ -753,80 +789,6 @@ impl Controller {
         } else if known.starts > own.starts || (known.starts == own.starts && known.boot != own.boot) {
             let why = replaced(id, own.starts, known.starts);
             self.stop(why);
-        }
-    }
-
-    /// Emits a new view if anything in it has changed.
-    fn publish(&mut self) {
-        // The state received when joining may be newer than the first snapshot. Never publish an older one.
-        let is_news = |state: &&State| state.applied() >= self.shown || planted(Mistake::ViewGoesBack);
-        let Some(state) = self.state.as_ref().filter(is_news) else { return };
-        let epoch = state.placement().epoch();
-        if epoch < self.file.epoch {
-            // The later entries were lost in a power failure, or came from the leader and were never written. A node
-            // must never return to an older epoch, so wait until the log catches up.
-            let text = format!(
-                "waiting for placement {}: this node knew it, and finds {epoch} in its log",
-                self.file.epoch
-            );
-            return self.say(text);
-        }
-        if self.stale {
-            self.watch.retain(|node| state.nodes().contains_key(&node));
-        }
-        let leads = self.leads();
-        let shown = |id: NodeId| {
-            let (health, report) = match id == self.file.node {
-                true => (Health::Up, self.report),
-                false => self.watch.shown(self.now_ms, id, leads, &self.options),
-            };
-            (health, report.is_read_only(), report.damage > 0)
-        };
-        let same = |view: &Arc<View>| {
-            view.nodes
-                .iter()
-                .all(|(id, peer)| (peer.health, peer.is_read_only, peer.is_damaged) == shown(*id))
-        };
-        if !self.stale && self.view.as_ref().is_some_and(same) {
-            return;
-        }
-        let peer = |id: NodeId, node: &crate::state::Node| {
-            let (health, is_read_only, is_damaged) = shown(id);
-            let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
-            let state = node.state;
-            Peer { address, http_address, zone, capacity, state, health, is_read_only, is_damaged, starts }
-        };
-        let nodes = state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
-        let view = View {
-            cluster: state.cluster().id,
-            key: state.cluster().key(),
-            me: self.file.node,
-            placement: state.placement().clone(),
-            replication_factor: state.replication_factor(),
-            nodes: nodes.map(|(id, node)| (*id, peer(*id, node))).collect(),
-            gone: state.nodes().iter().filter_map(|(id, node)| Some((*id, departed(node)?))).collect(),
-            namespaces: state.namespaces().clone(),
-            jobs: state.jobs().clone(),
-            deleted: state.deleted(),
-            deletions: deletions(state, self.view.as_deref()),
-            leader: self.leader().1,
-            has_data: state.has_data(),
-            move_bytes_per_second: match state.settings().move_bytes_per_second {
-                0 => None,
-                bytes => Some(bytes),
-            },
-            autopilot_paused: state.settings().autopilot_paused,
-            lease: state.settings().lease.as_ref().map(|lease| (lease.holder.clone(), lease.ttl_ms)),
-        };
-        (self.stale, self.shown) = (false, state.applied());
-        if self.view.as_deref() != Some(&view) {
-            if epoch > self.file.epoch && !planted(Mistake::ForgetEpoch) {
-                self.file.epoch = epoch;
-                self.out.push(Effect::Remember(self.file));
-            }
-            let view = Arc::new(view);
-            self.view = Some(view.clone());
-            self.out.push(Effect::View(view));
         }
     }
 
@@ -850,28 +812,6 @@ impl Controller {
     }
 }
 
-/// Returns the committed deletions, reusing the previous view's list if it is unchanged.
-fn deletions(state: &State, before: Option<&View>) -> Arc<[Arc<Deletion>]> {
-    let records = state.records(Table::Tombstones);
-    let known = before.map(|view| &view.deletions);
-    if let Some(known) = known
-        && known.iter().map(|deletion| deletion.number).eq(records.keys().map(|id| *id as i64))
-    {
-        return known.clone();
-    }
-    // Skip undecodable records. Older releases allowed arbitrary bytes in this table, but never wrote any.
-    records
-        .iter()
-        .filter_map(|(id, record)| Deletion::decode(*id as i64, &record.bytes).map(Arc::new))
-        .collect()
-}
-
-fn departed(node: &crate::state::Node) -> Option<Departed> {
-    let Gone { at_ms, heir } = node.gone;
-    let address = node.profile.address.clone();
-    (node.state == NodeState::Gone).then_some(Departed { address, at_ms, heir })
-}
-
 fn removed(node: NodeId) -> Refusal {
     let text = format!(
         "node {node} was removed from the cluster for ever; to join again, start it with an empty data directory and --join"
@@ -882,7 +822,7 @@ fn removed(node: NodeId) -> Refusal {
 fn replaced(node: NodeId, own: u64, registered: u64) -> Refusal {
     let text = format!(
         "this is start {own} of node {node}, and another process has registered start {registered}: two use copies of one data directory, \
-         or this one is an old copy; stop one of them, and start it with an empty directory and --join"
+         or this one is an old copy; start it with an empty directory and --join, or as a separate cluster with --fork"
     );
     let reason = if own < registered { Reason::Stale } else { Reason::Copied };
     Refusal::new(Fault::Directory(reason), text)

@@ -5,12 +5,16 @@ use super::health::Sighting;
 use crate::bootstrap::CopyProgress;
 use crate::jobs::Outlook;
 use crate::placement::NodeId;
+use crate::probe::Evidence;
 use crate::raft::Batch;
 use crate::state::{Command, Fault, Outcome, Refusal};
 use crate::stop::{Reason, Stop};
 use crate::view::View;
 use model::Shard;
 use std::sync::Arc;
+
+/// Interval between [`Event::Tick`]s.
+pub const TICK_MS: u64 = 100;
 
 /// Timeouts and policies of a controller.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +63,7 @@ impl Default for Options {
 /// An input to the controller.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// Sent every 100 ms.
+    /// Sent every [`TICK_MS`].
     Tick,
     /// A Raft message from a peer's [`Effect::Send`].
     Message { from: NodeId, bytes: Vec<u8> },
@@ -92,6 +96,8 @@ pub enum Event {
     Local {
         /// Chosen by the caller.
         token: u64,
+        /// The idempotency token, if the caller may repeat the command.
+        id: Option<u128>,
         command: Command,
     },
     /// A caller asks this node to create a cluster instead of waiting to join one. Completes with [`Effect::Done`].
@@ -116,6 +122,8 @@ pub enum Event {
     Leave,
     /// A response or message has just arrived from a peer.
     Seen(NodeId),
+    /// A probe of a node, which may be this one, has completed.
+    Probed { node: NodeId, evidence: Evidence },
     /// The connection to a peer broke or could not be established.
     Lost(NodeId),
     /// A peer reported a higher start count than the registered one.
@@ -194,9 +202,9 @@ pub enum ControlError {
     /// The command was rejected.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No leader confirmed the operation in time. A proposal may still commit.
+    /// No leader confirmed the operation in time.
     #[error(
-        "no leader of the control plane took the change in time (it may still be made): {0}; try again when a majority of the voters is up"
+        "no leader of the control plane answered in time ({0}); try again when a majority of the voters is up"
     )]
     NoLeader(String),
     /// Too few voters are reachable to elect a leader.

@@ -10,6 +10,7 @@
 //!     incarnation = 0123456789abcdef  id of the Raft log
 //!     starts = 17                     incremented before contacting any peer
 //!     epoch = 42                      highest placement epoch that the node has used
+//!     origin = …                      only in a fork, whose format is 3: the cluster id in the identity file
 //!     crc32 = 89abcdef
 //! ```
 //!
@@ -24,6 +25,8 @@ use disk::{OpenMode, Vfs};
 use std::path::{Path, PathBuf};
 
 const FORMAT: u32 = 2;
+/// Format of a fork's file, which also has the origin.
+const FORK_FORMAT: u32 = 3;
 const TITLE: &str = "sarsen cluster node";
 /// Maximum file size in bytes. A longer file is corrupt.
 const BYTES_MAX: u64 = 4096;
@@ -81,6 +84,8 @@ pub struct NodeFile {
     pub starts: u64,
     /// Highest placement epoch that the node has used.
     pub epoch: u64,
+    /// For a [fork](super::fork), the id of the cluster that wrote the data first.
+    pub origin: Option<u128>,
 }
 
 /// An error from reading or writing the node file.
@@ -118,11 +123,13 @@ impl NodeFile {
 
     /// Returns the text of the file.
     pub fn render(&self) -> String {
-        let NodeFile { phase, cluster, node, disk, member, incarnation, starts, epoch } = self;
+        let NodeFile { phase, cluster, node, disk, member, incarnation, starts, epoch, origin } = self;
+        let format = if origin.is_some() { FORK_FORMAT } else { FORMAT };
+        let origin = origin.map_or(String::new(), |origin| format!("origin = {origin:032x}\n"));
         let phase = PHASES.iter().find(|(p, _)| p == phase).map_or("", |(_, name)| name);
         let body = format!(
-            "{TITLE}\nformat = {FORMAT}\nphase = {phase}\ncluster = {cluster:032x}\nnode = {:032x}\ndisk = {disk:032x}\n\
-             member = {member}\nincarnation = {incarnation:016x}\nstarts = {starts}\nepoch = {epoch}\n",
+            "{TITLE}\nformat = {format}\nphase = {phase}\ncluster = {cluster:032x}\nnode = {:032x}\ndisk = {disk:032x}\n\
+             member = {member}\nincarnation = {incarnation:016x}\nstarts = {starts}\nepoch = {epoch}\n{origin}",
             node.0
         );
         format!("{body}crc32 = {:08x}\n", crc32fast::hash(body.as_bytes()))
@@ -147,8 +154,11 @@ impl NodeFile {
         let mut field =
             |key: &str| fields.next().filter(|(k, _)| *k == key).map(|(_, value)| value).ok_or_else(damaged);
         let format = field("format")?;
-        if format != FORMAT.to_string() {
-            return Err(format!("its format is {format} and this program knows format {FORMAT}"));
+        let is_fork = format == FORK_FORMAT.to_string();
+        if format != FORMAT.to_string() && !is_fork {
+            return Err(format!(
+                "its format is {format} and this program knows formats {FORMAT} and {FORK_FORMAT}"
+            ));
         }
         let phase = field("phase")?;
         let phase = PHASES.iter().find(|(_, name)| *name == phase).ok_or_else(damaged)?.0;
@@ -158,7 +168,9 @@ impl NodeFile {
         let incarnation = u64::from_str_radix(field("incarnation")?, 16).map_err(|_| damaged())?;
         let starts = field("starts")?.parse().map_err(|_| damaged())?;
         let epoch = field("epoch")?.parse().map_err(|_| damaged())?;
-        let file = NodeFile { phase, cluster, node, disk, member, incarnation, starts, epoch };
+        let origin =
+            is_fork.then(|| u128::from_str_radix(field("origin")?, 16).map_err(|_| damaged())).transpose()?;
+        let file = NodeFile { phase, cluster, node, disk, member, incarnation, starts, epoch, origin };
         let whole = (phase == Phase::Member) == (member != 0) && (phase == Phase::Joining || cluster != 0);
         if !whole || incarnation == 0 || node.0 == 0 || file.render() != text {
             return Err(damaged());

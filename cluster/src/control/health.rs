@@ -4,6 +4,7 @@ use super::event::{NodeReport, Options};
 use crate::bootstrap::CopyProgress;
 use crate::faults::{Mistake, planted};
 use crate::placement::NodeId;
+use crate::probe::Evidence;
 use crate::view::Health;
 use model::Shard;
 use std::collections::BTreeMap;
@@ -64,6 +65,9 @@ pub struct Copies {
 /// Maximum number of copy progress entries in a heartbeat.
 pub const COPIES_MAX: usize = 1024;
 
+/// Interval between measurements of the round trip to each voter, in ticks.
+const MEASURE_TICKS: u64 = 20;
+
 /// This node's liveness information about all nodes.
 #[derive(Default)]
 pub(super) struct Watch {
@@ -89,6 +93,12 @@ struct Liveness {
     seen: Option<(u64, bool)>,
     /// Tick of the last direct contact.
     heard_at: Option<u64>,
+    /// The result of the last probe over the current connection.
+    evidence: Option<Evidence>,
+    /// The last two round trips of pings, in milliseconds.
+    round_trips_ms: [Option<u64>; 2],
+    /// The boot id of another process that claims to be this node, and the time of its first claim.
+    claim: Option<(u128, u64)>,
 }
 
 /// The default for a node with no information.
@@ -99,6 +109,9 @@ static NO_SIGNS: Liveness = Liveness {
     told: None,
     seen: None,
     heard_at: None,
+    evidence: None,
+    round_trips_ms: [None; 2],
+    claim: None,
 };
 
 impl Watch {
@@ -167,14 +180,54 @@ impl Watch {
         self.ticks += 1;
     }
 
-    /// Returns whether a silent node should be pinged on this tick.
-    pub fn is_to_be_asked(&self, node: NodeId, options: &Options) -> bool {
+    /// Returns whether a node should be pinged on this tick: if it is silent, or to measure a voter's round trip.
+    pub fn is_to_be_asked(&self, node: NodeId, is_voter: bool, options: &Options) -> bool {
         let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
-        silence > 0 && silence.is_multiple_of(options.ask_after_ticks)
+        (silence > 0 && silence.is_multiple_of(options.ask_after_ticks))
+            || (is_voter && self.ticks.is_multiple_of(MEASURE_TICKS))
+    }
+
+    /// Returns whether a node has been silent for long enough to be shown as suspect.
+    pub fn is_silent(&self, node: NodeId, options: &Options) -> bool {
+        self.of(node).heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks)
+    }
+
+    /// Records the reply to a ping that was sent at `sent_ms`.
+    pub fn pinged(&mut self, now_ms: u64, node: NodeId, sent_ms: u64) {
+        let samples = &mut self.of_mut(node).round_trips_ms;
+        *samples = [Some(now_ms - sent_ms), samples[0]];
+        self.seen(now_ms, node);
+    }
+
+    /// Returns the shorter of the last two round trips to a node, so that a single pause has no effect.
+    pub fn round_trip_ms(&self, node: NodeId) -> Option<u64> {
+        self.of(node).round_trips_ms.into_iter().flatten().min()
+    }
+
+    /// Records the result of a probe, and returns whether it differs from the previous one.
+    pub fn probed(&mut self, node: NodeId, evidence: Evidence) -> bool {
+        let known = &mut self.of_mut(node).evidence;
+        let differs = known.as_ref() != Some(&evidence);
+        *known = Some(evidence);
+        differs
+    }
+
+    pub fn evidence(&self, node: NodeId) -> Option<&Evidence> {
+        self.of(node).evidence.as_ref()
+    }
+
+    /// Records that the process `boot` claims to be `node`, and returns the time of its first claim.
+    pub fn claimed(&mut self, now_ms: u64, node: NodeId, boot: u128) -> u64 {
+        let claim = &mut self.of_mut(node).claim;
+        claim.take_if(|(known, _)| *known != boot);
+        claim.get_or_insert((boot, now_ms)).1
     }
 
     pub fn lost(&mut self, now_ms: u64, node: NodeId) {
-        self.of_mut(node).seen.get_or_insert((now_ms, true)).1 = true;
+        let signs = self.of_mut(node);
+        signs.seen.get_or_insert((now_ms, true)).1 = true;
+        // The next connection may lead to a new process.
+        signs.evidence = None;
     }
 
     /// Drops the information about nodes for which `there` returns false.
@@ -236,8 +289,7 @@ impl Watch {
     /// suspect after only `silent_ticks`.
     pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
         let signs = self.of(node);
-        let is_silent = signs.heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks);
-        let least = if is_silent { Health::Suspect } else { Health::Up };
+        let least = if self.is_silent(node, options) { Health::Suspect } else { Health::Up };
         let shown = self.judge(now_ms, signs, leads, options).max(least);
         let shown =
             if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown };

@@ -26,6 +26,8 @@ pub enum Call {
     Features,
     /// Offers the caller's encoded [`crate::state::State`] while the caller knows no leader.
     Introduce(Vec<u8>),
+    /// Asks for the receiver's node id.
+    Identify,
 }
 
 /// The response to a [`Call`].
@@ -53,6 +55,8 @@ pub enum Answer {
     Cluster(u128),
     /// The highest feature version that the receiver supports.
     Features(u32),
+    /// The receiver's node id.
+    Node(NodeId),
 }
 
 impl Call {
@@ -82,6 +86,7 @@ impl Call {
             }
             Call::Whose => out.u8(3),
             Call::Features => out.u8(4),
+            Call::Identify => out.u8(6),
             Call::Introduce(state) => {
                 out.u8(5);
                 out.0.extend_from_slice(state);
@@ -115,6 +120,7 @@ impl Call {
             3 => Call::Whose,
             4 => Call::Features,
             5 => Call::Introduce(reader.rest().to_vec()),
+            6 => Call::Identify,
             _ => return Err(reader.malformed()),
         };
         reader.end()?;
@@ -176,6 +182,10 @@ impl Answer {
                 out.u8(8);
                 out.varint(u64::from(*version));
             }
+            Answer::Node(node) => {
+                out.u8(9);
+                out.u128(node.0);
+            }
         }
         out.0
     }
@@ -222,6 +232,7 @@ impl Answer {
             6 => Answer::Foreign(reader.u128()?),
             7 => Answer::Cluster(reader.u128()?),
             8 => Answer::Features(codec::narrow(&mut reader)?),
+            9 => Answer::Node(NodeId(reader.u128()?)),
             _ => return Err(reader.malformed()),
         };
         reader.end()?;

@@ -20,25 +20,29 @@
 //! * Without a leader, the last [`View`](crate::view::View) remains in use. After a restart, the view is rebuilt from
 //!   the local log without contacting a peer.
 //! * The epochs of a process's views never decrease.
-//! * A proposal is retried with the same token until its outcome is known or it times out. Success is reported only
-//!   after this node has applied the command.
+//! * A proposal is retried with the same token until its outcome is known or it times out. A command that is known
+//!   to be committed is never reported as failed.
+//! * A start is not registered while the node's registered process still answers.
 //! * A process stops if another start of its node is registered, since its data directory is then a copy or is stale.
 
 mod autopilot;
 mod controller;
 mod event;
 mod file;
+pub mod fork;
 mod health;
 mod jobs;
 pub mod loss;
 mod meeting;
 mod message;
 mod proposal;
+mod publish;
 mod search;
 mod start;
+mod submit;
 
 pub use controller::{Controller, Make, Me};
-pub use event::{ControlError, CopyStatus, Effect, Event, NodeReport, Options, Target};
+pub use event::{ControlError, CopyStatus, Effect, Event, NodeReport, Options, TICK_MS, Target};
 pub use file::{Directory, Error, NodeFile, Phase, raft_dir};
 pub use health::{Beat, COPIES_MAX, Copies, Heard, Sighting, Tidings};
 pub use message::{Answer, Call};

@@ -3,7 +3,9 @@
 use super::controller::Controller;
 use super::event::*;
 use super::message::{Answer, Call};
+use crate::faults::{Mistake, planted};
 use crate::placement::{NodeId, NodeState};
+use crate::probe::Evidence;
 use crate::quorum::Consistency;
 use crate::raft::{Dropped, Member};
 use crate::state::{Command, Fault, Outcome, Refusal, Request};
@@ -41,8 +43,9 @@ pub(super) struct Proposal {
     /// The leader, as reported by a peer. The next attempt goes there.
     hint: Option<Target>,
     tries: usize,
-    /// The command's log index and result. A success is reported only after this node has applied that index.
-    answer: Option<(u64, Result<Outcome, Refusal>)>,
+    /// The command's log index and result. A success is reported once this node has applied that index, or at the
+    /// deadline.
+    pub answer: Option<(u64, Result<Outcome, Refusal>)>,
     why: String,
 }
 
@@ -57,6 +60,11 @@ impl Proposal {
     /// Returns whether the proposal is waiting for its next attempt.
     pub fn idle(&self) -> bool {
         self.way == Way::Idle && self.answer.is_none()
+    }
+
+    /// Returns whether a local caller waits for the result of the request with this token.
+    pub fn awaits(&self, token: u128) -> bool {
+        matches!(self.owner, Owner::Local(_)) && self.request.token == token
     }
 }
 
@@ -83,7 +91,7 @@ pub(super) enum Waiting {
 }
 
 impl Controller {
-    pub(super) fn propose_local(&mut self, token: u64, command: Command) {
+    pub(super) fn propose_local(&mut self, token: u64, id: Option<u128>, command: Command) {
         if self.proposals.len() >= PROPOSALS_MAX {
             return self.out.push(Effect::Done { token, result: Err(ControlError::Busy) });
         }
@@ -92,6 +100,11 @@ impl Controller {
             return self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
         }
         self.propose(command, Owner::Local(token), Some(self.now_ms + self.options.propose_timeout_ms));
+        if let (Some(id), Some(proposal)) = (id, self.proposals.get_mut(&self.count))
+            && !planted(Mistake::IgnoreCommandId)
+        {
+            proposal.request.token = id;
+        }
     }
 
     pub(super) fn propose_join(&mut self) {
@@ -147,20 +160,17 @@ impl Controller {
             // A rejected command changed nothing, so there is no need to wait until it is applied locally.
             let seen = proposal.answer.as_ref().is_some_and(|(at, result)| applied >= *at || result.is_err());
             if seen || late {
-                self.end(key, seen);
+                self.end(key);
             } else if proposal.idle() && self.now_ms >= proposal.next_ms {
                 self.send_proposal(key);
             }
         }
     }
 
-    fn end(&mut self, key: u64, seen: bool) {
+    fn end(&mut self, key: u64) {
         let Some(proposal) = self.proposals.remove(&key) else { return };
         let result = match proposal.answer {
-            Some((_, answer)) if seen => answer.map_err(ControlError::Refused),
-            Some(_) => Err(ControlError::NoLeader(
-                "the leader took it, and this node has not heard of it since".into(),
-            )),
+            Some((_, answer)) => answer.map_err(ControlError::Refused),
             None => Err(self.no_leader(proposal.why)),
         };
         match (proposal.owner, result) {
@@ -204,15 +214,19 @@ impl Controller {
         }
         if leads {
             proposal.way = Way::Raft;
-            let bytes = proposal.request.encode();
-            self.count += 1;
-            let token = self.count;
-            self.waiting.insert(token, Waiting::Proposal(key));
-            self.with_member(|member| member.propose(bytes, token));
+            let request = proposal.request.clone();
+            self.submit(request, Waiting::Proposal(key));
         } else if let Some(target) = target {
             proposal.way = Way::Call;
             proposal.tries += 1;
-            let body = Call::Propose(proposal.request.clone()).encode(self.file.cluster);
+            let mut request = proposal.request.clone();
+            // An older release cannot resolve patches. Under such a leader, concurrent changes may overwrite each other.
+            if let (Target::Node(node), Some(state)) = (&target, &self.state)
+                && self.watch.evidence(*node) == Some(&Evidence::Reached)
+            {
+                request.command = state.resolve(request.command);
+            }
+            let body = Call::Propose(request).encode(self.file.cluster);
             self.call(target, body, Purpose::Proposal(key));
         }
     }
@@ -246,13 +260,17 @@ impl Controller {
     pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
         self.count += 1;
         let (id, timeout_ms) = (self.count, self.options.call_timeout_ms);
-        // A fallback deadline beyond the call's own timeout, in case its completion is never reported.
-        self.calls.insert(id, (purpose, self.now_ms + 2 * timeout_ms));
+        self.calls.insert(id, (purpose, self.now_ms));
         self.out.push(Effect::Call { to, id, body, timeout_ms });
     }
 
+    /// Fails the calls whose completion was never reported. A call to an address also needs time to connect.
     pub(super) fn expire_calls(&mut self) {
-        let late = self.calls.iter().filter(|(_, (_, until))| *until <= self.now_ms);
+        let is_late = |(purpose, sent_ms): &(Purpose, u64)| {
+            let timeouts = if matches!(purpose, Purpose::Heartbeat | Purpose::Greeting(_)) { 2 } else { 5 };
+            sent_ms + timeouts * self.options.call_timeout_ms <= self.now_ms
+        };
+        let late = self.calls.iter().filter(|(_, call)| is_late(call));
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
             self.failed(id, "no answer in time".into());
@@ -282,9 +300,9 @@ impl Controller {
     }
 
     pub(super) fn replied(&mut self, id: u64, body: &[u8]) {
-        let Some((purpose, _)) = self.calls.remove(&id) else { return };
+        let Some((purpose, sent_ms)) = self.calls.remove(&id) else { return };
         if let Purpose::Greeting(node) = purpose {
-            return self.watch.seen(self.now_ms, node);
+            return self.watch.pinged(self.now_ms, node, sent_ms);
         }
         let answer = match Answer::decode(body) {
             Ok(answer) => answer,
@@ -394,6 +412,10 @@ impl Controller {
             },
             Some(Waiting::Request { id, .. }) => match why {
                 Dropped::NotLeader { .. } => self.respond(id, Answer::NotLeader(None)),
+                Dropped::Size { .. } => {
+                    let result = Err(Refusal::new(Fault::Limit, why));
+                    self.respond(id, Answer::Taken { index: 0, result, state: None });
+                }
                 _ => self.respond(id, Answer::Busy),
             },
             Some(Waiting::Read { token }) => {

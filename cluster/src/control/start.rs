@@ -100,13 +100,15 @@ pub fn decide(
             incarnation: incarnation(dice),
             starts: 1,
             epoch: 0,
+            origin: None,
         };
         let how = if joins { How::Join } else { How::Create };
         return Ok(Start { file, how, join });
     };
 
     if let Some(own) = directory {
-        let same_cluster = own.cluster == file.cluster || (file.phase == Phase::Joining && file.cluster == 0);
+        let same_cluster = own.cluster == file.origin.unwrap_or(file.cluster)
+            || (file.phase == Phase::Joining && file.cluster == 0);
         if own.node != file.node || own.disk != file.disk || !same_cluster {
             return foreign(format!(
                 "the data directory is put together from two: its identity says node {} of cluster {:032x}, and cluster/node says node \

@@ -2,7 +2,7 @@
 
 use super::Kind;
 use crate::placement::{Move, NodeId, Placement, ReplicaState, plan};
-use crate::state::{Refusal, State};
+use crate::state::{Fault, Refusal, State};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub struct Preview {
 /// Predicts the effect of a job. `away` lists the unreachable nodes, and `size` returns a replica's size in bytes.
 ///
 /// # Errors
-/// Returns the refusal that starting the job would get.
+/// Returns the refusal that starting the job would get. Also refuses a job that could never finish.
 pub fn preview(
     state: &State,
     kind: &Kind,
@@ -42,7 +42,12 @@ pub fn preview(
     match state.asked_before(kind, lost) {
         // A repeated request has no further effect.
         Some(answer) => drop(answer?),
-        None => drop(then.begin(kind, lost, 0)?),
+        None => {
+            then.begin(kind, lost, 0)?;
+            if let Some(node) = kind.empties().filter(|_| !lost) {
+                check_room(&then, node)?;
+            }
+        }
     }
     let target = then.target_without(away);
     let all = target.as_ref().map(|target| plan(then.placement(), target, size)).unwrap_or_default();
@@ -63,6 +68,23 @@ pub fn preview(
         shortfall: target.and_then(|target| target.shortfall()),
         moves,
     })
+}
+
+/// Fails if the target placement keeps replicas on `node`, because too few other nodes could take them.
+fn check_room(state: &State, node: NodeId) -> Result<(), Refusal> {
+    if !state.target().is_some_and(|target| target.shards.iter().flatten().any(|holder| *holder == node)) {
+        return Ok(());
+    }
+    let others = state.nodes().values().filter(|other| other.state.has_share()).count();
+    Err(Refusal::new(
+        Fault::Conflict,
+        format!(
+            "node {node} cannot be emptied: each shard has {} copies, and only {others} other nodes can hold them. Add a node \
+         first (`sarsen server --join`), or lower the number of copies (`sarsen cluster replication-factor {others}`). \
+         A short stop needs no drain",
+            state.replication_factor()
+        ),
+    ))
 }
 
 /// Estimates the size of one replica of each shard, in bytes.

@@ -123,7 +123,7 @@ fn state() -> State {
         starts: 1,
         boot: 1,
     };
-    let cluster = Cluster { id: 1, shards: 8 };
+    let cluster = Cluster { id: 1, shards: 8, origin: None };
     let mut state = State::create(cluster, 3, NodeId(1), (1, 1), profile(1), false).unwrap();
     let apply = |state: &mut State, command| {
         let index = state.applied() + 1;

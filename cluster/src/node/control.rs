@@ -10,7 +10,7 @@ use super::Error;
 use super::performer::{Ask, Moment, Thread};
 use super::serve::Respond;
 use super::shared::{Health, Shared};
-use crate::control::{Controller, Effect, Event, NodeFile, Phase, Target};
+use crate::control::{Controller, Effect, Event, NodeFile, Phase, TICK_MS, Target};
 use crate::faults::{Mistake, planted};
 use crate::machine::Machine;
 use crate::placement::{NodeId, NodeState};
@@ -28,8 +28,6 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) const INPUTS_MAX: usize = 4096;
 /// Maximum number of (peer, reason) pairs that are remembered so that each kind of rejected message is logged once.
 const LOGGED_MAX: usize = 1024;
-/// Interval between controller ticks.
-const TICK_MS: u64 = 100;
 /// Maximum delay of a tick that is caught up. A longer delay shifts the schedule instead, because a burst of ticks
 /// would make every peer appear to time out.
 const TICK_SLACK_MS: u64 = 10;
@@ -109,7 +107,10 @@ pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::
                 let _ = shared.inputs.send(Input::Failed(Stop { why, ..error.into() })).await;
                 return;
             }
-            Ok(_) => shared.tell_control(Event::Persisted(last)).await,
+            Ok(_) => {
+                shared.log_progress.send_modify(|(_, written)| *written = last);
+                shared.tell_control(Event::Persisted(last)).await;
+            }
             Err(_) => return,
         }
     }
@@ -221,8 +222,11 @@ impl Control {
                 return;
             }
             match effect {
-                // The send fails only if the log task has failed, and that task reports its own failure.
-                Effect::Persist(batch) => drop(self.log.send(batch)),
+                Effect::Persist(batch) => {
+                    self.shared.log_progress.send_modify(|(queued, _)| *queued = batch.sequence);
+                    // The send fails only if the log task has failed, and that task reports its own failure.
+                    let _ = self.log.send(batch);
+                }
                 // Raft tolerates lost messages.
                 Effect::Send { to, bytes } => drop(self.shared.performer.send(to, Kind::Raft, bytes.into())),
                 Effect::Call { to, id, body, timeout_ms } => self.call(to, id, body.into(), timeout_ms),
@@ -232,7 +236,9 @@ impl Control {
                     }
                 }
                 Effect::Joined(directory) => {
-                    self.shared.open_port(directory.cluster);
+                    // The directory of a fork has the id of the original cluster.
+                    let state = self.controller.state();
+                    self.shared.open_port(state.map_or(directory.cluster, |state| state.cluster().id));
                     self.follow_peers();
                 }
                 Effect::Remember(file)
@@ -251,8 +257,7 @@ impl Control {
                     tracing::warn!(why = %brake, "a node has been away for longer than node_loss_grace, and its copies are not made elsewhere");
                 }
                 Effect::Health(nodes) => {
-                    let (voters, copies) = (self.controller.voters().into(), self.controller.copies().into());
-                    *self.shared.health.lock() = Health { nodes, voters, copies };
+                    *self.shared.health.lock() = Health { nodes, copies: self.controller.copies().into() };
                 }
                 Effect::Done { token, result } => {
                     if let Some(done) = self.done.remove(&token) {

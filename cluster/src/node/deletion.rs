@@ -4,7 +4,7 @@ use super::performer::Ask;
 use super::{Error, Node};
 use crate::control::{Answer, Call, ControlError};
 use crate::placement::NodeId;
-use crate::state::{Command, DELETING, Fault, Outcome, Refusal};
+use crate::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
 use crate::transport::Kind;
 use crate::view::Health;
 use model::{Deletion, Matcher, TimeRange};
@@ -16,36 +16,54 @@ const MADE_WITHIN_MS: u64 = 10_000;
 const LOOK_MS: u64 = 50;
 
 impl Node {
-    /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. On success no
-    /// live node has the samples. A node that is down deletes them before it serves requests again.
+    /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. A node that is
+    /// down deletes them before it serves requests again. See [`Node::propose_once`] for `id`.
+    ///
+    /// Waits a while for the live nodes to apply the deletion, and returns the addresses of those that have not.
     ///
     /// # Errors
-    /// Fails if the deletion is not committed or applied in time, or if a node does not support deletions.
-    pub async fn delete(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Result<(), Error> {
+    /// Fails if the deletion is not known to be committed, or if a node does not support deletions.
+    pub async fn delete(
+        &self,
+        id: Option<&[u8]>,
+        selectors: Vec<Vec<Matcher>>,
+        range: TimeRange,
+    ) -> Result<Vec<String>, Error> {
+        let deletion = Deletion { number: 0, selectors, range }.encode();
+        if deletion.len() > RECORD_BYTES_MAX {
+            let text =
+                format!("the selectors of one deletion have at most {RECORD_BYTES_MAX} bytes; send several");
+            return Err(Refusal::new(Fault::Limit, text).into());
+        }
+        self.catch_up().await?;
         self.agree_on_deletions().await?;
-        let bytes = Deletion { number: 0, selectors, range }.encode();
-        let outcome = self.propose(Command::DeleteSeries { deletion: bytes }).await?;
-        let Outcome::Record { id, .. } = outcome else {
+        let outcome = self.propose_once(id, Command::DeleteSeries { deletion }).await?;
+        let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };
-        self.catch_up().await?;
         let performer = &self.shared.performer;
         let end_ms = performer.now_ms() + MADE_WITHIN_MS;
         loop {
-            let late = self.still_deleting(id as i64);
-            if late.is_empty() {
-                return Ok(());
-            }
-            if performer.now_ms() >= end_ms {
-                let text = format!(
-                    "the deletion is agreed on, and not made within {} s by {}, which can answer with the samples until it is",
-                    MADE_WITHIN_MS / 1000,
-                    late.join(", ")
-                );
-                return Err(Refusal::new(Fault::Conflict, text).into());
+            let late = self.still_deleting(number as i64);
+            if late.is_empty() || performer.now_ms() >= end_ms {
+                return Ok(late);
             }
             performer.pause(LOOK_MS).await;
         }
+    }
+
+    /// Waits a while until this node's Raft log no longer contains the selectors of the deletions so far, and returns
+    /// whether that happened. The selectors are kept until every member has applied them.
+    pub async fn await_deletions_erased(&self) -> bool {
+        let (shared, last) = (&self.shared, self.view().deleted);
+        let erased = async {
+            shared.view_where(|view| view.deletions.iter().all(|deletion| deletion.number > last)).await;
+            // The controller queues the compacted log before it publishes that view.
+            let mut progress = shared.log_progress.subscribe();
+            let (queued, _) = *progress.borrow();
+            progress.wait_for(|(_, written)| *written >= queued).await.is_ok()
+        };
+        shared.performer.within(MADE_WITHIN_MS, erased).await == Some(true)
     }
 
     /// Returns the addresses of the live nodes that have not yet accepted a view with deletion `number`.
@@ -81,7 +99,7 @@ impl Node {
                 return Err(Refusal::new(Fault::Conflict, text).into());
             }
         }
-        self.propose(Command::RaiseFeatures { version: DELETING }).await?;
+        self.shared.propose(None, Command::RaiseFeatures { version: DELETING }).await?;
         Ok(())
     }
 }

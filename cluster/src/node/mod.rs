@@ -17,13 +17,14 @@
 
 mod background;
 mod bootstrap;
-mod clocks;
 mod control;
+mod copies;
 mod deletion;
 mod founding;
 mod hints;
 mod options;
 pub mod performer;
+mod probes;
 mod race;
 mod repair;
 mod serve;
@@ -42,7 +43,7 @@ pub use options::{Directory, Options, ReadOptions};
 pub use serve::{Declined, Port, Respond, Serving};
 pub use shared::Facts;
 pub use start::{Boot, Handle, Starting, start};
-pub use status::{Shards, Status};
+pub use status::Status;
 pub use tasks::Task;
 pub use write::{Witness, Write};
 
@@ -50,8 +51,9 @@ use crate::bootstrap::Notice;
 use crate::control::{ControlError, Event, Sighting};
 use crate::jobs;
 use crate::placement::NodeId;
+use crate::probe::Evidence;
 use crate::quorum::Consistency;
-use crate::state::{Command, Outcome};
+use crate::state::{Command, Outcome, Request};
 use crate::stop::{Reason, Stop};
 use crate::view::{Health, View};
 use control::Input;
@@ -62,6 +64,7 @@ use shared::{Data, Shared};
 use start::Running;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Timeout for transferring leadership at shutdown. Afterwards the node stops anyway.
@@ -82,9 +85,12 @@ pub enum Error {
         /// The operating system's error message.
         why: String,
     },
-    /// A control plane request failed.
+    /// A control plane request failed, and changed nothing.
     #[error(transparent)]
     Control(#[from] ControlError),
+    /// A proposal was not confirmed, and may still be committed.
+    #[error("the change may or may not have been committed: {0}")]
+    Unconfirmed(Box<Error>),
     #[error("the node is stopping")]
     Stopped,
 }
@@ -94,7 +100,9 @@ impl Error {
     pub fn reason(&self) -> Reason {
         match self {
             Error::Refused(stop) => stop.reason,
-            Error::Listen { .. } | Error::Control(_) | Error::Stopped => Reason::Other,
+            Error::Listen { .. } | Error::Control(_) | Error::Unconfirmed(_) | Error::Stopped => {
+                Reason::Other
+            }
         }
     }
 }
@@ -143,9 +151,20 @@ impl Node {
     /// Proposes a change to the replicated state. This node need not be the leader.
     ///
     /// # Errors
-    /// Fails if the command is rejected, or if no leader commits it in time.
+    /// Fails if the command is rejected, or with [`Error::Unconfirmed`] if no leader confirms it in time.
     pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
-        self.shared.propose(command).await
+        self.propose_once(None, command).await
+    }
+
+    /// Like [`Node::propose`]. If the same command was recently proposed with the same `id`, on any node, it changes
+    /// nothing and returns the first result.
+    pub async fn propose_once(&self, id: Option<&[u8]>, command: Command) -> Result<Outcome, Error> {
+        let intent = || Request { token: 0, command: command.intent() }.encode();
+        let id = id.map(|id| self.view().key.id(&[&intent(), id].concat()).0);
+        self.shared.propose(id, command).await.map_err(|error| match error {
+            Error::Control(ControlError::Refused(_) | ControlError::Busy) => error,
+            error => Error::Unconfirmed(error.into()),
+        })
     }
 
     /// Waits until [`Node::view`] reflects everything that was committed before the call.
@@ -163,20 +182,11 @@ impl Node {
         let health = self.shared.health.lock().clone();
         let outlook = self.shared.outlook.lock().clone();
         let repair = *self.data().repaired.lock();
-        let (under, unavailable) = view.under_replicated();
         Status {
-            shards: Shards {
-                total: view.shards(),
-                under_replicated: under as u32,
-                unavailable: unavailable as u32,
-                moving: view.placement.moving().count() as u32,
-                min_copies: view.fewest_copies() as u32,
-            },
             health: health.nodes,
             outlook,
             short_ms: self.shared.short_ms(),
             copies: health.copies,
-            voters: health.voters,
             view,
             transport,
             queues,
@@ -243,7 +253,12 @@ impl Node {
     pub async fn leave(&self) {
         let has_heir = |view: &View| view.nodes.keys().any(|node| *node != view.me && view.answers(*node));
         let leaving = async {
+            self.shared.is_leaving.store(true, Ordering::Relaxed);
+            let (node, evidence) = (self.me(), Evidence::Reported(probes::report(&self.shared)));
+            self.shared.tell_control(Event::Probed { node, evidence }).await;
             self.shared.tell_control(Event::Leave).await;
+            // The controller handles inputs in order, so the view shows the stop once this returns.
+            let _ = self.shared.state().await;
             self.shared.view_where(|view| view.leader != Some(view.me) || !has_heir(view)).await;
         };
         self.shared.performer.within(LEAVE_WITHIN_MS, leaving).await;

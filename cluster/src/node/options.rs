@@ -64,9 +64,13 @@ pub struct Options {
     pub future_max: Duration,
     /// Whether a node that has lost only its Raft log may rejoin as a new member.
     pub rejoin: bool,
+    /// Name of the separate cluster to which this copy of a data directory is moved ([`control::fork`]).
+    pub fork: Option<String>,
     pub control: control::Options,
     /// Callback that returns the node's statistics for heartbeats and status. Disk space and damage are added later.
     pub report: Arc<dyn Fn() -> NodeReport + Send + Sync>,
+    /// Callback that returns whether the HTTP API serves clients without credentials.
+    pub is_open: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Source of 128 random bits.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// The wall clock and the evidence on whether it is correct. Shared with the storage engine.
@@ -110,8 +114,10 @@ impl Options {
             reserve_bytes: 8 << 20,
             future_max: Duration::from_secs(600),
             rejoin: false,
+            fork: None,
             control: control::Options::default(),
             report: Arc::new(NodeReport::default),
+            is_open: Arc::new(|| true),
             random: Arc::new(random),
             clock: Arc::new(clock).into(),
             progress: Arc::new(|_| ()),

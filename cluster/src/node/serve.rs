@@ -1,7 +1,7 @@
 //! Handles requests from peers.
 
-use super::clocks;
 use super::control::Input;
+use super::probes;
 use super::shared::{Data, Shared};
 use crate::control::Event;
 use crate::faults::{Mistake, planted};
@@ -91,7 +91,7 @@ impl Serving {
             (Kind::Describe, Some(from), respond) => {
                 self.describe(from, body);
                 if let Some(respond) = respond {
-                    respond(Ok(clocks::answer(&self.shared)));
+                    respond(Ok(probes::answer(&self.shared)));
                 }
             }
             (_, _, Some(respond)) => respond(Err(wrong_way())),
@@ -115,8 +115,12 @@ impl Serving {
         if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
             return respond(write::Reply::StaleEpoch { epoch });
         }
+        let shared = self.shared.clone();
+        shared.pending_syncs.lock().begin(shared.performer.now_ms());
         self.shared.performer.spawn(Box::pin(async move {
-            match durable.await {
+            let synced = durable.await;
+            shared.pending_syncs.lock().end(shared.performer.now_ms());
+            match synced {
                 Err(error) if !planted(Mistake::AnswerFailedSync) => respond(Received::failed(&error)),
                 _ => respond(reply),
             }

@@ -3,6 +3,7 @@
 use super::control::Input;
 use super::hints::Hints;
 use super::performer::{Moment, Performer, Thread};
+use super::probes::PendingSyncs;
 use super::{Error, Options, Port};
 use crate::control::{CopyStatus, Event, NodeFile, Sighting};
 use crate::faults::{Mistake, planted};
@@ -14,7 +15,7 @@ use crate::stop::Stop;
 use crate::transport::{Identity, Stranger};
 use crate::view::View;
 use crate::write::{Described, Dictionary, Receiver, Session};
-use crate::{bootstrap, read, repair};
+use crate::{bootstrap, read, repair, safety};
 use disk::ReserveVfs;
 use model::{Forgotten, Replica, Shard};
 use parking_lot::Mutex;
@@ -23,11 +24,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The health of each node, the Raft voters, and the progress of the replicas being copied.
+/// The health of each node, and the progress of the replicas being copied.
 #[derive(Clone, Default)]
 pub(super) struct Health {
     pub nodes: Arc<Vec<(NodeId, Sighting)>>,
-    pub voters: Arc<BTreeSet<NodeId>>,
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
 }
 
@@ -53,6 +53,13 @@ pub(super) struct Shared {
     pub reachable_ms: OnceLock<u64>,
     /// Whether the error that two clusters claim this address has been logged.
     pub claimed: AtomicBool,
+    /// Whether the node has announced that it is about to stop.
+    pub is_leaving: AtomicBool,
+    /// The peers that this node's writes do not reach.
+    pub unreachable: Mutex<BTreeSet<NodeId>>,
+    pub pending_syncs: Mutex<PendingSyncs>,
+    /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
+    pub log_progress: watch::Sender<(u64, u64)>,
     data: OnceLock<Data>,
     control_refused: AtomicU64,
     /// Memory held by writes that have been answered but still wait for slow replicas.
@@ -85,6 +92,8 @@ pub struct Facts {
     pub node: NodeId,
     /// Id of the cluster that the node belongs to or is joining, if known.
     pub cluster: Option<u128>,
+    /// For a fork, the id of the cluster that wrote the data first.
+    pub origin: Option<u128>,
     /// Whether the node is waiting for a cluster to join, or for the command to create one.
     pub waits: bool,
 }
@@ -92,7 +101,7 @@ pub struct Facts {
 impl From<&NodeFile> for Facts {
     fn from(file: &NodeFile) -> Facts {
         let cluster = (file.cluster != 0).then_some(file.cluster);
-        Facts { node: file.node, cluster, waits: file.waits() }
+        Facts { node: file.node, cluster, origin: file.origin, waits: file.waits() }
     }
 }
 
@@ -137,6 +146,10 @@ impl Shared {
             accepted: watch::channel(false).0,
             reachable_ms: OnceLock::new(),
             claimed: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
+            unreachable: Mutex::default(),
+            pending_syncs: Mutex::default(),
+            log_progress: watch::channel((0, 0)).0,
             data: OnceLock::new(),
             control_refused: AtomicU64::new(0),
             lingering_bytes: AtomicUsize::new(0),
@@ -232,6 +245,8 @@ impl Shared {
                 self.set_view(Arc::new(self.known_view().with_health_of(&view)));
                 return deleted;
             }
+            // The deletion may have removed metadata that senders still report.
+            self.tell_metadata_again();
         }
         self.set_view(view);
         Ok(())
@@ -274,10 +289,7 @@ impl Shared {
 
     /// Adds `elapsed_ms` to the under-replicated time if any shard is under-replicated in the current view.
     pub fn note_safety(&self, elapsed_ms: u64) {
-        if self
-            .view()
-            .is_some_and(|current| current.fewest_copies() < usize::from(current.replication_factor))
-        {
+        if self.view().is_some_and(|view| safety::shards(&view).under_replicated > 0) {
             self.short_ms.fetch_add(elapsed_ms, Ordering::Relaxed);
         }
     }
@@ -369,8 +381,8 @@ impl Shared {
     }
 
     /// Proposes a change to the replicated state and waits for the outcome.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
-        self.ask_control(|token| Event::Local { token, command }).await
+    pub async fn propose(&self, id: Option<u128>, command: Command) -> Result<Outcome, Error> {
+        self.ask_control(move |token| Event::Local { token, id, command }).await
     }
 
     /// Records in the replicated state that the cluster has data, and returns a view that reflects it.
@@ -378,7 +390,7 @@ impl Shared {
         let _alone = self.noting.lock().await;
         if !self.known_view().has_data {
             self.await_callers().await?;
-            self.propose(Command::NoteData).await.map_err(drop)?;
+            self.propose(None, Command::NoteData).await.map_err(drop)?;
             self.view_where(|view| view.has_data).await;
             self.tell_settled();
         }

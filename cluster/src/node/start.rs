@@ -2,23 +2,26 @@
 
 use super::background::{self, NOTICES_MAX};
 use super::control::{Control, INPUTS_MAX, Input, write_log};
+use super::copies::{Fork, Resuming};
 use super::hints::Hints;
 use super::performer::{Performer, Thread};
 use super::shared::{Data, Facts, Shared};
 use super::tasks::Task;
-use super::{Directory, Error, Node, Options, clocks};
+use super::{Directory, Error, Node, Options, probes};
 use crate::bootstrap::Bootstrap;
-use crate::control::{Controller, Event, Flags, How, Make, Me, NodeFile, Start, decide, raft_dir};
+use crate::control::{Controller, Event, Flags, How, Make, Me, NodeFile, decide, fork, raft_dir};
 use crate::hints::delivery::{Delivery, Terms};
 use crate::raft::{Durable, Store};
 use crate::repair::Repair;
+use crate::state::State;
 use crate::stop::Stop;
 use crate::transport::{Run, Stranger, Token};
 use crate::view::View;
 use crate::write::{Dictionary, Most, Receiver, Session};
-use disk::{ReserveVfs, Vfs};
+use disk::ReserveVfs;
 use model::Replica;
 use parking_lot::Mutex;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -40,13 +43,11 @@ pub struct Boot {
     directory: Directory,
 }
 
-/// The control plane's state as read from disk at startup.
-struct Found {
-    disk: ReserveVfs,
-    start: Start,
+/// The control plane's files as read at startup.
+struct Files {
+    file: Option<NodeFile>,
     store: Store,
-    durable: Durable,
-    lock: Box<dyn Send + Sync>,
+    log: Durable,
 }
 
 /// Decides whether this node creates a cluster, joins a cluster or restarts as a member, and starts its control plane.
@@ -74,10 +75,46 @@ pub async fn start(
         own: vec![options.listen.clone(), address, advertised.clone()],
         rejoin: options.rejoin,
     };
-    let known = existing.map(Into::into);
     let (files, settings) = (vfs.clone(), options.clone());
-    let finding = performer.run(Thread::Any, move || find(&flags, known, files, &settings));
-    let Found { disk, start, store, durable, lock } = finding.await??;
+    let (disk, lock) = performer.run(Thread::Any, move || lock(files, &settings)).await??;
+    // Binds blocking work to the control plane's file system and directory.
+    let place = || (Arc::new(disk.clone()) as Arc<dyn disk::Vfs>, options.data_dir.clone());
+    let known: Option<crate::control::Directory> = existing.map(Into::into);
+    let decide = |files: &Files| {
+        decide(&flags, known.as_ref(), files.file.as_ref(), &files.log, &mut || (options.random)())
+    };
+    let (control_disk, dir) = place();
+    let mut files = performer.run(Thread::Any, move || read(&control_disk, &dir)).await??;
+    let mut start = decide(&files)?;
+    if options.fork.is_some() && existing.is_none() && start.how == How::Create {
+        let why = "--fork is for a copy of a data directory, but this one is empty; check --data-dir, or remove --fork";
+        return Err(Stop::other(why).into());
+    }
+    // The boot id is generated once, so that the control plane and every handshake report the same one.
+    let run = Run { starts: start.file.starts, boot: (options.random)().max(1) };
+    let stranger = Stranger { node: start.file.node, run, token, tls: options.tls.clone() };
+
+    if let Some(state) = State::recover(&files.log).filter(|_| start.how == How::Open) {
+        let (performer, address, join) = (&performer, &advertised, &start.join);
+        let resuming =
+            Resuming { options: &options, performer, stranger: &stranger, state: &state, address, join };
+        if let Some(Fork { id, founds }) = resuming.check().await? {
+            // `decide` counts this start again.
+            let file = NodeFile { starts: run.starts - 1, ..start.file };
+            let ((control_disk, dir), incarnation) = (place(), (options.random)() as u64 | 1);
+            drop(files);
+            let converting = performer.run(Thread::Any, move || {
+                fork::convert(&control_disk, &dir, file, (id, incarnation), founds.then_some(state))?;
+                read(&control_disk, &dir)
+            });
+            files = converting.await??;
+            start = decide(&files)?;
+        }
+    }
+    // The start count must be durable before any peer is contacted.
+    let ((control_disk, dir), file, how) = (place(), start.file, start.how);
+    performer.run(Thread::Any, move || file.write(&*control_disk, &dir)).await?.map_err(Stop::from)?;
+    let Files { store, log: durable, .. } = files;
 
     let me = Me {
         address: advertised,
@@ -85,20 +122,16 @@ pub async fn start(
         zone: options.zone.clone(),
         capacity: options.capacity,
         standby: options.standby,
-        // Generated once, so that the control plane and every handshake report the same boot id.
-        boot: (options.random)().max(1),
+        boot: run.boot,
     };
     let make = Make {
         shards: existing.map_or(options.shards, |directory| directory.shards),
         replication_factor: options.replication_factor,
     };
-    let (file, how) = (start.file, start.how);
-    let run = Run { starts: file.starts, boot: me.boot };
     let mut effects = Vec::new();
     let controller =
         Controller::new(start, me, make, durable, options.control, performer.now_ms(), &mut effects)?;
     let (inputs, queue) = mpsc::channel(INPUTS_MAX);
-    let stranger = Stranger { node: file.node, run, token, tls: options.tls.clone() };
     let shared = Shared::new(options, vfs, disk, performer.clone(), stranger.clone(), inputs, (&file).into());
     match how {
         How::Open => shared.open_port(file.cluster),
@@ -140,7 +173,8 @@ impl Starting {
             stop = shared.failed() => return Err(stop.into()),
             view = shared.view_where(|_| true) => view,
         };
-        let directory = Directory { cluster: view.cluster, node: view.me.0, disk, shards: view.shards() };
+        let cluster = shared.facts.lock().origin.unwrap_or(view.cluster);
+        let directory = Directory { cluster, node: view.me.0, disk, shards: view.shards() };
         Ok(Boot { shared, running, directory })
     }
 }
@@ -176,31 +210,29 @@ impl Handle {
     }
 }
 
-/// Locks and reads the control plane's files, decides how to start, and persists the incremented start count.
-fn find(
-    flags: &Flags,
-    existing: Option<crate::control::Directory>,
-    vfs: Arc<dyn disk::Vfs>,
-    options: &Options,
-) -> Result<Found, Error> {
-    let Options { data_dir: dir, random, reserve_bytes, .. } = options;
+/// Locks the control plane's files, and returns their file system and the lock.
+fn lock(vfs: Arc<dyn disk::Vfs>, options: &Options) -> Result<(ReserveVfs, Box<dyn Send + Sync>), Stop> {
+    let dir = &options.data_dir;
     let folder = dir.join("cluster");
-    vfs.create_dir_all(&folder).map_err(Stop::from)?;
-    let lock = vfs.lock(&folder.join("lock")).map_err(Stop::from)?.ok_or_else(|| {
+    vfs.create_dir_all(&folder)?;
+    let lock = vfs.lock(&folder.join("lock"))?.ok_or_else(|| {
         Stop::other(format!(
             "another process has the data directory {} open; stop it, or choose another with --data-dir",
             dir.display()
         ))
     })?;
-    let vfs = ReserveVfs::new(vfs, &folder.join("reserve"), *reserve_bytes);
-    let file = NodeFile::read(&vfs, dir).map_err(Stop::from)?;
+    Ok((ReserveVfs::new(vfs, &folder.join("reserve"), options.reserve_bytes), lock))
+}
+
+fn read(vfs: &Arc<dyn disk::Vfs>, dir: &Path) -> Result<Files, Stop> {
+    let file = NodeFile::read(&**vfs, dir)?;
+    if let Some(file) = &file {
+        fork::complete(&**vfs, dir, file)?;
+    }
     let raft = raft_dir(dir);
-    vfs.create_dir_all(&raft).map_err(Stop::from)?;
-    let (store, durable) = Store::open(Arc::new(vfs.clone()), &raft, None).map_err(Stop::from)?;
-    let start = decide(flags, existing.as_ref(), file.as_ref(), &durable, &mut || random())?;
-    // The start count must be durable before any peer is contacted.
-    start.file.write(&vfs, dir).map_err(Stop::from)?;
-    Ok(Found { disk: vfs, start, store, durable, lock })
+    vfs.create_dir_all(&raft)?;
+    let (store, log) = Store::open(vfs.clone(), &raft, None)?;
+    Ok(Files { file, store, log })
 }
 
 impl Boot {
@@ -263,7 +295,7 @@ impl Boot {
             performer.task(background::run(shared.clone(), bootstrap, for_bootstrap)),
             performer.task(background::run(shared.clone(), repair, for_repair)),
             performer.task(background::run(shared.clone(), delivery, mpsc::channel(1).1)),
-            performer.task(clocks::run(shared.clone())),
+            performer.task(probes::run(shared.clone())),
         ];
         Ok(Arc::new(Node { shared, running: Mutex::new(Some(running)) }))
     }

@@ -8,7 +8,7 @@ use crate::repair;
 use crate::transport::{Queues, Snapshot};
 use crate::view::View;
 use model::{Damage, Shard};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The status of the cluster and of one node, as seen by that node.
@@ -16,7 +16,6 @@ use std::sync::Arc;
 pub struct Status {
     /// Nodes, placement and epoch, leader, and namespaces.
     pub view: Arc<View>,
-    pub shards: Shards,
     /// Each node's last heartbeat to the leader, and its time.
     pub health: Arc<Vec<(NodeId, Sighting)>>,
     /// Progress of replica copying and jobs, as last reported by the leader.
@@ -25,8 +24,6 @@ pub struct Status {
     pub short_ms: u64,
     /// Copy progress of each moving shard. Empty except on the leader.
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
-    /// The Raft voters.
-    pub voters: Arc<BTreeSet<NodeId>>,
     /// This node's traffic counters.
     pub transport: Snapshot,
     /// Send queue depths, by peer.
@@ -39,18 +36,4 @@ pub struct Status {
     pub damage: Vec<Damage>,
     /// Number of control plane messages that were rejected.
     pub control_refused: u64,
-}
-
-/// Shard counts by replication status.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Shards {
-    pub total: u32,
-    /// Number of shards with fewer live replicas than the replication factor.
-    pub under_replicated: u32,
-    /// Number of shards without a live majority.
-    pub unavailable: u32,
-    /// Number of shards being moved.
-    pub moving: u32,
-    /// Lowest number of live, complete replicas of any shard.
-    pub min_copies: u32,
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::control::CopyStatus;
 use crate::placement::ReplicaState;
+use crate::safety::{self, Shards};
 use crate::state::Command;
 use crate::testing::{Memory, batch_with_key, labels};
 use crate::transport::{Kind, Listener};
@@ -68,7 +69,6 @@ impl Machine {
             listen: "127.0.0.1:0".into(),
             shards: SHARDS,
             token: Some("secret".into()),
-            write_timeout: Duration::from_secs(5),
             ..Options::new("/data", random, || Timestamp(NOW))
         }
     }
@@ -190,11 +190,11 @@ async fn a_cluster_of_one_takes_writes_at_once_and_remembers_itself() {
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     assert!(running.node.view().has_data);
     assert_eq!(read(&running.node, ReadOptions::default()).await.unwrap(), (20, vec![]));
-    let status = running.node.status();
-    assert_eq!(
-        status.shards,
-        Shards { total: SHARDS, under_replicated: SHARDS, unavailable: 0, moving: 0, min_copies: 1 }
-    );
+    until(|| {
+        safety::shards(&running.node.view())
+            == Shards { total: SHARDS, under_replicated: SHARDS, unavailable: 0, moving: 0, min_copies: 1 }
+    })
+    .await;
     until(|| running.node.view().leader == Some(first.me)).await;
     running.node.stop().await;
     drop(running);
@@ -320,12 +320,12 @@ async fn three_nodes_hold_everything_three_times_and_any_answers() {
     }
     until(|| running.iter().all(|one| one.memory.content() == running[0].memory.content())).await;
     assert_eq!(running[0].memory.content().len(), 300);
-    let status = running[1].node.status();
-    assert_eq!(
-        status.shards,
-        Shards { total: SHARDS, under_replicated: 0, unavailable: 0, moving: 0, min_copies: 3 }
-    );
-    until(|| running.iter().all(|one| one.node.status().voters.len() == 3)).await;
+    until(|| {
+        safety::shards(&running[1].node.view())
+            == Shards { total: SHARDS, under_replicated: 0, unavailable: 0, moving: 0, min_copies: 3 }
+    })
+    .await;
+    until(|| running.iter().all(|one| one.node.view().voters.len() == 3)).await;
     for one in &running {
         one.node.stop().await;
     }

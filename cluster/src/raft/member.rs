@@ -3,11 +3,12 @@
 use super::history::History;
 use super::message::{self, Refused};
 use super::record::{self, Batch, Durable, Identity, Snapshot};
+use crate::faults::{Mistake, planted};
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType,
 };
-use raft::{Config, RawNode, ReadState, SnapshotStatus, StateRole};
+use raft::{Config, GetEntriesContext, RawNode, ReadState, SnapshotStatus, StateRole};
 use std::collections::BTreeMap;
 
 const COMMAND_BYTES_MAX: usize = 4 << 20;
@@ -15,6 +16,10 @@ const COMMAND_BYTES_MAX: usize = 4 << 20;
 const UNCOMMITTED_BYTES_MAX: u64 = 32 << 20;
 /// Maximum number of pending reads.
 const READS_MAX: usize = 4096;
+/// Minimum election timeout in round trips. An election takes two, and the new leader's first heartbeat a third.
+const ELECTION_ROUND_TRIPS: usize = 3;
+/// Maximum factor by which a long round trip extends the election timeout.
+const SLOWDOWN_MAX: usize = 6;
 
 /// Timeouts and other settings of a member.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +45,7 @@ impl Default for Options {
             election_ticks: 10,
             heartbeat_ticks: 2,
             read_retry_ticks: 4,
-            read_timeout_ticks: 40,
+            read_timeout_ticks: 80,
             snapshot_entries: 4096,
             seed: 0,
         }
@@ -169,6 +174,7 @@ struct Waiting {
 
 struct Read {
     token: u64,
+    /// The context of the read's requests, except for the attempt number that follows it.
     context: [u8; 24],
     age: u32,
     /// The read index, once known. The read completes when this index has been delivered.
@@ -183,6 +189,9 @@ pub struct Member {
     /// Cache of the library's configuration, which is slow to read.
     membership: Membership,
     lots: u64,
+    ticks: usize,
+    /// Number of ticks per tick of the library's clock.
+    slowdown: usize,
     sequence: u64,
     waiting: Option<Waiting>,
     delivered: u64,
@@ -263,6 +272,8 @@ impl Member {
             membership: Membership::of(&node),
             node,
             lots: options.seed ^ identity.incarnation,
+            ticks: 0,
+            slowdown: 1,
             sequence: 0,
             waiting: None,
             delivered: 0,
@@ -306,6 +317,21 @@ impl Member {
         self.leads() && self.delivered == self.node.raft.raft_log.last_index()
     }
 
+    /// Returns the commands in the leader's log that have not been delivered yet, with their indexes.
+    pub fn undelivered(&self) -> Vec<(u64, Vec<u8>)> {
+        let entries =
+            self.node.raft.raft_log.entries(self.delivered + 1, None, GetEntriesContext::empty(false));
+        let entries = entries.expect("BUG: an undelivered entry is not in the leader's log");
+        record::commands(&entries).map(|(index, command)| (index, command.to_vec())).collect()
+    }
+
+    /// Adapts the election timeout to the round trip between the voters, given in ticks.
+    pub fn set_round_trip(&mut self, ticks: usize) {
+        let slowdown = (ELECTION_ROUND_TRIPS * ticks).div_ceil(self.options.election_ticks);
+        self.slowdown =
+            if planted(Mistake::FixedElectionTimeout) { 1 } else { slowdown.clamp(1, SLOWDOWN_MAX) };
+    }
+
     /// Returns the membership as of the last delivered entry.
     pub fn membership(&self) -> &Membership {
         &self.membership
@@ -324,11 +350,18 @@ impl Member {
             let timeout = self.options.election_ticks + self.draw() as usize % self.options.election_ticks;
             self.node.raft.set_randomized_election_timeout(timeout);
         }
-        // Start no election while a sync is pending: the library assumes that a candidate's log is durable.
-        if self.waiting.is_none() || self.leads() {
-            self.node.tick();
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(self.slowdown) {
+            // Start no election while a sync is pending: the library assumes that a candidate's log is durable.
+            if self.waiting.is_none() || self.leads() {
+                self.node.tick();
+            }
+            self.unstick();
         }
-        self.unstick();
+        // Keep the rate of heartbeats, because a follower may use a shorter timeout than the leader.
+        if self.slowdown > 1 && self.ticks.is_multiple_of(self.options.heartbeat_ticks) {
+            self.node.ping();
+        }
         let mut again = Vec::new();
         let mut failed = Vec::new();
         for (place, read) in self.reads.iter_mut().enumerate() {
@@ -459,7 +492,11 @@ impl Member {
         if self.reads.len() >= READS_MAX {
             self.drop_one(token, Dropped::Busy);
         } else {
-            self.reads.push(Read { token, context: [0; 24], age: 0, index: None });
+            self.read_count += 1;
+            // The seed makes the context unique across restarts.
+            let parts = [self.identity.member, self.options.seed, self.read_count].map(u64::to_le_bytes);
+            let context = std::array::from_fn(|at| parts[at / 8][at % 8]);
+            self.reads.push(Read { token, context, age: 0, index: None });
             self.ask(self.reads.len() - 1);
         }
         self.finish()
@@ -516,16 +553,14 @@ impl Member {
         self.effects.push(Effect::Dropped { token, why });
     }
 
-    /// Sends a read-index request for `reads[place]`, with a context that is unique across restarts.
+    /// Sends a read-index request for `reads[place]`. The reply to any attempt completes the read. Each attempt has
+    /// its own context, because the leader would take a late acknowledgement of one for that of the next.
     fn ask(&mut self, place: usize) {
-        self.read_count += 1;
-        let parts = [self.identity.member, self.options.seed, self.read_count];
         let read = &mut self.reads[place];
-        for (to, from) in read.context.chunks_exact_mut(8).zip(parts) {
-            to.copy_from_slice(&from.to_le_bytes());
+        if planted(Mistake::ForgetEarlierAttempts) {
+            read.context[23] = read.age as u8;
         }
-        let context = read.context.to_vec();
-        self.node.read_index(context);
+        self.node.read_index([&read.context[..], &read.age.to_le_bytes()].concat());
     }
 
     /// Marks a snapshot transfer as failed after one election timeout without a response. Otherwise the leader would
@@ -696,13 +731,14 @@ impl Member {
 
     fn answer(&mut self, states: Vec<ReadState>) {
         for state in states {
-            if let Some(place) = self.reads.iter().position(|read| read.context[..] == state.request_ctx[..])
+            if let Some(place) =
+                self.reads.iter().position(|read| state.request_ctx.starts_with(&read.context))
             {
                 if state.index <= self.delivered {
                     let read = self.reads.remove(place);
                     self.effects.push(Effect::Read { token: read.token });
                 } else {
-                    self.reads[place].index = Some(state.index);
+                    self.reads[place].index.get_or_insert(state.index);
                 }
             }
         }

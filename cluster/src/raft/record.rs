@@ -156,6 +156,13 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> Vec<u8> {
     out.0
 }
 
+/// Returns the commands among `entries`, with their indexes.
+pub(super) fn commands(entries: &[Entry]) -> impl Iterator<Item = (u64, &[u8])> {
+    let is_command =
+        |entry: &&Entry| entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
+    entries.iter().filter(is_command).map(|entry| (entry.index, &entry.data[..]))
+}
+
 /// The state recovered by replaying a log.
 #[derive(Clone, Debug, Default)]
 pub struct Durable {
@@ -218,6 +225,16 @@ impl Durable {
     /// Returns whether the log has a snapshot, which means that its owner created the group or was admitted to it.
     pub fn has_state(&self) -> bool {
         self.snapshot.index > 0
+    }
+
+    /// Returns the encoded state machine of the snapshot.
+    pub fn state(&self) -> &[u8] {
+        &self.snapshot.state
+    }
+
+    /// Returns the committed commands that follow the snapshot, with their indexes.
+    pub fn committed(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        commands(&self.entries).take_while(|(index, _)| *index <= self.hard_state.commit)
     }
 
     /// Applies the next record.

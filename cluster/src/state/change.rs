@@ -20,6 +20,7 @@ impl State {
                 self.set_node_state(*id, *state)
             }
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
+            Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::DeleteNamespace { name } => match name.as_str() {
                 "default" => Err(Refusal::invalid("the namespace `default` is always there")),
                 _ if self.namespaces.remove(name).is_some() => Ok(Outcome::Done),

@@ -10,10 +10,13 @@ use crate::jobs::job;
 use crate::placement::Change;
 use crate::quorum::Consistency;
 use crate::stop::Reason;
+use crate::view::NamespacePatch;
 use crate::wire::{Malformed, Reader, Writer};
 use model::Shard;
 
 const VERSION: u8 = 1;
+/// Version of a fork's state, which also has the origin.
+const FORK_VERSION: u8 = 2;
 /// Base tag of `Fault::Directory`. The reason's number is added to it.
 const DIRECTORY: u8 = 32;
 
@@ -21,8 +24,9 @@ impl State {
     /// Encodes the state for a snapshot or a joining node.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
-        out.u8(VERSION);
+        out.u8(if self.cluster.origin.is_some() { FORK_VERSION } else { VERSION });
         out.u128(self.cluster.id);
+        self.cluster.origin.iter().for_each(|origin| out.u128(*origin));
         out.varint(u64::from(self.cluster.shards));
         out.u8(self.replication_factor);
         out.varint(u64::from(self.feature_version));
@@ -78,10 +82,13 @@ impl State {
     /// Fails if the input is malformed or has an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<State, Malformed> {
         let mut reader = Reader::new(bytes, "control state");
-        if reader.u8()? != VERSION {
+        let version = reader.u8()?;
+        if version != VERSION && version != FORK_VERSION {
             return Err(Malformed { what: "control state (of a version that this program does not know)" });
         }
-        let cluster = Cluster { id: reader.u128()?, shards: narrow(&mut reader)? };
+        let id = reader.u128()?;
+        let origin = if version == FORK_VERSION { Some(reader.u128()?) } else { None };
+        let cluster = Cluster { id, origin, shards: narrow(&mut reader)? };
         let replication_factor = reader.u8()?;
         let feature_version = narrow(&mut reader)?;
         let has_data = flag(&mut reader)?;
@@ -181,6 +188,11 @@ impl Request {
                 out.u8(4);
                 out.bytes(name.as_bytes());
                 put_namespace(&mut out, namespace);
+            }
+            Command::PatchNamespace { name, patch } => {
+                out.u8(23);
+                out.bytes(name.as_bytes());
+                put_patch(&mut out, patch);
             }
             Command::DeleteNamespace { name } => {
                 out.u8(5);
@@ -312,6 +324,7 @@ impl Request {
                 bytes: r.varint()?,
             },
             22 => Command::DeleteSeries { deletion: r.bytes()?.to_vec() },
+            23 => Command::PatchNamespace { name: text(r)?, patch: take_patch(r)? },
             21 => Command::ChangeJob {
                 id: r.varint()?,
                 revision: r.varint()?,
@@ -489,6 +502,26 @@ fn take_namespace(reader: &mut Reader<'_>) -> Result<Namespace, Malformed> {
         fsync: flag(reader)?,
         write: take_consistency(reader)?,
         read: take_consistency(reader)?,
+    })
+}
+
+fn put_patch(out: &mut Writer, patch: &NamespacePatch) {
+    let NamespacePatch { retention_ms, fsync, write, read } = *patch;
+    let byte = |value: Option<u8>| value.map(u64::from);
+    for value in
+        [retention_ms, fsync.map(u64::from), byte(write.map(consistency)), byte(read.map(consistency))]
+    {
+        out.u8(u8::from(value.is_some()));
+        value.into_iter().for_each(|value| out.varint(value));
+    }
+}
+
+fn take_patch(reader: &mut Reader<'_>) -> Result<NamespacePatch, Malformed> {
+    Ok(NamespacePatch {
+        retention_ms: flag(reader)?.then(|| reader.varint()).transpose()?,
+        fsync: flag(reader)?.then(|| flag(reader)).transpose()?,
+        write: flag(reader)?.then(|| take_consistency(reader)).transpose()?,
+        read: flag(reader)?.then(|| take_consistency(reader)).transpose()?,
     })
 }
 

@@ -4,12 +4,12 @@ use super::Profile;
 use crate::jobs;
 use crate::placement::{Change, NodeId, NodeState, Placement};
 use crate::stop::Reason;
-use crate::view::Namespace;
+use crate::view::{Namespace, NamespacePatch};
 
 /// A command with an idempotency token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Random token chosen by the proposer and reused for retries.
+    /// Chosen by the proposer and reused for retries.
     pub token: u128,
     pub command: Command,
 }
@@ -53,6 +53,11 @@ pub enum Command {
     ApplyNamespace {
         name: String,
         namespace: Namespace,
+    },
+    /// Changes only the given settings. The leader logs it as [`Command::ApplyNamespace`], which all releases know.
+    PatchNamespace {
+        name: String,
+        patch: NamespacePatch,
     },
     DeleteNamespace {
         name: String,
@@ -149,6 +154,24 @@ pub enum Command {
         /// Expected current revision.
         revision: u64,
     },
+}
+
+impl Command {
+    /// Returns the command without the fields that differ when a client repeats its request.
+    pub fn intent(&self) -> Command {
+        let mut command = self.clone();
+        match &mut command {
+            Command::StartJob { kind, at_ms, copies, bytes, .. } => {
+                (*at_ms, *copies, *bytes) = (0, 0, 0);
+                if let jobs::Kind::ReplicationFactor { from, .. } = kind {
+                    *from = 0;
+                }
+            }
+            Command::ChangeJob { revision, at_ms, .. } => (*revision, *at_ms) = (0, 0),
+            _ => {}
+        }
+        command
+    }
 }
 
 /// A table of records.

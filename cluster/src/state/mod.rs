@@ -27,6 +27,7 @@ pub use command::{Command, Fault, Outcome, Refusal, Request, Table};
 use crate::faults::{Mistake, planted};
 use crate::jobs::Job;
 use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Target, compute};
+use crate::raft::Durable;
 use crate::view::Namespace;
 use model::SeriesKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -46,11 +47,14 @@ const REPLICATION_FACTOR_MAX: u8 = 9;
 const NAMESPACES_MAX: usize = 256;
 /// Maximum length of an address or name, in bytes.
 const TEXT_BYTES_MAX: usize = 255;
-const RECORD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 /// Maximum lease duration, in milliseconds.
 const LEASE_MS_MAX: u64 = 3_600_000;
 /// Maximum total size of one table's records, in bytes. A snapshot must fit in one message.
 const RECORDS_BYTES_MAX: usize = 8 << 20;
+
+/// Placeholder for the address of a fork's node that has not started yet. It cannot be resolved.
+const NOT_STARTED: &str = "not started";
 
 /// The cluster's immutable identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,12 +63,14 @@ pub struct Cluster {
     pub id: u128,
     /// Number of shards.
     pub shards: u32,
+    /// For a fork, the id of the cluster that wrote the data first.
+    pub origin: Option<u128>,
 }
 
 impl Cluster {
     /// Returns the key for hashing labels to series ids.
     pub fn key(&self) -> SeriesKey {
-        SeriesKey::of_cluster(self.id)
+        SeriesKey::of_cluster(self.origin.unwrap_or(self.id))
     }
 }
 
@@ -213,6 +219,30 @@ impl State {
         Ok(state)
     }
 
+    /// Rebuilds the committed state from a Raft log. Returns `None` if the log has no readable state.
+    pub fn recover(log: &Durable) -> Option<State> {
+        let mut state = State::decode(log.state()).ok()?;
+        log.committed().for_each(|(index, command)| state.replay(index, command));
+        Some(state)
+    }
+
+    /// Returns the initial state of the fork `id`, which `founder` creates with a new Raft log. The addresses and
+    /// starts of the original's nodes are forgotten, so that the fork never contacts them.
+    pub fn fork(mut self, id: u128, founder: NodeId, incarnation: u64) -> State {
+        let origin = Some(self.cluster.origin.unwrap_or(self.cluster.id));
+        self.cluster = Cluster { id, origin, ..self.cluster };
+        for (id, node) in &mut self.nodes {
+            let profile = &mut node.profile;
+            (profile.address, profile.http_address) = (NOT_STARTED.to_owned(), String::new());
+            (profile.starts, profile.boot) = (1, 1);
+            if *id == founder {
+                node.incarnation = incarnation;
+            }
+        }
+        self.settings.lease = None;
+        State { applied: 0, answers: VecDeque::new(), ..self }
+    }
+
     pub fn cluster(&self) -> Cluster {
         self.cluster
     }
@@ -310,6 +340,25 @@ impl State {
         compute(&self.placement, &nodes, &policy).ok()
     }
 
+    /// Returns the result of the recent request with this token, if there was one.
+    pub fn result_of(&self, token: u128) -> Option<&Result<Outcome, Refusal>> {
+        self.answers.iter().find(|(known, _)| *known == token).map(|(_, result)| result)
+    }
+
+    /// Replaces a patch by the command that has the same effect on this state.
+    pub fn resolve(&self, command: Command) -> Command {
+        let Command::PatchNamespace { name, patch } = command else { return command };
+        let namespace = patch.apply(self.namespaces.get(&name).copied().unwrap_or_default());
+        Command::ApplyNamespace { name, namespace }
+    }
+
+    /// Applies an encoded log entry and discards its result. Skips entries that are unreadable or already applied.
+    pub fn replay(&mut self, index: u64, entry: &[u8]) {
+        if let Some(request) = Request::decode(entry).ok().filter(|_| index > self.applied) {
+            let _ = self.apply(index, &request);
+        }
+    }
+
     /// Applies the request at log position `index`. A repeated token changes nothing and gets the original result.
     ///
     /// # Errors
@@ -317,7 +366,7 @@ impl State {
     pub fn apply(&mut self, index: u64, request: &Request) -> Result<Outcome, Refusal> {
         assert!(index > self.applied, "BUG: place {index} is applied again; this is at {}", self.applied);
         self.applied = index;
-        if let Some((_, answer)) = self.answers.iter().find(|(token, _)| *token == request.token) {
+        if let Some(answer) = self.result_of(request.token) {
             return answer.clone();
         }
         let answer = self.change(&request.command);

@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tonic::body::Body;
 
 /// A connection failure: a human-readable message, and the refusal if the connection was rejected.
@@ -29,9 +30,13 @@ pub(super) struct Dial<'a> {
 
 impl Dial<'_> {
     /// Connects, and returns the stream with the token that requests must carry if the stream is unencrypted.
-    async fn connect(&self, counters: &Arc<Counters>) -> Result<(Stream, Option<Token>), Unconnected> {
+    async fn connect(
+        &self,
+        bounds: &Bounds,
+        counters: &Arc<Counters>,
+    ) -> Result<(Stream, Option<Token>), Unconnected> {
         if let Some(tls) = self.tls {
-            match tls.connect(self.socket(counters).await?, self.peer).await {
+            match tls.connect(self.socket(bounds, counters).await?, self.peer).await {
                 Ok(stream) => return Ok((stream, None)),
                 Err(Failure::NoTls) if tls.may_call_in_clear(self.peer, self.token) => {}
                 Err(Failure::NoTls) => {
@@ -42,11 +47,13 @@ impl Dial<'_> {
                 Err(Failure::Io(error)) => return Err((error.to_string(), None)),
             }
         }
-        Ok((self.socket(counters).await?, self.token.cloned()))
+        Ok((self.socket(bounds, counters).await?, self.token.cloned()))
     }
 
-    async fn socket(&self, counters: &Arc<Counters>) -> Result<Stream, Unconnected> {
-        let stream = net::connect(self.address).await.map_err(|error| (error.to_string(), None))?;
+    async fn socket(&self, bounds: &Bounds, counters: &Arc<Counters>) -> Result<Stream, Unconnected> {
+        let late = |_| (format!("it did not answer within {} s", bounds.connect_timeout.as_secs_f64()), None);
+        let stream = timeout(bounds.connect_timeout, net::connect(self.address)).await.map_err(late)?;
+        let stream = stream.map_err(|error| (error.to_string(), None))?;
         Ok(Box::new(Counted::new(stream, counters.clone())))
     }
 }
@@ -77,7 +84,7 @@ impl Channel {
     ) -> Result<(Channel, Connection), Unconnected> {
         let origin = Uri::builder().scheme("http").authority(dial.address).path_and_query("/").build();
         let origin = origin.map_err(|_| ("not an address of the form host:port".to_owned(), None))?;
-        let (stream, token) = dial.connect(counters).await?;
+        let (stream, token) = dial.connect(bounds, counters).await?;
         let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(net::STREAM_WINDOW)

@@ -145,11 +145,13 @@ pub enum Refusal {
     Expired,
     /// The connection is unencrypted, but TLS is required.
     Unencrypted,
+    /// The caller is a new process of a node whose previous process may still be running. Retryable.
+    Contested,
 }
 
 impl Refusal {
     /// All variants, in discriminant order.
-    pub const ALL: [Refusal; 14] = [
+    pub const ALL: [Refusal; 15] = [
         Refusal::Garbage,
         Refusal::Version,
         Refusal::Token,
@@ -164,6 +166,7 @@ impl Refusal {
         Refusal::Certificate,
         Refusal::Expired,
         Refusal::Unencrypted,
+        Refusal::Contested,
     ];
 
     /// Returns the name used in metrics and response headers.
@@ -183,6 +186,7 @@ impl Refusal {
             Refusal::Certificate => "certificate",
             Refusal::Expired => "expired",
             Refusal::Unencrypted => "unencrypted",
+            Refusal::Contested => "contested",
         }
     }
 
@@ -344,6 +348,10 @@ pub(super) fn itself() -> Refused {
 pub(super) trait Known {
     /// Records a node's run, or returns a refusal if the run is stale or conflicts with a known run.
     fn meet(&self, node: NodeId, run: Run) -> Result<(), Refused>;
+    /// Refuses a caller's new run while the node's previous run may still answer. `address` is the caller's own.
+    fn contest(&self, _node: NodeId, _run: Run, _address: Option<&str>) -> Result<(), Refused> {
+        Ok(())
+    }
     /// Whether the node was permanently removed from the cluster.
     fn is_removed(&self, node: NodeId) -> bool;
 }
@@ -387,7 +395,7 @@ pub(super) fn check(
         return refused(
             Refusal::Copied,
             format!(
-                "the caller says that it is node {from}, which is this node; its data directory is a copy: start it with an empty one"
+                "the caller says that it is node {from}, which is this node; its data directory is a copy: start it with an empty one, or as a separate cluster with --fork"
             ),
         );
     }
@@ -399,10 +407,8 @@ pub(super) fn check(
             ),
         );
     }
-    match known.meet(from, run) {
-        Ok(()) => Ok(from),
-        Err(refused) => Err(refused),
-    }
+    known.contest(from, run, address(metadata))?;
+    known.meet(from, run).map(|()| from)
 }
 
 /// Returns a refusal if `run` is older than the `known` run, or has the same start count but another boot id.
@@ -421,7 +427,7 @@ pub(super) fn outdated(node: NodeId, run: Run, known: Run) -> Option<Refused> {
         _ => return None,
     };
     let why = format!(
-        "node {node} says that it was started {starts} times, {why}: stop it, and start it with the newest directory or an empty one"
+        "node {node} says that it was started {starts} times, {why}: stop it, and start it with the newest directory or an empty one, or as a separate cluster with --fork"
     );
     Some(Refused { reason, why })
 }

@@ -34,7 +34,7 @@ pub struct Stranger {
 /// Sends a join request to `address` and returns the response of the remote [`super::Handler::join`].
 ///
 /// A name may resolve to several addresses, including this node and other nodes that have no cluster yet. All are tried
-/// concurrently, and the first successful response wins.
+/// concurrently, and the first successful response wins. The timeout `within` begins once a connection is open.
 pub async fn join(
     address: &str,
     stranger: &Stranger,
@@ -43,7 +43,6 @@ pub async fn join(
     within: Duration,
 ) -> Result<Bytes, Error> {
     let failed = |why: String, reason| Error::Join { address: address.to_owned(), why, reason };
-    let late = || "it did not answer in time".to_owned();
     let found = match timeout(within, tokio::net::lookup_host(address)).await {
         Ok(Ok(found)) => found.take(ADDRESSES_MAX).collect::<BTreeSet<_>>(),
         Ok(Err(error)) => return Err(failed(format!("its name cannot be resolved ({error})"), None)),
@@ -52,10 +51,7 @@ pub async fn join(
     let mut asking = JoinSet::new();
     for at in found {
         let (stranger, body, bounds) = (stranger.clone(), body.clone(), *bounds);
-        asking.spawn(async move {
-            let asked = timeout(within, ask(at.to_string(), &stranger, body, &bounds, within)).await;
-            asked.unwrap_or_else(|_| Err((late(), None)))
-        });
+        asking.spawn(async move { ask(at.to_string(), &stranger, body, &bounds, within).await });
     }
     // Number of addresses that failed with each error message.
     let mut refusals: BTreeMap<String, usize> = BTreeMap::new();
@@ -93,8 +89,9 @@ async fn ask(
     let counters = Arc::new(Counters::default());
     let Stranger { node, run, token, tls } = stranger;
     let dial = Dial { address: &address, peer: None, token: token.as_ref(), tls: tls.as_deref() };
-    let opening = timeout(bounds.connect_timeout, Channel::open(dial, bounds, &counters));
-    let opened = opening.await.map_err(|_| ("it did not answer in time".to_owned(), None))?;
+    let late = |_| ("it did not answer in time".to_owned(), None);
+    let opened =
+        timeout(bounds.open_timeout(), Channel::open(dial, bounds, &counters)).await.map_err(late)?;
     let (channel, _connection) =
         opened.map_err(|(why, refused)| (why, refused.map(|refused| refused.reason)))?;
     let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
@@ -103,7 +100,7 @@ async fn ask(
     let mut client = channel.client(bounds);
     client.ready().await.map_err(|error| (error.to_string(), None))?;
     let answer = client.unary(request, PathAndQuery::from_static(JOIN), Codec::<Request, Answer>::new());
-    let answer = answer.await.map_err(|status| {
+    let answer = timeout(within, answer).await.map_err(late)?.map_err(|status| {
         (status.message().to_owned(), Refused::of(&status).map(|refused| refused.reason))
     })?;
     let answer = answer.into_inner();

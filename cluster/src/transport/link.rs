@@ -109,6 +109,16 @@ impl Link {
         matches!(self.state.lock().phase, Phase::Up)
     }
 
+    /// Whether the link's first connection attempt is still pending.
+    pub fn is_untried(&self) -> bool {
+        matches!(self.state.lock().phase, Phase::Connecting)
+    }
+
+    /// Returns an upper bound on the time for which the link stays up after its peer has died.
+    pub fn failure_timeout(&self) -> Duration {
+        2 * self.bounds.ping_interval + self.bounds.ping_timeout
+    }
+
     /// Returns the number of queued frames, their size in bytes, and the number of pending requests.
     pub fn depth(&self) -> (usize, usize, usize) {
         let state = self.state.lock();
@@ -250,7 +260,7 @@ impl Link {
                 count => addresses.swap_remove(tries % count),
             };
             self.counters.connecting();
-            let opened = timeout(self.bounds.connect_timeout, self.open(&way, &address)).await;
+            let opened = timeout(self.bounds.open_timeout(), self.open(&way, &address)).await;
             let began = Instant::now();
             let (why, refused) = match opened {
                 Ok(Ok((answers, _connection))) => {
@@ -263,7 +273,7 @@ impl Link {
                 }
                 Ok(Err(failed)) => failed,
                 Err(_) => {
-                    let seconds = self.bounds.connect_timeout.as_secs_f64();
+                    let seconds = self.bounds.open_timeout().as_secs_f64();
                     (format!("{address} did not answer within {seconds} s"), None)
                 }
             };

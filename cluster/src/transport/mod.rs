@@ -58,7 +58,7 @@ pub enum Kind {
     Control = 1,
     /// Replicated rows.
     Write = 2,
-    /// Metric metadata, exemplars and clock polls.
+    /// Metric metadata, exemplars and probes.
     Describe = 3,
     /// Series selections and lookups. The response is streamed.
     Read = 4,
@@ -129,7 +129,7 @@ pub struct Bounds {
     pub streams_max: u32,
     /// Maximum number of incoming connections from all peers together.
     pub connections_max: usize,
-    /// Timeout for connecting and completing the handshake.
+    /// Timeout for each round trip of a new connection.
     pub connect_timeout: Duration,
     /// Interval between keep-alive pings.
     pub ping_interval: Duration,
@@ -137,6 +137,13 @@ pub struct Bounds {
     pub ping_timeout: Duration,
     /// Initial and maximum delay between connection attempts.
     pub backoff: (Duration, Duration),
+}
+
+impl Bounds {
+    /// Returns the timeout for opening a connection, which takes a round trip each for TCP, TLS and the handshake.
+    fn open_timeout(&self) -> Duration {
+        3 * self.connect_timeout
+    }
 }
 
 impl Default for Bounds {

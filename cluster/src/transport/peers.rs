@@ -1,11 +1,12 @@
 //! The [`Transport`] handle for sending to peers, and the table of known peers.
 
 use super::frame::{Answer, Frame};
-use super::handshake::{self, Identity, Known, Refused, Run};
+use super::handshake::{self, Identity, Known, Refusal, Refused, Run};
 use super::link::{Link, Way, outcome};
 use super::server::Server;
 use super::{Bounds, Counters, Error, Event, Handler, Kind, Lane, Listener, PeerAddress};
 use crate::placement::NodeId;
+use crate::stop::copied;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,8 @@ struct Peer {
     at: PeerAddress,
     /// The address that the peer advertised in its handshake, if different from that in the replicated state.
     heard: Option<String>,
+    /// The boot id of another process that claims to be this peer, and the time of its first claim.
+    claim: Option<(u128, Instant)>,
     links: [Arc<Link>; Lane::ALL.len()],
     tasks: Vec<JoinHandle<()>>,
 }
@@ -111,6 +114,29 @@ impl Known for Table {
             }
         }
         Ok(())
+    }
+
+    fn contest(&self, node: NodeId, run: Run, address: Option<&str>) -> Result<(), Refused> {
+        let Peers { peers, met, .. } = &mut *self.peers.lock();
+        let Some(peer) = peers.get_mut(&node) else { return Ok(()) };
+        let link = &peer.links[Lane::Control as usize];
+        let is_contested = match met.get(&node).filter(|met| met.starts >= peer.at.starts) {
+            Some(met) => met.starts < run.starts && link.is_up(),
+            None => link.is_untried() && address.is_some_and(|address| address != peer.at.address),
+        };
+        if !is_contested {
+            return Ok(());
+        }
+        peer.claim.take_if(|(boot, _)| *boot != run.boot);
+        let (_, since) = peer.claim.get_or_insert((run.boot, Instant::now()));
+        // A connection to a process that died before the first claim would have failed a ping by now.
+        Err(match link.is_up() && since.elapsed() > link.failure_timeout() {
+            true => Refused { reason: Refusal::Copied, why: copied(node, &peer.at.address) },
+            false => Refused {
+                reason: Refusal::Contested,
+                why: format!("checking whether node {node} is still running at {}", peer.at.address),
+            },
+        })
     }
 
     fn is_removed(&self, node: NodeId) -> bool {
@@ -211,7 +237,7 @@ impl Transport {
             tokio::spawn(link.clone().keep(way))
         };
         let tasks = links.iter().map(keep).collect();
-        Peer { at: at.clone(), heard: None, links, tasks }
+        Peer { at: at.clone(), heard: None, claim: None, links, tasks }
     }
 
     fn link(&self, node: NodeId, kind: Kind) -> Result<Arc<Link>, Error> {

@@ -23,8 +23,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
         incarnation: 5,
         starts: 17,
         epoch: 40,
+        origin: None,
     };
-    [file(Phase::Member, 2, 3), file(Phase::Joining, 0, 0), file(Phase::Creating, 2, 0)]
+    let fork = NodeFile { origin: Some(9), ..file(Phase::Member, 2, 3) };
+    [fork, file(Phase::Member, 2, 3), file(Phase::Joining, 0, 0), file(Phase::Creating, 2, 0)]
         .map(|file| super::unsealed(file.render().as_bytes()))
         .into()
 }

@@ -12,8 +12,8 @@ mod values;
 pub use file::{Scalar, or_default, parse, present, read, scalars};
 pub use flags::{Flags, others};
 pub use values::{
-    Auto, Bytes, ClusterTls, Durability, FilePath, Listen, LogFormat, LogLevel, Origins, PathPrefix, Peers,
-    Retention, Secret, Setting, Zone,
+    Auto, Bytes, ClusterTls, Durability, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix,
+    Peers, Retention, Secret, Setting, Zone,
 };
 
 use rustls::pki_types::ServerName;
@@ -218,6 +218,9 @@ settings! {
         /// Whether a node that lost its part of the control plane (`cluster/raft` in the data directory), and nothing else, may join
         /// again as a new member. `no` keeps a half restored directory out.
         rejoin: bool = "no",
+        /// Starts a copy of a data directory in a separate cluster with this name. Give all copies the same name and new addresses.
+        /// Start one without `join`, and let the others join it.
+        fork: Option<Name> = "none",
         /// The secret that all nodes of a cluster share. `auto`: the one in the data directory; a new cluster generates one. Prefer the
         /// environment to a flag, which every user of the machine can see.
         join_token: Auto<Secret> = "auto",

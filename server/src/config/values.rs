@@ -235,6 +235,26 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
+/// A name that the user chooses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Name(pub String);
+
+impl Setting for Name {
+    const FORM: &'static str = "NAME";
+    const EXPECTS: &'static str = "`none`, or a name of letters, digits, `-`, `_` and `.`";
+
+    fn parse(text: &str) -> Option<Self> {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        // `--fork no` must not start a fork called "no".
+        let is_switch = bool::parse(text).is_some();
+        (!text.is_empty() && text.chars().all(is_valid) && !is_switch).then(|| Name(text.to_owned()))
+    }
+
+    fn print(&self) -> String {
+        self.0.clone()
+    }
+}
+
 /// An optional file path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath(pub Option<std::path::PathBuf>);

@@ -1,7 +1,7 @@
 //! Endpoints of the autopilot, which rebuilds the replicas of lost nodes unless it is paused or an external operator
 //! holds the lease.
 
-use super::cluster::propose;
+use super::commands::CommandId;
 use super::error::ApiError;
 use super::operations::answer;
 use super::params::{NoParams, Typed};
@@ -36,22 +36,24 @@ pub async fn get(State(app): State<Arc<App>>, _: NoParams) -> Response {
 /// `POST /api/v1/admin/cluster/autopilot`
 pub async fn pause(
     State(app): State<Arc<App>>,
+    id: CommandId,
     Typed(ask): Typed<PauseRequest>,
 ) -> Result<Response, ApiError> {
-    changed(&app, Command::PauseAutopilot { paused: ask.paused }).await
+    changed(&app, &id, Command::PauseAutopilot { paused: ask.paused }).await
 }
 
 /// `POST /api/v1/admin/cluster/lease`
 pub async fn hold(
     State(app): State<Arc<App>>,
+    id: CommandId,
     Typed(ask): Typed<LeaseRequest>,
 ) -> Result<Response, ApiError> {
-    changed(&app, lease_command(ask)?).await
+    changed(&app, &id, lease_command(ask)?).await
 }
 
-async fn changed(app: &App, command: Command) -> Result<Response, ApiError> {
+async fn changed(app: &App, id: &CommandId, command: Command) -> Result<Response, ApiError> {
     let db = app.database()?;
-    propose(&db, command).await?;
+    id.propose(&db, command).await?;
     Ok(answer(&describe(&db.cluster.status())))
 }
 

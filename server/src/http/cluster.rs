@@ -1,7 +1,8 @@
 //! Endpoints for cluster status and namespace administration.
 
+use super::commands::{CommandId, catch_up};
 use super::endpoint::Context;
-use super::error::{ApiError, Kind};
+use super::error::ApiError;
 use super::json::{self, Notes};
 use super::operations::answer;
 use super::overview;
@@ -12,9 +13,7 @@ use crate::namespaces::{self, Wanted};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use cluster::control::ControlError;
-use cluster::node::Error;
-use cluster::state::{Command, Fault, Outcome, Refusal};
+use cluster::state::Command;
 use cluster::view::View;
 use model::Replica;
 use std::sync::Arc;
@@ -82,7 +81,11 @@ pub async fn namespaces(State(app): State<Arc<App>>, _: NoParams) -> Response {
 
 /// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}` and returns the
 /// diff. With `dry_run=true` nothing is changed.
-pub async fn apply_namespaces(State(app): State<Arc<App>>, mut params: Params) -> Result<Response, ApiError> {
+pub async fn apply_namespaces(
+    State(app): State<Arc<App>>,
+    id: CommandId,
+    mut params: Params,
+) -> Result<Response, ApiError> {
     #[derive(serde::Deserialize)]
     struct Ask {
         #[serde(default)]
@@ -95,19 +98,21 @@ pub async fn apply_namespaces(State(app): State<Arc<App>>, mut params: Params) -
         ApiError::bad_data(format!("{} ({settings})", error.message))
     })?;
     if !dry_run {
-        try_to_catch_up(&db).await;
+        catch_up(&db).await?;
     }
-    let (changed, changes) =
-        namespaces::apply(&db.cluster.view().namespaces, &wanted).map_err(ApiError::bad_data)?;
-    let shorter =
-        changes.iter().find(|change| change.removes).and_then(|change| changed.get(&change.namespace));
+    let view = db.cluster.view();
+    let (patches, changes) = namespaces::plan(&view.namespaces, &wanted).map_err(ApiError::bad_data)?;
+    let shorter = changes.iter().find(|change| change.removes).map(|change| &change.namespace);
     let hides = match shorter {
-        Some(namespace) => Some(retention::hidden_by(&app, &db, namespace).await),
+        Some(name) => {
+            Some(retention::hidden_by(&app, &db, &patches[name].apply(view.namespaces[name])).await)
+        }
         None => None,
     };
-    if !dry_run {
-        for (name, namespace) in changed {
-            propose(&db, Command::ApplyNamespace { name, namespace }).await?;
+    // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
+    if !dry_run && (!changes.is_empty() || id.bytes().is_some()) {
+        for (name, patch) in patches {
+            id.propose(&db, Command::PatchNamespace { name, patch }).await?;
         }
     }
     Ok(answer(&api::NamespaceChanges { applied: !dry_run, changes, hides }))
@@ -117,6 +122,7 @@ pub async fn apply_namespaces(State(app): State<Arc<App>>, mut params: Params) -
 pub async fn delete_namespace(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
+    id: CommandId,
     _: NoParams,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
@@ -124,33 +130,6 @@ pub async fn delete_namespace(
         let status = (name != namespaces::DEFAULT).then_some(StatusCode::NOT_FOUND);
         return Err(ApiError { status, ..ApiError::bad_data(why) });
     }
-    propose(&db, Command::DeleteNamespace { name }).await?;
+    id.propose(&db, Command::DeleteNamespace { name }).await?;
     Ok(answer(&api::NamespaceDeleted { deleted: true }))
-}
-
-/// Waits until this node has applied all committed control plane changes. If no leader responds in time, returns
-/// anyway, and the local view may be stale.
-pub(super) async fn try_to_catch_up(db: &Database) {
-    let _ = db.cluster.catch_up().await;
-}
-
-/// Proposes `command` to the control plane and waits for its outcome.
-pub(super) async fn propose(db: &Database, command: Command) -> Result<Outcome, ApiError> {
-    db.cluster.propose(command).await.map_err(failed)
-}
-
-/// Converts a control plane error to an API error.
-pub(super) fn failed(error: Error) -> ApiError {
-    let message = error.to_string();
-    match error {
-        Error::Control(ControlError::Refused(Refusal { fault, .. })) => match fault {
-            Fault::NotFound => ApiError::new(Kind::NotFound, message),
-            Fault::Conflict => ApiError::new(Kind::Conflict, message),
-            Fault::Invalid | Fault::Limit | Fault::Directory(_) => ApiError::bad_data(message),
-        },
-        Error::Refused(_) => ApiError::new(Kind::Internal, message),
-        Error::Control(ControlError::NoMajority { .. }) => ApiError::busy(message, 60),
-        // The command may or may not have been committed. Retrying is safe because it is idempotent.
-        _ => ApiError::busy(format!("{message}; reads and writes go on meanwhile"), 5),
-    }
 }

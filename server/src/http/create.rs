@@ -1,6 +1,6 @@
 //! `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.
 
-use super::cluster::failed;
+use super::commands::failed;
 use super::error::{ApiError, Kind};
 use super::operations::answer;
 use super::params::NoParams;

@@ -1,7 +1,9 @@
 //! Prometheus-compatible series deletion: `POST /api/v1/admin/tsdb/delete_series` and `/clean_tombstones`.
 
-use super::cluster::failed;
+use super::commands::{CommandId, failed};
 use super::error::{ApiError, Kind};
+use super::json::{self, Notes};
+use super::json_response;
 use super::operations::{answer, run_blocking};
 use super::params::{NoParams, Params};
 use super::scope::{self, Scope};
@@ -18,6 +20,7 @@ use std::sync::Arc;
 pub async fn delete_series(
     State(app): State<Arc<App>>,
     headers: HeaderMap,
+    id: CommandId,
     params: Params,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
@@ -55,19 +58,39 @@ pub async fn delete_series(
         return Ok(answer(&found));
     }
     refuse_unless_allowed(&app)?;
-    db.cluster.delete(selectors, range).await.map_err(failed)?;
+    let late = db.cluster.delete(id.bytes(), selectors, range).await.map_err(failed)?;
     // Do not log the selectors: the series may be being deleted because a label contains a secret.
     tracing::info!(start = %range.min, end = %range.max, "deleted series on request");
-    Ok(StatusCode::NO_CONTENT.into_response())
+    if late.is_empty() {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    accepted(format!(
+        "the deletion is committed, but {} may return the samples until it is applied there",
+        late.join(", ")
+    ))
 }
 
 /// Reclaims the disk space of deleted samples on this node now. Otherwise that happens once no new blocks have been
 /// written for a while.
 pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
-    let engine = app.database()?.engine.clone();
+    let db = app.database()?;
+    let engine = db.engine.clone();
     refuse_unless_allowed(&app)?;
     run_blocking(move || engine.clean(&mut || true)).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    if db.cluster.await_deletions_erased().await {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    accepted("the samples are removed, but the selectors stay in cluster/raft until every node has applied the deletion; start or remove the nodes that are away".to_owned())
+}
+
+/// Returns 202 with a warning, for a request that has taken effect but is not complete.
+fn accepted(warning: String) -> Result<Response, ApiError> {
+    let notes = Notes { warnings: vec![warning], ..Notes::default() };
+    let body = json::success(&notes, |json| {
+        json.raw("null");
+        Ok(())
+    })?;
+    Ok((StatusCode::ACCEPTED, json_response(body)).into_response())
 }
 
 fn refuse_unless_allowed(app: &App) -> Result<(), ApiError> {

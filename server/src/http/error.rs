@@ -52,12 +52,21 @@ pub struct ApiError {
     pub retry_after_s: Option<u32>,
     /// Reason label for the rejection metric, if a limit or the node's state caused the error.
     pub rejected: Option<Rejected>,
+    /// For a command that timed out: `not_committed`, or `unknown` if it may still take effect.
+    pub outcome: Option<&'static str>,
 }
 
 impl ApiError {
     /// Creates an error with the default status of `kind`.
     pub fn new(kind: Kind, message: impl Into<String>) -> ApiError {
-        ApiError { kind, status: None, message: message.into(), retry_after_s: None, rejected: None }
+        ApiError {
+            kind,
+            status: None,
+            message: message.into(),
+            retry_after_s: None,
+            rejected: None,
+            outcome: None,
+        }
     }
 
     /// Creates a 400 error.
@@ -141,7 +150,11 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut json = Json::default();
         json.raw("{\"status\":\"error\",\"errorType\":").string(self.kind.wire().0);
-        json.raw(",\"error\":").string(&self.message).raw("}");
+        json.raw(",\"error\":").string(&self.message);
+        if let Some(outcome) = self.outcome {
+            json.raw(",\"outcome\":").string(outcome);
+        }
+        json.raw("}");
         let mut response =
             (self.status(), [(header::CONTENT_TYPE, "application/json")], json.0).into_response();
         if let Some(rejected) = self.rejected {

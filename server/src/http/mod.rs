@@ -11,6 +11,7 @@ mod autopilot;
 pub mod body;
 mod cardinality;
 mod cluster;
+mod commands;
 mod create;
 mod deletion;
 mod endpoint;

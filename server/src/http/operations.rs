@@ -3,7 +3,7 @@
 //! Every operation is a job ([`cluster::jobs`]). The job is committed before the response is sent, and then runs
 //! independently of the client.
 
-use super::cluster::{propose, try_to_catch_up};
+use super::commands::{CommandId, catch_up, failed};
 use super::error::{ApiError, Kind};
 use super::params::{NoParams, Typed};
 use super::status::data;
@@ -28,13 +28,13 @@ const BY_CHARS_MAX: usize = 60;
 pub async fn start(
     State(app): State<Arc<App>>,
     Path(operation): Path<String>,
+    command_id: CommandId,
     Typed(ask): Typed<OperationRequest>,
 ) -> Result<Response, ApiError> {
     let operation = operation.as_str();
     let db = app.database()?;
     if !ask.dry_run {
-        // Catch up first, so that the request is not validated against a stale view.
-        db.cluster.catch_up().await.map_err(super::cluster::failed)?;
+        catch_up(&db).await?;
     }
     let view = db.cluster.view();
     let kind = kind(&view, operation, &ask)?;
@@ -42,7 +42,7 @@ pub async fn start(
     if lost {
         may_be_lost(&view, &kind)?;
     }
-    let preview = db.cluster.preview(kind, lost).await.map_err(super::cluster::failed)?;
+    let preview = db.cluster.preview(kind, lost).await.map_err(failed)?;
     if ask.dry_run {
         let limit = view.move_bytes_per_second.unwrap_or(db.cluster.copying_limit());
         let plan = plan(&db.cluster.status(), view.epoch(), limit, &kind, &preview);
@@ -52,13 +52,14 @@ pub async fn start(
     let at_ms = u64::try_from(time::now().0).unwrap_or(0);
     let Preview { copies, bytes, .. } = preview;
     let command = Command::StartJob { kind, lost, epoch: ask.epoch, at_ms, by, copies, bytes };
-    let outcome = propose(&db, command).await?;
+    let outcome = command_id.propose(&db, command).await?;
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
 /// `POST /api/v1/admin/cluster/throttle`
 pub async fn throttle(
     State(app): State<Arc<App>>,
+    command_id: CommandId,
     Typed(Throttle { bytes_per_second }): Typed<Throttle>,
 ) -> Result<Response, ApiError> {
     let db = app.database()?;
@@ -68,7 +69,7 @@ pub async fn throttle(
         ));
     }
     let command = Command::ThrottleMoves { bytes_per_second: bytes_per_second.unwrap_or(0) };
-    propose(&db, command).await?;
+    command_id.propose(&db, command).await?;
     Ok(answer(&Throttle { bytes_per_second }))
 }
 
@@ -199,6 +200,7 @@ pub async fn job(
 pub async fn step(
     State(app): State<Arc<App>>,
     Path((id, step)): Path<(String, String)>,
+    command_id: CommandId,
     _: NoParams,
 ) -> Result<Response, ApiError> {
     let (id, step) = (id.as_str(), step.as_str());
@@ -214,11 +216,12 @@ pub async fn step(
             ));
         }
     };
-    try_to_catch_up(&db).await;
+    catch_up(&db).await?;
     let view = db.cluster.view();
     let (id, job) = find_job(&view, id)?;
     let at_ms = u64::try_from(time::now().0).unwrap_or(0);
-    let outcome = propose(&db, Command::ChangeJob { id, revision: job.revision, step, at_ms }).await?;
+    let outcome =
+        command_id.propose(&db, Command::ChangeJob { id, revision: job.revision, step, at_ms }).await?;
     Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
 }
 
@@ -226,7 +229,8 @@ pub async fn step(
 async fn newest_status(app: &App) -> Result<Status, ApiError> {
     let db = app.database()?;
     if db.cluster.view().leader.is_some() {
-        try_to_catch_up(&db).await;
+        // Without an answer from the leader, the local view is the best there is.
+        let _ = db.cluster.catch_up().await;
     }
     Ok(db.cluster.status())
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// Builds the `data` of `/api/v1/status/cluster`.
 pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
     let (safety, summary) = safety::assess(view);
+    let safety::Shards { total, under_replicated, unavailable, moving, min_copies } = safety::shards(view);
     let mut copies = count_copies(view);
     let nodes = view
         .nodes
@@ -38,13 +39,7 @@ pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
         epoch: view.epoch(),
         has_data: Some(view.has_data),
         replication_factor: view.replication_factor,
-        shards: api::ShardCounts {
-            total: status.shards.total,
-            under_replicated: status.shards.under_replicated,
-            unavailable: status.shards.unavailable,
-            min_copies: status.shards.min_copies,
-            moving: status.shards.moving,
-        },
+        shards: api::ShardCounts { total, under_replicated, unavailable, min_copies, moving },
         nodes: nodes.collect(),
         gone: gone.collect(),
         jobs: operations::recent(status),
@@ -77,14 +72,14 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
             Health::Down => api::Health::Down,
         },
         read_only: peer.is_read_only,
-        why: safety::explain(id, peer),
+        why: safety::explain(view, id),
         address: peer.address.clone(),
         http_address: peer.http_address.clone(),
         version: None,
         capacity: peer.capacity,
         starts: peer.starts,
         shards: view.held_by(id).len(),
-        voter: status.voters.contains(&id),
+        voter: view.voters.contains(&id),
         copies,
         filling: status.outlook.to(id).map(|left| api::Filling {
             copies: left.copies,
@@ -153,7 +148,7 @@ pub fn placement(view: &View) -> api::Placement {
     let shards = shards.map(|((shard, replicas), copies)| api::PlacedShard {
         shard,
         state: match copies.live {
-            live if live < copies.need => api::ShardState::Unavailable,
+            _ if !copies.is_available => api::ShardState::Unavailable,
             live if live < usize::from(view.replication_factor) => api::ShardState::UnderReplicated,
             _ => api::ShardState::Ok,
         },

@@ -3,7 +3,7 @@
 
 mod shortened;
 
-pub use shortened::shortened_sentence;
+pub use shortened::Shortening;
 
 use super::error::{ApiError, Kind};
 use super::operations::{answer, run_blocking};

@@ -78,11 +78,7 @@ impl Cluster {
             "Whether this node leads the control plane",
             f64::from(view.leader == Some(view.me)),
         );
-        self.gauge(
-            "sarsen_cluster_voters",
-            "Nodes that vote in the control plane",
-            status.voters.len() as f64,
-        );
+        self.gauge("sarsen_cluster_voters", "Nodes that vote in the control plane", view.voters.len() as f64);
         let mut states: BTreeMap<&str, usize> = STATES.iter().map(|state| (*state, 0)).collect();
         for peer in view.nodes.values() {
             *states.entry(safety::state(peer)).or_default() += 1;
@@ -140,34 +136,26 @@ impl Cluster {
     }
 
     fn copies(&mut self, view: &View) {
-        let copies = safety::copies(view);
-        let wanted = usize::from(view.replication_factor);
-        let count = |condition: &dyn Fn(&safety::Copies) -> bool| {
-            copies.iter().filter(|c| condition(c)).count() as f64
-        };
+        let (shards, wanted) = (safety::shards(view), view.replication_factor);
         self.gauge(
             "sarsen_cluster_replication_factor",
             "Copies of each shard that are wanted",
-            wanted as f64,
+            f64::from(wanted),
         );
-        self.gauge("sarsen_cluster_shards", "Shards", copies.len() as f64);
+        self.gauge("sarsen_cluster_shards", "Shards", f64::from(shards.total));
         self.gauge(
             "sarsen_cluster_shards_under_replicated",
             "Shards with fewer live copies than wanted",
-            count(&|c| c.live < wanted),
+            f64::from(shards.under_replicated),
         );
         self.gauge(
             "sarsen_cluster_shards_unavailable",
             "Shards without a live majority of their copies",
-            view.under_replicated().1 as f64,
+            f64::from(shards.unavailable),
         );
-        self.gauge(
-            "sarsen_cluster_shards_moving",
-            "Shards that move",
-            view.placement.moving().count() as f64,
-        );
-        let fewest = copies.iter().map(|c| c.live).min().unwrap_or(0);
-        self.gauge("sarsen_shard_min_copies", "Live copies of the shard that has the fewest", fewest as f64);
+        self.gauge("sarsen_cluster_shards_moving", "Shards that move", f64::from(shards.moving));
+        let fewest = f64::from(shards.min_copies);
+        self.gauge("sarsen_shard_min_copies", "Live copies of the shard that has the fewest", fewest);
         let held = view.held_by(view.me).len();
         self.gauge("sarsen_cluster_shards_held", "Shards of which this node has a copy", held as f64);
     }

@@ -196,6 +196,9 @@ fn cluster_options(
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
     options.rejoin = config.rejoin;
+    options.fork = config.fork.as_ref().map(|name| name.0.clone());
+    let security = app.security.clone();
+    options.is_open = Arc::new(move || security.web().is_open());
     let (app, told) = (app.clone(), Mutex::new(String::new()));
     options.progress = Arc::new(move |step| {
         let mut told = told.lock();

@@ -4,7 +4,6 @@
 //! any other panic, the work is retried.
 
 use crate::app::App;
-use crate::conditions::Condition;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
@@ -106,14 +105,11 @@ fn every(
                     seconds,
                     "a bug stopped background work; it begins again after a pause"
                 );
-                // The condition stays until restart, because even a transient bug should be reported.
-                let sentence = format!(
-                    "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
-                );
-                app.noticed.set(Condition::WorkRestarted, sentence);
+                app.panicked_work.lock().insert(name);
                 continue;
             };
             pauses = 1;
+            app.panicked_work.lock().remove(name);
             let failure = outcome.err().map(|error| error.to_string());
             if let Some(error) = failure.as_ref().filter(|_| failure != before) {
                 tracing::error!(%error, work = name, "background work failed and is tried again");
@@ -131,7 +127,7 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::thread::JoinH
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conditions;
+    use crate::conditions::{self, Condition};
     use crate::config::Config;
 
     #[test]
@@ -139,15 +135,15 @@ mod tests {
         let (tell, told) = mpsc::channel();
         let mut times = 0;
         let app = Arc::new(App::new(Config::default()));
+        let observed = app.clone();
         let (thread, keep) = every(&app, Duration::from_millis(1), "test", move || {
             times += 1;
             assert!(times != 2, "planted");
-            let _ = tell.send(times);
+            let condition = conditions::now(&observed).remove(&Condition::WorkRestarted);
+            let _ = tell.send((times, condition.is_some_and(|text| text.contains("\"test\""))));
             Ok(())
         });
-        let seen: Vec<i32> = told.iter().take(3).collect();
-        assert_eq!(seen, [1, 3, 4]);
-        assert!(conditions::now(&app)[&Condition::WorkRestarted].contains("\"test\""));
+        assert_eq!(told.iter().take(3).collect::<Vec<_>>(), [(1, false), (3, true), (4, false)]);
         drop(keep);
         thread.join().unwrap();
     }

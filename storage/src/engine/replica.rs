@@ -108,6 +108,10 @@ impl Replica for Engine {
         self.damages()
     }
 
+    fn is_at_series_limit(&self) -> bool {
+        self.series_count() >= self.options.series_max
+    }
+
     fn is_read_only(&self) -> bool {
         self.read_only().is_some()
     }

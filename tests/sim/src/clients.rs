@@ -12,6 +12,7 @@ use super::values::{Row, VERSIONS, Values};
 use crate::random::Random;
 use cluster::quorum::Consistency;
 use cluster::read::What;
+use cluster::view::NamespacePatch;
 
 /// Timeout for a client's request.
 pub const PATIENCE_MS: u64 = 15_000;
@@ -56,10 +57,11 @@ pub enum Request {
     },
     /// Starts a cluster operation.
     Operate(Order),
-    /// Sets the retention of a namespace that no client uses.
-    Administer {
-        /// A random retention.
-        retention_ms: u64,
+    /// Changes settings of a namespace that no client uses.
+    Patch {
+        /// The id of the command, which stays the same across retries.
+        id: u64,
+        patch: NamespacePatch,
     },
 }
 
@@ -210,7 +212,11 @@ impl Clients {
     fn write(&mut self, now_ms: u64, ledger: &Ledger, values: &Values) -> Request {
         let now = EPOCH_MS + now_ms as i64;
         if self.lots.percent(self.work.administration) {
-            return Request::Administer { retention_ms: 3_600_000 * self.lots.between(1, 1_000) };
+            let retention_ms = Some(3_600_000 * self.lots.between(1, 1_000));
+            return Request::Patch {
+                id: now_ms,
+                patch: NamespacePatch { retention_ms, ..NamespacePatch::default() },
+            };
         }
         if self.work.deletions > 0 && self.lots.percent(self.work.deletions) {
             let from = now - self.lots.below(PAST_MS as u64) as i64;

@@ -1,5 +1,6 @@
 //! Fault generation: the actions that start and end each fault.
 
+use super::drills::ROUND_TRIP_MS_MAX;
 use super::network::{Machine, partition};
 use super::swarm::{FaultKind, Swarm};
 use crate::random::Random;
@@ -23,6 +24,10 @@ pub enum Action {
     Cut(&'static str, Vec<(Machine, Machine)>),
     /// Undoes a `Cut`.
     Join(Vec<(Machine, Machine)>),
+    /// Drops the requests from one machine to another, but not the replies.
+    BlockRequests(Machine, Machine),
+    /// Undoes a `BlockRequests`.
+    AllowRequests(Machine, Machine),
     /// Adds a delay in milliseconds to a link.
     Slow(Machine, Machine, u64),
     /// Undoes a `Slow`.
@@ -102,6 +107,19 @@ impl Faults {
             FaultKind::SlowLink => {
                 let by = lots.between(100, 2_000);
                 vec![(0, Action::Slow(one, other, by)), (long, Action::SpeedUp(one, other))]
+            }
+            FaultKind::Unreachable => (0..self.nodes)
+                .filter(|from| *from != one)
+                .flat_map(|from| {
+                    [(0, Action::BlockRequests(from, one)), (2 * long, Action::AllowRequests(from, one))]
+                })
+                .collect(),
+            FaultKind::Distance => {
+                let by = lots.between(50, ROUND_TRIP_MS_MAX / 2);
+                let links = (0..self.nodes).flat_map(|a| (0..self.nodes).map(move |b| (a, b)));
+                let far = links.filter(|(a, b)| self.zones[*a] != self.zones[*b]);
+                far.flat_map(|(a, b)| [(0, Action::Slow(a, b, by)), (2 * long, Action::SpeedUp(a, b))])
+                    .collect()
             }
             FaultKind::ClockJump => {
                 let hour = lots.between(1_000, 3_600_000) as i64;

@@ -296,6 +296,10 @@ impl Replica for Ghosted {
         self.host.later(move |process, out| process.check_imports(out, &known));
         self.engine.sealed()
     }
+    fn is_at_series_limit(&self) -> bool {
+        self.engine.is_at_series_limit()
+    }
+
     fn is_read_only(&self) -> bool {
         self.engine.is_read_only()
     }

@@ -1,5 +1,6 @@
 //! The record of all sent and acknowledged rows, against which every response is checked (like Jepsen's *set-full*).
 
+use super::clients::Request;
 use super::values::{Row, VERSIONS, Values};
 use cluster::placement::NodeId;
 use cluster::view::View;
@@ -46,6 +47,15 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// Records that a client has sent a request.
+    pub fn note_request(&mut self, request: &Request, now_ms: u64) {
+        match request {
+            Request::Write { rows, .. } => rows.iter().for_each(|row| self.sent(*row, now_ms)),
+            Request::Delete { range, .. } => self.deleting(*range, now_ms),
+            _ => {}
+        }
+    }
+
     /// Records an attempt to write a row.
     pub fn sent(&mut self, row: Row, now_ms: u64) {
         let cell = self.cells.entry((row.series, row.t)).or_insert(Cell {

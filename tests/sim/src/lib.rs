@@ -13,7 +13,8 @@
 //! The simulated disks can lose power ([`disk::CrashVfs`]) and return errors ([`disk::FaultVfs`]).
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
-//! clients must get responses, and replicas and views must converge. `docs/design/simulation.md` lists the checks and
+//! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
+//! `docs/design/simulation.md` lists the checks and
 //! explains how to replay a run.
 //!
 //! A seed determines every event. Nothing may depend on threads, real clocks, other randomness or hash map order.
@@ -22,6 +23,7 @@ pub mod careless;
 pub mod checks;
 pub mod clients;
 pub mod departures;
+pub mod drills;
 pub mod errand;
 pub mod faults;
 pub mod ghost;
@@ -47,6 +49,7 @@ mod planted;
 mod tests;
 
 use checks::{Check, Violation};
+use clients::Request;
 use swarm::Swarm;
 use world::World;
 
@@ -136,11 +139,12 @@ fn act(world: &mut World) {
         world.env().violated(Check::Content, what);
         return;
     }
-    let audit = world.audit();
-    if !world.run_until_it(audit.deadline_ms, |world| world.audited() == audit.questions) {
-        world.env().violated(
-            Check::Liveness,
-            "all faults have ended, and a read of everything is not answered".into(),
-        );
+    let read = Request::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };
+    if let Err(why) = world.demand(world.serving().map(|machine| (machine, read.clone())).collect()) {
+        world
+            .env()
+            .violated(Check::Liveness, format!("all faults have ended, and to a read of everything {why}"));
+    } else if let Some(drill) = world.env().swarm.drill {
+        drill.run(world);
     }
 }

@@ -33,6 +33,14 @@ impl Disk {
         Disk { vfs, stable: 0, weather, lots, slow: false, is_full: false, healed: false }
     }
 
+    /// Returns a disk with the same contents, like a snapshot of a volume.
+    pub fn copy(&mut self) -> Disk {
+        let journal = self.vfs.inner().journal();
+        let vfs =
+            FaultVfs::dropping(journal.crash(journal.len(), Survivors::Everything).vfs, Dropped::Readable);
+        Disk { vfs, stable: 0, lots: Random::new(self.lots.number()), ..*self }
+    }
+
     /// Returns the file system for the machine's process.
     pub fn vfs(&self) -> Arc<dyn Vfs> {
         match Careless::planted(self.vfs.clone()) {

@@ -4,7 +4,7 @@ use super::swarm::NetworkWeather;
 use crate::random::Random;
 use bytes::Bytes;
 use cluster::transport::Kind;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The index of a machine.
 pub type Machine = usize;
@@ -15,6 +15,8 @@ pub struct Network {
     lots: Random,
     /// Number of active faults that cut each `(from, to)` link.
     cut: BTreeMap<(Machine, Machine), u32>,
+    /// The `(from, to)` links that drop requests but carry replies.
+    blocked: BTreeSet<(Machine, Machine)>,
     /// Extra delay of each slow link, in milliseconds.
     slow: BTreeMap<(Machine, Machine), u64>,
     /// Arrival time of the last message on each link. Keeps messages in order if reordering is disabled.
@@ -28,6 +30,7 @@ impl Network {
             weather,
             lots,
             cut: BTreeMap::new(),
+            blocked: BTreeSet::new(),
             slow: BTreeMap::new(),
             last: BTreeMap::new(),
             healed: false,
@@ -102,6 +105,20 @@ impl Network {
         }
     }
 
+    /// Keeps `from` from calling `to`, which can still call `from`. A firewall or a wrong address has this effect.
+    pub fn block_requests(&mut self, from: Machine, to: Machine) {
+        self.blocked.insert((from, to));
+    }
+
+    /// Undoes [`Network::block_requests`].
+    pub fn allow_requests(&mut self, from: Machine, to: Machine) {
+        self.blocked.remove(&(from, to));
+    }
+
+    pub fn blocks_requests(&self, from: Machine, to: Machine) -> bool {
+        self.blocked.contains(&(from, to))
+    }
+
     /// Adds a delay to a link in one direction.
     pub fn slow(&mut self, from: Machine, to: Machine, by_ms: u64) {
         self.slow.insert((from, to), by_ms);
@@ -115,6 +132,7 @@ impl Network {
     /// Ends all network faults: from now on, every message arrives exactly once and with a normal delay.
     pub fn heal(&mut self) {
         self.cut.clear();
+        self.blocked.clear();
         self.slow.clear();
         self.healed = true;
     }

@@ -108,6 +108,12 @@ planted! {
     hints_go_with_their_node: Cluster(KeepHintsOfRemoved);
     a_node_without_a_view_reaches_its_peers: Cluster(PeersFromView);
     a_node_reports_the_epoch_that_it_works_under: Cluster(ClaimAcceptance);
+    a_copy_of_a_running_node_does_not_start: Cluster(SkipCopyCheck);
+    an_unreachable_node_is_no_copy: Cluster(CountUnreachable);
+    a_slow_reply_completes_a_read_of_the_state: Cluster(ForgetEarlierAttempts);
+    elections_adapt_to_the_round_trip: Cluster(FixedElectionTimeout);
+    concurrent_patches_all_apply: Cluster(PatchStaleState);
+    a_repeated_command_applies_once: Cluster(IgnoreCommandId);
     a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
     a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
     a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);
@@ -121,4 +127,5 @@ planted! {
     what_was_deleted_stays_so_after_a_restart: Storage(ForgetDeletions);
     deleting_reaches_memory: Storage(DeleteBlocksOnly);
     deleting_reaches_blocks: Storage(DeleteHeadOnly);
+    an_old_clock_does_not_stop_merging: Storage(WaitForOldestRow);
 }

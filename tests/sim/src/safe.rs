@@ -1,7 +1,8 @@
 //! Checks a node's SAFE status against the nodes that are really alive.
 //!
 //! Failure detection takes time. SAFE therefore means that every shard keeps a majority after one more failure, where a
-//! replica counts as alive until it has been silent for [`KNOWN_MS`]. Every majority has all acknowledged rows
+//! replica counts as alive until it has replied to no request for [`KNOWN_MS`].
+//! Every majority has all acknowledged rows
 //! ([`super::checks::unreadable`]), so none are lost.
 
 use super::network::Machine;
@@ -20,14 +21,14 @@ pub const KNOWN_MS: u64 = 9_000;
 /// Signs of life of each node, as observed by the simulator, which sees every message.
 #[derive(Default)]
 pub struct Signs {
-    /// Time at which a message from each node last arrived at any machine.
+    /// Time at which a reply from each node last arrived at any machine.
     heard_ms: BTreeMap<NodeId, u64>,
     /// Time at which each machine's process last started or resumed.
     awake_ms: BTreeMap<Machine, u64>,
 }
 
 impl Signs {
-    /// Records the arrival of a message from `node`.
+    /// Records the arrival of a reply from `node`.
     pub fn note_sign(&mut self, node: NodeId, now_ms: u64) {
         self.heard_ms.insert(node, now_ms);
     }

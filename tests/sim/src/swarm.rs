@@ -3,6 +3,7 @@
 //! Most seeds omit most faults, because a bug that needs one fault in isolation is masked when all faults are active
 //! ("Swarm Testing", Groce et al., 2012).
 
+use super::drills::Drill;
 use super::errand::{self, Errand, Ground, Step};
 use super::network::Machine;
 use crate::random::{Random, mix};
@@ -40,6 +41,7 @@ pub struct Swarm {
     /// Retention period. Exceeds the true age of every row that clients write.
     pub retention_ms: Option<i64>,
     pub work: Work,
+    pub drill: Option<Drill>,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -102,6 +104,10 @@ pub enum FaultKind {
     FullDisk,
     /// A graceful rolling restart, as in an upgrade.
     Rollout,
+    /// A node can call its peers, but they cannot call it.
+    Unreachable,
+    /// Round trips between failure domains take up to a second.
+    Distance,
 }
 
 /// A permanent departure of nodes, and their replacements.
@@ -289,6 +295,14 @@ impl Swarm {
         if more.percent(20) {
             faults.push((FaultKind::Rollout, more.between(15_000, 40_000)));
         }
+        for kind in [FaultKind::Unreachable, FaultKind::Distance] {
+            if more.percent(15) {
+                faults.push((kind, more.between(15_000, 40_000)));
+            }
+        }
+        let drill = more.percent(50).then(|| *more.pick(&Drill::ALL));
+        // A retention would reject the old rows.
+        let drill = drill.filter(|drill| *drill != Drill::OldClock || retention_ms.is_none());
         let first_nodes = starts_ms.iter().flatten().count();
         // Bit rot requires three replicas of every shard, so such runs keep their replication factor.
         let mut wishes = Random::new(mix(seed ^ mix(9)));
@@ -322,6 +336,7 @@ impl Swarm {
             faults,
             skew_ms: *lots.pick(&[0, 50, 5_000]),
             retention_ms,
+            drill,
             work: Work {
                 series: lots.between(8, 40) as u16,
                 writers: lots.between(1, 3) as usize,

@@ -172,7 +172,10 @@ impl Out<'_> {
     /// Sends a packet over the simulated network. The destination may be this machine.
     pub fn send(&mut self, to: Machine, packet: Packet) {
         let env = &mut *self.env;
-        let arrivals = env.network.send(env.schedule.now_ms(), self.me, to);
+        let mut arrivals = env.network.send(env.schedule.now_ms(), self.me, to);
+        if matches!(packet, Packet::Request { .. }) && env.network.blocks_requests(self.me, to) {
+            arrivals.clear();
+        }
         let me = self.me;
         env.note(format_args!("{me} > {to} {packet} {arrivals:?}"));
         for (packet, delay) in std::iter::repeat_n(packet, arrivals.len()).zip(arrivals) {
@@ -224,6 +227,22 @@ pub(crate) struct Slot {
     paused: Option<Vec<Event>>,
 }
 
+impl Slot {
+    fn new(disk: Disk, skew_ms: i64) -> Slot {
+        Slot {
+            disk,
+            clock: WallClock::new(skew_ms),
+            role: Role::Idle,
+            entered: false,
+            process: None,
+            last: None,
+            run: 0,
+            is_off: false,
+            paused: None,
+        }
+    }
+}
+
 /// The complete state of a run.
 pub struct World {
     pub(crate) env: Env,
@@ -240,25 +259,16 @@ pub struct World {
     fault_count: u64,
     /// Number of nodes removed by departures.
     pub(crate) removed: u64,
-    /// Number of successful audit reads.
-    audited: usize,
+    /// The responses to the auditor's requests, by request number.
+    audited: Vec<Option<Answer>>,
 }
 
 /// Directory of the write-ahead log.
 const LOG: &str = "/data/wal";
 const BLOCKS: &str = "/data/blocks";
 
-/// Client number of the auditor, which reads all data from every node at the end of a run.
+/// Client number of the auditor, which sends the requests at the end of a run.
 const AUDITOR: usize = usize::MAX;
-
-/// The reads started by [`World::audit`].
-#[derive(Clone, Copy, Debug)]
-pub struct Audit {
-    /// Number of reads.
-    pub questions: usize,
-    /// Time by which all reads must succeed.
-    pub deadline_ms: u64,
-}
 
 impl World {
     pub fn new(swarm: Swarm, with_text: bool) -> World {
@@ -266,17 +276,7 @@ impl World {
         let mut slots = Vec::new();
         for _ in 0..swarm.nodes {
             let skew = faults.below(2 * swarm.skew_ms + 1) as i64 - swarm.skew_ms as i64;
-            slots.push(Slot {
-                disk: Disk::new(swarm.disk, Random::new(disk.number())),
-                clock: WallClock::new(skew),
-                role: Role::Idle,
-                entered: false,
-                process: None,
-                last: None,
-                run: 0,
-                is_off: false,
-                paused: None,
-            });
+            slots.push(Slot::new(Disk::new(swarm.disk, Random::new(disk.number())), skew));
         }
         let lots = Random::new(faults.number());
         let env = Env {
@@ -319,7 +319,7 @@ impl World {
             healed: false,
             fault_count: 0,
             removed: 0,
-            audited: 0,
+            audited: Vec::new(),
         }
     }
 
@@ -363,6 +363,10 @@ impl World {
         }
     }
 
+    pub fn run_for(&mut self, ms: u64) {
+        self.run_until(self.env.schedule.now_ms() + ms);
+    }
+
     /// Processes events until the condition `is` holds, and returns `false` on a violation or at `end_ms`.
     pub fn run_until_it(&mut self, end_ms: u64, mut is: impl FnMut(&World) -> bool) -> bool {
         loop {
@@ -384,7 +388,7 @@ impl World {
         match event {
             Event::Arrive { from, to, packet } => {
                 self.env.note(format_args!("{from} - {to} {packet}"));
-                if let Some(node) = packet.sender() {
+                if let Packet::Reply { from: node, .. } = packet {
                     self.env.signs.note_sign(node, self.env.schedule.now_ms());
                 }
                 let slot = &mut self.slots[to];
@@ -427,8 +431,8 @@ impl World {
                     self.env.schedule.after(1, Event::Answered { client, number, answer });
                 }
             }
-            Event::Answered { client: AUDITOR, answer, .. } => {
-                self.audited += usize::from(matches!(answer, Answer::Read { .. }));
+            Event::Answered { client: AUDITOR, number, answer } => {
+                self.audited[number as usize] = Some(answer)
             }
             Event::Answered { client: OPERATOR, number, answer } => self.tell_operator(number, &answer),
             Event::Answered { client, number, answer } => {
@@ -445,13 +449,7 @@ impl World {
                 else {
                     return;
                 };
-                match &operation.request {
-                    Request::Write { rows, .. } => {
-                        rows.iter().for_each(|row| self.env.ledger.sent(*row, now));
-                    }
-                    Request::Delete { range, .. } => self.env.ledger.deleting(*range, now),
-                    _ => {}
-                }
+                self.env.ledger.note_request(&operation.request, now);
                 let number = operation.number;
                 self.env.schedule.after(1, Event::Ask { machine, operation });
                 let answer = Answer::Failed("no answer".into());
@@ -506,6 +504,8 @@ impl World {
             Action::Resume(machine) => self.resume(machine),
             Action::Cut(_, ways) => ways.iter().for_each(|&(a, b)| self.env.network.cut(a, b)),
             Action::Join(ways) => ways.iter().for_each(|&(a, b)| self.env.network.join(a, b)),
+            Action::BlockRequests(a, b) => self.env.network.block_requests(a, b),
+            Action::AllowRequests(a, b) => self.env.network.allow_requests(a, b),
             Action::Slow(a, b, by_ms) => self.env.network.slow(a, b, by_ms),
             Action::SpeedUp(a, b) => self.env.network.speed_up(a, b),
             Action::Jump(machine, by_ms) => {
@@ -616,6 +616,17 @@ impl World {
         }
     }
 
+    /// Starts a process on a new machine, from a copy of the disk of `original`. Returns the new machine.
+    pub(crate) fn start_copy(&mut self, original: Machine) -> Machine {
+        let (me, mut slot) = (self.slots.len(), Slot::new(self.slots[original].disk.copy(), 0));
+        self.env.swarm.zones.push(self.env.swarm.zones[original]);
+        slot.clock.set(self.env.schedule.now_ms());
+        let mut out = Out { me, run: slot.run, env: &mut self.env, disk: &mut slot.disk, clock: &slot.clock };
+        slot.process = Process::start(&mut out).ok();
+        self.slots.push(slot);
+        me
+    }
+
     /// Runs `act` in a turn of the machine's process, if there is a process. Schedules a restart if it stops.
     pub(crate) fn with(&mut self, machine: Machine, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
         let slot = &mut self.slots[machine];
@@ -677,22 +688,19 @@ impl World {
         (self.clients.done, self.clients.failed)
     }
 
-    /// Sends a read of all data to every member.
-    pub fn audit(&mut self) -> Audit {
-        let now = self.env.schedule.now_ms();
-        let machines: Vec<Machine> = self.serving().collect();
-        for &machine in &machines {
-            let request =
-                Request::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };
-            let operation = Operation { client: AUDITOR, number: machine as u64, request, since_ms: now };
+    /// Sends all requests at once, and runs until they are answered or time out.
+    pub fn audit(&mut self, requests: Vec<(Machine, Request)>) -> Vec<Answer> {
+        let (since_ms, first) = (self.env.schedule.now_ms(), self.audited.len());
+        for (machine, request) in requests {
+            self.env.ledger.note_request(&request, since_ms);
+            let operation =
+                Operation { client: AUDITOR, number: self.audited.len() as u64, request, since_ms };
+            self.audited.push(None);
             self.env.schedule.after(1, Event::Ask { machine, operation });
         }
-        Audit { questions: machines.len(), deadline_ms: now + PATIENCE_MS }
-    }
-
-    /// Returns the number of successful audit reads so far.
-    pub fn audited(&self) -> usize {
-        self.audited
+        self.run_until_it(since_ms + PATIENCE_MS, |world| world.audited[first..].iter().all(Option::is_some));
+        let answers = self.audited[first..].iter().cloned();
+        answers.map(|answer| answer.unwrap_or_else(|| Answer::Failed("no answer".into()))).collect()
     }
 
     /// Returns the machines whose nodes are cluster members.

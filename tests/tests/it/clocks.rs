@@ -186,6 +186,23 @@ fn a_retention_that_was_mistyped_for_some_seconds_removes_nothing_and_says_how_t
 }
 
 #[test]
+fn the_announcement_of_a_shorter_retention_ends_when_it_is_taken_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Sarsen::start_silent(dir.path(), free_port());
+    let series = Series::named("old", "k", "v").sample(now_ms() - 5 * HOUR, 1.0).sample(now_ms(), 2.0);
+    assert_eq!(write(&node.client, &[series]).unwrap(), 204);
+    node.client.retain("2h");
+    node.client.await_condition("retention_shortened", true);
+    node.client.retain("30d");
+    until("the samples to be back", BOUND, || match count(&node.client, "old") {
+        2 => Ok(()),
+        other => Err(format!("{other} samples")),
+    });
+    let ready = node.client.get("/-/ready").unwrap().body;
+    assert!(!ready.contains("retention_shortened"), "{ready}");
+}
+
+#[test]
 #[ignore = "needs faketime"]
 fn a_retention_that_was_mistyped_while_a_node_was_away_removes_nothing() {
     let dir = tempfile::tempdir().unwrap();

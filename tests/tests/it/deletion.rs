@@ -96,14 +96,14 @@ fn a_node_that_was_away_brings_nothing_back() {
 /// Shares no prefix with another label value, so blocks store it whole. No file is compressed.
 const SECRET: &str = "zq-hunter2";
 
-/// Returns the files below `dir` that contain the secret, plainly or in hexadecimal. Skips the control plane's log.
+/// Returns the files below `dir` that contain the secret, plainly or in hexadecimal.
 fn leaks(dir: &Path) -> Vec<String> {
     let hex: String = SECRET.bytes().map(|byte| format!("{byte:02x}")).collect();
     let pattern = regex::bytes::Regex::new(&format!("{SECRET}|{hex}")).expect("a valid expression");
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a folder") {
         let path = entry.expect("an entry").path();
-        if path.is_dir() && !path.ends_with("cluster") {
+        if path.is_dir() {
             found.extend(leaks(&path));
         } else if std::fs::read(&path).is_ok_and(|bytes| pattern.is_match(&bytes)) {
             found.push(path.display().to_string());
@@ -196,4 +196,27 @@ fn a_node_below_its_disk_reserve_deletes_and_cleans() {
     delete_secret(&node.client);
     clean(&node.client);
     assert_eq!(leaks(&dir.path().join("data")), [""; 0]);
+}
+
+#[test]
+fn a_deleted_value_leaves_the_files_of_every_node_once_all_have_deleted_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
+    let mut cluster = Cluster::start_with(dir.path(), 3, &settings);
+    let selector = format!("m{{password=\"{SECRET}\"}}");
+    let delete = |client: &Client, selector| client.form(DELETE, &[("match[]", selector)]).unwrap().status;
+    let clean = |client: &Client| client.form("/api/v1/admin/tsdb/clean_tombstones", &[]).unwrap();
+    leak(&cluster.nodes[0].client);
+    // The first deletion needs all nodes.
+    assert_eq!(delete(&cluster.nodes[0].client, "other"), 204);
+    cluster.nodes[2].kill();
+    assert_eq!(delete(&cluster.nodes[1].client, &selector), 204);
+    let early = clean(&cluster.nodes[0].client);
+    assert!(early.status == 202 && early.body.contains("cluster/raft"), "{early:?}");
+
+    cluster.nodes[2].start();
+    for node in &cluster.nodes {
+        assert_eq!(clean(&node.client).status, 204);
+        assert_eq!(leaks(&node.dir), [""; 0]);
+    }
 }

@@ -22,6 +22,7 @@ const SLOW: &[&str] = &[
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",
+    "tests::cluster::commands::at_a_round_trip",
     "tests::cluster::equal::a_prometheus_writes",
     "tests::cluster::healing::",
     "tests::cluster::kill::",

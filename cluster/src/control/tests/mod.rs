@@ -40,7 +40,7 @@ fn a_cluster_of_one_leads_and_takes_commands_without_a_tick() {
     let mut out = Vec::new();
     let mut controller =
         Controller::new(start, me(1, 99), MAKE, Durable::default(), Options::default(), 0, &mut out).unwrap();
-    controller.step(Now::at(0), Event::Local { token: 5, command: Command::NoteData }, &mut out);
+    controller.step(Now::at(0), Event::Local { token: 5, id: None, command: Command::NoteData }, &mut out);
     let (mut at, mut done, mut phase) = (0, None, None);
     while at < out.len() {
         let effect = out[at].clone();
@@ -93,7 +93,8 @@ fn three(seed: u64) -> Network {
 fn empty_nodes_that_join_get_their_shares_and_votes() {
     let network = three(1);
     let view = network.view(2).unwrap();
-    assert_eq!(view.under_replicated(), (0, 0));
+    assert!(view.placement.shards().iter().all(|replicas| replicas.len() == 3));
+    assert!(view.nodes.keys().all(|node| view.answers(*node)) && view.voters.len() == 3);
     assert!(!view.has_data);
 }
 
@@ -708,6 +709,7 @@ fn a_start_without_an_identity_or_with_two_halves_is_refused() {
         incarnation: 5,
         starts: 6,
         epoch: 7,
+        origin: None,
     };
     let own = Directory { cluster: 1, node: file.node, disk: 3, shards: 8 };
     let joins = Flags { join: vec!["a:1".into(), "b:1".into()], own: vec!["a:1".into()], rejoin: false };
@@ -765,6 +767,7 @@ fn the_node_file_round_trips_and_every_damaged_byte_is_noticed() {
         incarnation: 5,
         starts: 6,
         epoch: 7,
+        origin: None,
     };
     let text = file.render();
     assert_eq!(NodeFile::parse(&text), Ok(file));
@@ -776,4 +779,7 @@ fn the_node_file_round_trips_and_every_damaged_byte_is_noticed() {
     }
     let page = include_str!("../../../../docs/format/control-state.md");
     assert!(page.contains(&text), "docs/format/control-state.md does not show:\n{text}");
+    let fork = NodeFile { origin: Some(8), ..file };
+    assert!(fork.render().contains("format = 3\n"));
+    assert_eq!(NodeFile::parse(&fork.render()), Ok(fork));
 }

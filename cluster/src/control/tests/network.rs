@@ -489,7 +489,7 @@ impl Network {
     pub fn propose(&mut self, n: u16, command: Command) -> u64 {
         self.tokens += 1;
         let token = self.tokens;
-        self.step(n, Event::Local { token, command });
+        self.step(n, Event::Local { token, id: None, command });
         token
     }
 

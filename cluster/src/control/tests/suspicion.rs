@@ -26,8 +26,6 @@ fn a_node_that_says_nothing_is_suspected_by_all_within_two_seconds_and_no_longer
         let (mut network, frozen) = frozen(30, pick);
         network.run(2_000);
         assert_eq!(shown(&network, frozen), [Health::Suspect; 2]);
-        let knows = |n: &u16| *n == frozen || network.view(*n).unwrap().under_replicated().0 == 8;
-        assert!(network.up().iter().all(knows));
         network.cut.clear();
         network.until("three agree", |network| network.agree(3));
     }

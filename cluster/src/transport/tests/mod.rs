@@ -121,14 +121,14 @@ fn identity(node: u128) -> Identity {
     Identity { cluster: 7, node: NodeId(node), run, token: Some(token(SECRET)), tls, address: String::new() }
 }
 
+/// Reconnects quickly, but has the usual timeouts, so that a loaded machine breaks no connection.
 fn quick() -> Bounds {
-    Bounds {
-        connect_timeout: Duration::from_millis(500),
-        ping_interval: Duration::from_millis(100),
-        ping_timeout: Duration::from_millis(300),
-        backoff: (Duration::from_millis(5), Duration::from_millis(40)),
-        ..Bounds::default()
-    }
+    Bounds { backoff: (Duration::from_millis(5), Duration::from_millis(40)), ..Bounds::default() }
+}
+
+/// For tests that wait until a silent peer is noticed.
+fn impatient() -> Bounds {
+    Bounds { ping_interval: Duration::from_millis(100), ping_timeout: Duration::from_secs(2), ..quick() }
 }
 
 type Running = (Arc<Transport>, UnboundedReceiver<Event>);
@@ -419,7 +419,7 @@ async fn a_peer_that_falls_silent_is_noticed_by_pings() {
     let two = start(identity(2), quick(), &Peer::new(Manner::Hold)).await;
     let (freeze, frozen) = watch::channel(false);
     let address = proxy(two.0.address().to_string(), frozen).await;
-    let (one, mut events) = start(identity(1), quick(), &Peer::new(Manner::Echo)).await;
+    let (one, mut events) = start(identity(1), impatient(), &Peer::new(Manner::Echo)).await;
     connect(&one, 2, address);
     wait_for(&mut events, Event::Seen(TWO)).await;
     freeze.send_replace(true);
@@ -531,6 +531,28 @@ async fn a_start_is_remembered_by_who_calls_and_an_old_copy_of_that_moment_not_t
     let _newer = start_at(&address, run_of(2, 7, 70), quick(), &serving).await;
     wait_for(&mut events, Event::Started(TWO, Run { starts: 7, boot: 70 })).await;
     wait_for(&mut events, Event::Seen(TWO)).await;
+}
+
+#[tokio::test]
+async fn a_later_start_is_refused_while_the_known_one_answers() {
+    let peer = Peer::new(Manner::Echo);
+    let ((one, _e1), (two, mut events), _) = pair(Manner::Echo, impatient()).await;
+    connect(&two, 1, one.address());
+    wait_for(&mut events, Event::Seen(NodeId(1))).await;
+
+    let (copy, mut claims) = start(run_of(1, 6, 60), quick(), &peer).await;
+    connect(&copy, 2, two.address());
+    assert!(matches!(next(&mut claims).await, Event::Refused { reason: Refusal::Contested, .. }));
+    match next(&mut claims).await {
+        Event::Refused { reason: Refusal::Copied, why, .. } => assert!(why.contains("--fork"), "{why}"),
+        other => panic!("{other:?}"),
+    }
+    let answer = one.call(TWO, Kind::Control, Bytes::from_static(b"x"), LONG).await;
+    assert_eq!(answer, Ok(Bytes::from_static(b"x")), "the original is unaffected");
+
+    // Once the original is gone, the same claim is that of a node that has moved.
+    one.stop().await;
+    wait_for(&mut claims, Event::Seen(TWO)).await;
 }
 
 #[tokio::test]

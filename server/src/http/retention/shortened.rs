@@ -2,11 +2,56 @@
 
 use crate::config::{Bytes, Setting};
 use crate::time::{print_duration_ms, print_rfc3339};
+use parking_lot::Mutex;
 use storage::{Amount, Engine, Lowered, Shortened};
 
+/// Running time after which the samples are counted again.
+const RECOUNT_MS: u64 = 60_000;
+
+/// A cache of the announcement, because counting the samples reads the disk. An entry is used only while the engine
+/// still has the limits that it describes.
+#[derive(Default)]
+pub struct Shortening(Mutex<Option<(Shortened, String)>>);
+
+impl Shortening {
+    /// Returns the announcement of the current limits, if there is one.
+    pub fn sentence(&self, engine: &Engine) -> Option<String> {
+        self.cached(&engine.shortened()?, 2 * RECOUNT_MS)
+    }
+
+    /// Renews the announcement if it is outdated, and logs a new one. Blocks.
+    pub fn count(&self, engine: &Engine) {
+        let Some(now) = engine.shortened().filter(|now| self.cached(now, RECOUNT_MS).is_none()) else {
+            return;
+        };
+        let sentence = describe(engine, now);
+        if let Some(sentence) = sentence.as_ref().filter(|_| self.sentence(engine).is_none()) {
+            tracing::warn!("{sentence}");
+        }
+        *self.0.lock() = sentence.map(|sentence| (now, sentence));
+    }
+
+    fn cached(&self, now: &Shortened, age_ms_max: u64) -> Option<String> {
+        let (then, sentence) = self.0.lock().clone()?;
+        let is_current = is_alike(then.retention_ms, now.retention_ms, age_ms_max)
+            && is_alike(then.bytes, now.bytes, age_ms_max);
+        is_current.then_some(sentence)
+    }
+}
+
+/// Returns whether two readings show the same change of a limit, at most `age_ms_max` apart.
+fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age_ms_max: u64) -> bool {
+    match (then, now) {
+        (Some(then), Some(now)) => {
+            let moved_ms = then.before.0.abs_diff(now.before.0).max(then.left_ms.abs_diff(now.left_ms));
+            then.was == now.was && moved_ms < age_ms_max
+        }
+        (then, now) => then.is_none() && now.is_none(),
+    }
+}
+
 /// Describes the samples that a lowered limit will remove and how to keep them. Returns `None` if there are none.
-pub fn shortened_sentence(engine: &Engine) -> Option<String> {
-    let Shortened { retention_ms, bytes } = engine.shortened()?;
+fn describe(engine: &Engine, Shortened { retention_ms, bytes }: Shortened) -> Option<String> {
     let by_time = retention_ms.and_then(|lowered| {
         let (samples, left) = at_stake(engine, &lowered)?;
         let was = lowered.was.map_or("forever".to_owned(), print_duration_ms);

@@ -25,8 +25,14 @@ pub enum Check {
     Moves,
     /// An operation starts once, under the epoch that its request names.
     Operations,
+    /// Commands work at a long round trip. Concurrent ones all apply, and a repeated one applies once.
+    Commands,
+    /// A copy of a running node does not start.
+    Identity,
     /// Views, epochs and leaders are consistent.
     ControlPlane,
+    /// Blocks are merged although a sender writes old rows.
+    Merging,
     /// Hints stay within their size limit.
     Hints,
     /// Clients get answers after the faults end.

@@ -36,17 +36,6 @@ pub enum Packet {
     Refused { call: u64 },
 }
 
-impl Packet {
-    /// Returns the sender that the packet names, if any.
-    pub fn sender(&self) -> Option<NodeId> {
-        match self {
-            Packet::Request { between, .. } => between.map(|(from, _)| from),
-            Packet::Reply { from, .. } => Some(*from),
-            Packet::Refused { .. } => None,
-        }
-    }
-}
-
 impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sum = crc32fast::hash;

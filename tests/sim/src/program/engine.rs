@@ -1,7 +1,8 @@
 //! The storage engine of a process, with its commit loop and maintenance thread in simulated time.
 
-use super::{DATA, Program};
+use super::{DATA, Program, SHORT_WINDOW_MS};
 use crate::checks::Check;
+use crate::drills::Drill;
 use crate::ghost::Ghosted;
 use crate::node::Process;
 use crate::random::mix;
@@ -84,9 +85,9 @@ impl Process {
         // Small segments force frequent rotation and flushes. With 2 KiB, even a node that joins early finds blocks.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
         let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
-        if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) {
-            // Short blocks trigger compaction. Five of them make up one repair window.
-            options.block_window_ms = 1_440_000;
+        if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) || out.env.swarm.drill == Some(Drill::OldClock)
+        {
+            options.block_window_ms = SHORT_WINDOW_MS;
             options.compaction_quiet_ms = 3_000;
         }
         options.retention_ms = out.env.swarm.retention_ms;

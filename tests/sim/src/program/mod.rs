@@ -27,6 +27,8 @@ use storage::identity::{Identity, peek};
 pub const DATA: &str = "/data";
 /// Maximum time by which a sample may be ahead of the wall clock.
 pub const FUTURE_MS: u64 = 600_000;
+/// Time span of a new block in runs that merge blocks. Five of them make up one repair window.
+pub const SHORT_WINDOW_MS: i64 = 1_440_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum total size of a node's hints for all its peers.
 const HINT_BYTES_MAX: u64 = 64 << 10;
@@ -93,7 +95,13 @@ async fn main(
     let performer: Arc<dyn Performer> = Arc::new(host.clone());
     let starting = node::start(options, vfs, existing, performer.clone()).await?;
     let me = starting.handle().facts().node;
-    host.later(move |process, _| process.program.me = Some(me));
+    host.later(move |process, out| {
+        process.program.me = Some(me);
+        if out.me >= out.env.swarm.nodes {
+            out.violated(Check::Identity, format_args!("starts from a copy of node {me}, which is running"));
+            process.program.stopped = Some("it is a copy".into());
+        }
+    });
     let boot = starting.joined().await?;
     if let Some(stop) = performer.within(opening_ms, boot.failed()).await {
         return Err(stop.into());

@@ -6,6 +6,7 @@ use crate::checks::Check;
 use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
 use crate::clients::{Answer, Operation, Request};
+use crate::drills::NAMESPACE;
 use crate::node::{Host, Process, perform_read};
 use crate::values::Row;
 use crate::world::Out;
@@ -14,7 +15,6 @@ use cluster::node::{Node, ReadOptions, Witness};
 use cluster::quorum::Consistency;
 use cluster::read::What;
 use cluster::state::Command;
-use cluster::view::Namespace;
 use model::{Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -59,13 +59,18 @@ impl Api {
             Request::Look { what, which, range, consistency } => {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
-            Request::Delete { which, range: (min, max) } => {
-                answer(self.node.delete(vec![self.matchers(which).await], TimeRange::new(min, max)).await)
-            }
+            Request::Delete { which, range: (min, max) } => answer(
+                self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
+            ),
             Request::Operate(order) => operate(&self.host, &self.node, order).await,
-            Request::Administer { retention_ms } => {
-                let namespace = Namespace { retention_ms, ..Namespace::default() };
-                answer(self.node.propose(Command::ApplyNamespace { name: "other".into(), namespace }).await)
+            Request::Patch { id, patch } => {
+                let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
+                let id = id.to_le_bytes();
+                let patched = async {
+                    self.node.catch_up().await?;
+                    self.node.propose_once(Some(&id), command).await
+                };
+                answer(patched.await)
             }
         }
     }

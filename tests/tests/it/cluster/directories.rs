@@ -121,7 +121,7 @@ fn an_old_backup_of_a_directory_is_refused() {
     fs::remove_dir_all(dir.path().join("node1/data")).expect("a folder can be removed");
     copy(&dir.path().join("backup"), &dir.path().join("node1/data"));
     let said = cluster.nodes[1].refused(12);
-    assert!(said.contains("old") || said.contains("copy"), "{said}");
+    assert!(said.contains("old copy"), "{said}");
 }
 
 #[test]
@@ -138,11 +138,7 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     });
     cluster.nodes[1].start();
     // Node 1 is part of this write's majority, and its backup lacks the sample.
-    until("a write", PATIENCE, || {
-        let client = &cluster.nodes[0].client;
-        let answer = client.send("POST", "/api/v1/import/prometheus", &[], b"after_the_copy 1\n")?;
-        if answer.status == 204 { Ok(()) } else { Err(answer.body) }
-    });
+    import(&cluster.nodes[0], "after_the_copy 1\n");
     cluster.nodes[1].kill();
     fs::remove_dir_all(dir.path().join("node1/data")).expect("a folder can be removed");
     copy(&dir.path().join("backup"), &dir.path().join("node1/data"));

@@ -1,5 +1,7 @@
 //! Cluster tests with real processes, on loopback and in network namespaces.
 
+mod commands;
+mod copies;
 mod create;
 mod directories;
 mod encryption;
@@ -38,6 +40,15 @@ fn yesterday() -> i64 {
 /// Returns settings with the given repair interval.
 fn repaired_every(interval: &str) -> Settings {
     Settings { environment: vec![("SARSEN_REPAIR_INTERVAL", interval.into())] }
+}
+
+/// Writes samples in the text format, and retries while the node answers 503.
+fn import(node: &Member, text: &str) {
+    tests::until::until("a write", PATIENCE, || {
+        let answer = node.client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes())?;
+        assert!([204, 503].contains(&answer.status), "{answer:?}");
+        if answer.status == 204 { Ok(()) } else { Err(answer.body) }
+    });
 }
 
 /// Waits until each load has `more` additional acknowledged writes.

@@ -1,11 +1,11 @@
 //! Tests that the status and error messages promptly reflect frozen or killed nodes, full disks and a lost quorum.
 
-use super::folder;
+use super::{folder, import};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::client::Client;
 use tests::cluster::{Cluster, Member, Settings};
-use tests::process::{BOUND, binary};
+use tests::process::{BOUND, binary, free_port};
 use tests::random::now;
 use tests::until::until;
 
@@ -34,6 +34,99 @@ fn a_node_that_is_frozen_or_killed_is_no_copy_within_seconds() {
             cluster.await_safe();
         }
     }
+}
+
+/// Waits until every running node has the given verdict, with a summary that contains all `words`.
+fn await_verdict(cluster: &Cluster, title: &str, words: &[&str]) {
+    for node in cluster.running() {
+        until(&format!("{} to say {title}: {words:?}", node.address), BOUND, || {
+            let status = node.status()?;
+            let summary = status["summary"].as_str().unwrap_or_default();
+            let is_so = status["title"] == title && words.iter().all(|word| summary.contains(word));
+            if is_so { Ok(()) } else { Err(format!("{}: {summary}", status["title"])) }
+        });
+    }
+}
+
+#[test]
+fn a_node_that_advertises_a_wrong_address_is_no_copy() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    import(&cluster.nodes[0], "m 1\n");
+    cluster.nodes[2].terminate();
+    cluster.nodes[2].set("SARSEN_CLUSTER_ADVERTISE", &format!("127.0.0.1:{}", free_port())).start();
+    await_verdict(&cluster, "DEGRADED", &["2 of 3 copies", "cannot be reached", "--cluster-advertise"]);
+    cluster.nodes[1].kill();
+    await_verdict(&cluster, "UNAVAILABLE", &["cannot be reached"]);
+
+    cluster.nodes[1].start();
+    cluster.nodes[2].terminate();
+    cluster.nodes[2].set("SARSEN_CLUSTER_ADVERTISE", "auto").start();
+    cluster.await_safe();
+}
+
+#[test]
+fn a_node_at_its_series_limit_is_named_by_all_until_it_has_room() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    cluster.nodes[2].terminate();
+    cluster.nodes[2].set("SARSEN_LIMITS_SERIES_MAX", "100").start();
+    cluster.await_safe();
+    import(&cluster.nodes[0], &(0..200).map(|n| format!("m{{n=\"{n}\"}} 1\n")).collect::<String>());
+    await_verdict(&cluster, "DEGRADED", &[&cluster.nodes[2].address, "`limits.series_max`"]);
+    assert!(cluster.nodes[2].client.await_condition("series_limit", true).contains("`limits.series_max`"));
+
+    cluster.nodes[2].terminate();
+    cluster.nodes[2].set("SARSEN_LIMITS_SERIES_MAX", "1000").start();
+    cluster.await_safe();
+}
+
+#[test]
+fn all_nodes_agree_about_a_node_that_is_about_to_stop() {
+    let dir = folder();
+    let cluster = Cluster::start(dir.path(), 3);
+    cluster.nodes[1].client.drain();
+    assert_eq!(cluster.nodes[1].status().expect("a status")["title"], "DEGRADED");
+    await_verdict(&cluster, "DEGRADED", &[&format!("({}) is about to stop", cluster.nodes[1].address)]);
+}
+
+#[test]
+fn a_node_whose_copies_have_nowhere_to_go_is_not_drained() {
+    let dir = folder();
+    let cluster = Cluster::start(dir.path(), 3);
+    import(&cluster.nodes[0], "m 1\n");
+    let (client, me) = (&cluster.nodes[0].client, cluster.nodes[1].status().expect("a status")["me"].take());
+    for (operation, dry_run) in [("drain", true), ("drain", false), ("remove", false)] {
+        let body = serde_json::json!({ "node": me, "dry_run": dry_run }).to_string();
+        let answer = client.send("POST", &format!("/api/v1/admin/cluster/{operation}"), &[], body.as_bytes());
+        let answer = answer.expect("an answer");
+        assert_eq!(answer.status, 409, "{answer:?}");
+        assert!(
+            answer.body.contains("Add a node first") && answer.body.contains("replication-factor 2"),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(cluster.nodes[0].status().expect("a status")["jobs"], serde_json::json!([]));
+}
+
+#[test]
+fn an_open_node_beside_protected_ones_is_reported() {
+    let dir = folder();
+    let config = dir.path().join("web.yml");
+    std::fs::write(&config, "bearer_tokens:\n  a: {token: a-long-secret, roles: [admin]}\n").expect("a file");
+    let config = config.to_str().expect("a path of text");
+    let mut protected = Member::new(&dir.path().join("0"), &Settings::default(), &[], Some("secret"));
+    protected.set("SARSEN_WEB_CONFIG_FILE", config).start();
+    let join = [protected.address.clone()];
+    let mut open = Member::new(&dir.path().join("1"), &Settings::default(), &join, Some("secret"));
+    open.start();
+    for node in [&protected, &open] {
+        assert!(node.client.await_condition("open_node", true).contains("--web-config-file"));
+    }
+    assert!(open.status().expect("a status")["nodes"].to_string().contains("without credentials"));
+    open.terminate();
+    open.set("SARSEN_WEB_CONFIG_FILE", config).start();
+    protected.client.await_condition("open_node", false);
 }
 
 #[test]

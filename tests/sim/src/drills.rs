@@ -1,0 +1,180 @@
+//! Drills that run after the cluster has recovered. With all other faults gone, they can demand exact outcomes.
+
+use super::checks::Check;
+use super::clients::{Answer, Request};
+use super::machine::EPOCH_MS;
+use super::network::Machine;
+use super::program::{DATA, SHORT_WINDOW_MS};
+use super::safe::KNOWN_MS;
+use super::values::Row;
+use super::world::World;
+use cluster::control::NodeFile;
+use cluster::quorum::Consistency;
+use cluster::safety::{Safety, assess};
+use cluster::view::NamespacePatch;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The longest round trip at which commands must work.
+pub const ROUND_TRIP_MS_MAX: u64 = 1_000;
+/// Timeout for electing a leader at that round trip.
+const ELECTION_MS: u64 = 60_000;
+/// The time of a clock that stands in 2020.
+const OLD_CLOCK_MS: i64 = 1_600_000_000_000;
+/// The namespace that commands change. No client uses it.
+pub const NAMESPACE: &str = "other";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Drill {
+    /// Copies of the data directories start at other addresses. They must stop without changing anything.
+    Copies,
+    /// Some requests do not reach a node. If any node then reports SAFE, writes must survive the loss of any one.
+    Safe,
+    /// At a long round trip, concurrent commands must all apply, and a repeated one only once.
+    Commands,
+    /// A sender whose clock stands years in the past keeps writing. Later blocks must still be merged.
+    OldClock,
+}
+
+impl Drill {
+    pub const ALL: [Drill; 4] = [Drill::Copies, Drill::Safe, Drill::Commands, Drill::OldClock];
+
+    pub fn run(self, world: &mut World) {
+        world.env.note(format_args!("-- drill {self:?}"));
+        let machines: Vec<Machine> = world.serving().collect();
+        let (check, result) = match self {
+            Drill::Copies => (Check::Identity, world.start_copies(&machines)),
+            Drill::Safe => (Check::Safe, world.stop_any_node(&machines)),
+            Drill::Commands => (Check::Commands, world.command_from_afar(&machines)),
+            Drill::OldClock => (Check::Merging, world.write_with_old_clock(&machines)),
+        };
+        if let Err(what) = result {
+            world.env.violated(check, what);
+        }
+    }
+}
+
+impl World {
+    fn start_copies(&mut self, machines: &[Machine]) -> Result<(), String> {
+        let file =
+            |world: &World, at: Machine| NodeFile::read(&*world.slots[at].disk.vfs(), Path::new(DATA)).ok();
+        let copies: Vec<_> = machines.iter().map(|&at| (file(self, at), self.start_copy(at))).collect();
+        self.run_for(5_000);
+        match copies
+            .iter()
+            .find(|(before, at)| self.slots[*at].process.is_some() || file(self, *at) != *before)
+        {
+            Some((_, copy)) => Err(format!("the copy on {copy} still runs, or has changed its node file")),
+            None => Ok(()),
+        }
+    }
+
+    fn stop_any_node(&mut self, machines: &[Machine]) -> Result<(), String> {
+        let (hidden, percent) = (*self.lots.pick(machines), *self.lots.pick(&[0, 50, 100]));
+        for &from in machines.iter().filter(|from| **from != hidden) {
+            if self.lots.percent(percent) {
+                self.env.network.block_requests(from, hidden);
+            }
+        }
+        self.run_for(KNOWN_MS);
+        let mut views = self.processes().filter_map(|(at, process)| Some((at, process.view()?)));
+        let claimant =
+            views.find(|(_, view)| view.has_data && assess(view).0 == Safety::Safe).map(|(at, _)| at);
+        drop(views);
+        let Some(claimant) = claimant else { return Ok(()) };
+        let stopped = *self.lots.pick(machines);
+        self.stop(stopped);
+        let write = self.write_of_all_series(EPOCH_MS + self.env.schedule.now_ms() as i64);
+        let requests = machines.iter().filter(|at| **at != stopped).map(|at| (*at, write.clone()));
+        self.demand(requests.collect())
+            .map_err(|why| format!("{claimant} reported SAFE, {stopped} stopped, and {why}"))
+    }
+
+    fn write_with_old_clock(&mut self, machines: &[Machine]) -> Result<(), String> {
+        // Three windows in one merge cell, which is older than the clients' rows.
+        let cell_ms = 16 * SHORT_WINDOW_MS;
+        let first = (EPOCH_MS - 3 * 86_400_000) / cell_ms * cell_ms;
+        for window in 0..3 {
+            self.demand(vec![(machines[0], self.write_of_all_series(first + window * SHORT_WINDOW_MS))])?;
+            self.run_for(500);
+            for engine in self.processes().filter_map(|(_, process)| process.replica()) {
+                engine.flush_all().map_err(|error| error.to_string())?;
+            }
+        }
+        for step in 0..20 {
+            self.demand(vec![(machines[0], self.write_of_all_series(OLD_CLOCK_MS + step))])?;
+        }
+        for (machine, engine) in self.processes().filter_map(|(at, process)| Some((at, process.replica()?))) {
+            let mut shards = BTreeSet::new();
+            let mut blocks = engine
+                .blocks()
+                .into_iter()
+                .filter(|block| (first..first + cell_ms).contains(&block.range.min.0));
+            if let Some(block) = blocks.find(|block| !shards.insert(block.shard)) {
+                return Err(format!(
+                    "{machine} does not merge {} beside a sender with an old clock",
+                    block.path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a request that writes a row at time `t` to every series.
+    fn write_of_all_series(&self, t: i64) -> Request {
+        let rows = (0..self.env.values.len()).map(|series| Row { series, t, version: 0 }).collect();
+        Request::Write { rows, consistency: Some(Consistency::Majority) }
+    }
+
+    fn command_from_afar(&mut self, machines: &[Machine]) -> Result<(), String> {
+        let round_trip_ms = *self.lots.pick(&[250, 500, ROUND_TRIP_MS_MAX, ROUND_TRIP_MS_MAX]);
+        let added_ms = round_trip_ms / 2 - self.env.swarm.network.delay_most_ms;
+        for (&from, &to) in machines.iter().flat_map(|from| machines.iter().map(move |to| (from, to))) {
+            self.env.network.slow(from, to, added_ms);
+        }
+        let leader = self
+            .processes()
+            .find(|(_, process)| process.view().is_some_and(|view| view.leader == Some(view.me)));
+        if let Some(leader) = leader.map(|(at, _)| at).filter(|_| self.lots.percent(50)) {
+            self.stop(leader);
+            self.start(leader);
+        }
+        self.run_for(5_000);
+        let has_leader = |world: &World| {
+            let mut processes = world.processes();
+            processes.all(|(_, process)| process.node().is_some_and(|node| node.view().leader.is_some()))
+        };
+        if !self.run_until_it(self.env.schedule.now_ms() + ELECTION_MS, has_leader) {
+            return Err(format!("no leader is elected at a round trip of {round_trip_ms} ms"));
+        }
+
+        let none = NamespacePatch::default();
+        let mut patch = |id, patch| (*self.lots.pick(machines), Request::Patch { id, patch });
+        let first = NamespacePatch { retention_ms: Some(1), ..none };
+        let rounds = [
+            vec![patch(1, first), patch(2, NamespacePatch { fsync: Some(false), ..none })],
+            vec![patch(3, NamespacePatch { retention_ms: Some(2), ..none })],
+            vec![patch(1, first)],
+        ];
+        for (requests, retention_ms) in rounds.into_iter().zip([1, 2, 2]) {
+            self.demand(requests).map_err(|why| format!("at a round trip of {round_trip_ms} ms, {why}"))?;
+            let found = self.env.newest.as_ref().and_then(|(_, view)| view.namespaces.get(NAMESPACE));
+            if !found.is_some_and(|found| found.retention_ms == retention_ms && !found.fsync) {
+                return Err(format!(
+                    "a retention of {retention_ms} ms without fsync was confirmed, and {found:?} is set"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all requests at once, and describes the first one that does not succeed.
+    pub fn demand(&mut self, requests: Vec<(Machine, Request)>) -> Result<(), String> {
+        let machines: Vec<Machine> = requests.iter().map(|(machine, _)| *machine).collect();
+        let mut answers = machines.into_iter().zip(self.audit(requests));
+        match answers.find(|(_, answer)| matches!(answer, Answer::Failed(_) | Answer::Refused(_))) {
+            Some((machine, answer)) => Err(format!("{machine} answers {answer:?}")),
+            None => Ok(()),
+        }
+    }
+}
