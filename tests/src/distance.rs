@@ -50,8 +50,9 @@ impl Distance {
         });
         thread::spawn(move || {
             let _ = queue.iter().try_for_each(|(due, bytes)| {
-                #[expect(clippy::disallowed_methods, reason = "the delay is the purpose of this proxy")]
-                thread::sleep(due.saturating_duration_since(Instant::now()));
+                while let Some(delay) = due.checked_duration_since(Instant::now()) {
+                    thread::park_timeout(delay);
+                }
                 to.write_all(&bytes)
             });
             to.shutdown(Shutdown::Both)

@@ -157,9 +157,10 @@ fn a_preview_says_what_would_be_done_and_changes_nothing() {
     let lost = preview(Kind::Replace { old: NodeId(2), new: NodeId(4) }, true).unwrap();
     assert_eq!((lost.copies, lost.fewest_live), (8, 2));
     // No node is left for the third replica.
-    let drained = preview(Kind::Drain(NodeId(2)), false).unwrap();
-    assert_eq!(drained.copies, 0);
-    assert!(drained.shortfall.unwrap().contains("add 1"));
+    let refusal = preview(Kind::Drain(NodeId(2)), false).unwrap_err();
+    assert!(refusal.fault == Fault::Conflict && refusal.text.contains("Add a node"), "{refusal:?}");
+    let more = preview(Kind::ReplicationFactor { from: 3, to: 4 }, false).unwrap();
+    assert!(more.shortfall.unwrap().contains("add 1"));
     let fewer = preview(Kind::ReplicationFactor { from: 3, to: 2 }, false).unwrap();
     assert_eq!((fewer.copies, fewer.moves.len(), fewer.fewest_live), (0, 8, 2));
     // Replicas on an unreachable node do not count as live.

@@ -5,6 +5,7 @@ use super::super::*;
 use crate::bootstrap::CopyProgress;
 use crate::machine::{Machine as _, Now};
 use crate::placement::{NodeId, Placement};
+use crate::probe::Evidence;
 use crate::quorum::{Consistency, readers};
 use crate::raft::{Batch, Durable, Store};
 use crate::state::{Command, Outcome};
@@ -85,7 +86,8 @@ pub struct Network {
     states: BTreeMap<(u128, u64), Vec<u8>>,
     /// Namespaces whose creation was acknowledged to the proposer.
     pub acknowledged: BTreeSet<String>,
-    pub named: BTreeMap<u64, String>,
+    /// The name and the deadline of each proposed namespace, by token.
+    named: BTreeMap<u64, (String, u64)>,
     pub tokens: u64,
     /// The most recently published placement of a cluster with data. Later placements must overlap it.
     pub settled: Option<Placement>,
@@ -355,11 +357,11 @@ impl Network {
                     }
                 }
                 Effect::Done { token, result } => {
-                    if let (Some(name), true) = (self.named.get(&token), result.is_ok()) {
-                        assert!(
-                            self.at(n).view().is_some_and(|view| view.namespaces.contains_key(name)),
-                            "an own change is not seen after it was acknowledged"
-                        );
+                    if let (Some((name, deadline)), true) = (self.named.get(&token), result.is_ok()) {
+                        // At its deadline, a committed change succeeds even if this node has not applied it.
+                        let is_seen =
+                            self.at(n).view().is_some_and(|view| view.namespaces.contains_key(name));
+                        assert!(is_seen || self.now >= *deadline, "an acknowledged change is not visible");
                         self.acknowledged.insert(name.clone());
                     }
                     self.machines.get_mut(&n).unwrap().done.insert(token, result);
@@ -398,6 +400,19 @@ impl Network {
         }
     }
 
+    /// Tells a node which of its peers it reaches, as its probes would.
+    fn probe(&mut self, n: u16) {
+        let Some(view) = self.view(n) else { return };
+        for &node in view.nodes.keys().filter(|node| **node != view.me) {
+            let is_linked = |m: u16| !self.cut.contains(&(n, m)) && !self.cut.contains(&(m, n));
+            let is_reached = self.up().into_iter().any(|m| self.node_id(m) == Some(node) && is_linked(m));
+            let evidence = if is_reached { Evidence::Reached } else { Evidence::Unreachable };
+            if is_reached != view.nodes[&node].obstacle.is_none() {
+                self.step(n, Event::Probed { node, evidence });
+            }
+        }
+    }
+
     fn node_id(&self, n: u16) -> Option<NodeId> {
         self.controller(n).map(Controller::me)
     }
@@ -412,6 +427,7 @@ impl Network {
                     let after = TICK - 5 + self.lots.below(11);
                     self.schedule(after, Happening::Tick(n));
                     self.step(n, Event::Tick);
+                    self.probe(n);
                 }
                 Happening::Disk { at, run } => {
                     let machine = self.machines.get_mut(&at).unwrap();
@@ -496,7 +512,7 @@ impl Network {
     /// Proposes a namespace with a new name, and returns the token.
     pub fn name(&mut self, n: u16) -> u64 {
         let name = format!("ns{}", self.tokens + 1);
-        self.named.insert(self.tokens + 1, name.clone());
+        self.named.insert(self.tokens + 1, (name.clone(), self.now + Options::default().propose_timeout_ms));
         self.propose(n, Command::ApplyNamespace { name, namespace: Default::default() })
     }
 
