@@ -36,7 +36,8 @@ struct Released {
 /// Unpacks a release into `dir` and starts its nodes there.
 fn start(dir: &Path, name: &str) -> Released {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
-    let text = fs::read_to_string(packed.with_extension("json")).expect("a release has its answers");
+    let answers = packed.with_file_name(name.trim_end_matches("-forked")).with_extension("json");
+    let text = fs::read_to_string(answers).expect("a release has its answers");
     let text = CORRECTED_BOUNDS.iter().fold(text, |text, (old, new)| text.replace(old, new));
     let told: Value = serde_json::from_str(&text).expect("the answers are JSON");
     run(&format!("tar -xzf {} -C {}", packed.with_extension("tar.gz").display(), dir.display()));
@@ -189,4 +190,11 @@ fn a_node_of_5c43fb3_keeps_its_deletion_and_exemplar() {
 #[ignore = "needs root"]
 fn a_cluster_of_5c43fb3_keeps_its_deletion_and_exemplar() {
     is_gone_on_with("5c43fb3-cluster");
+}
+
+/// The fixture is `5c43fb3-single` after `--fork test`, with control state version 2 and node file format 3.
+#[test]
+#[ignore = "needs root"]
+fn a_forked_directory_keeps_its_data() {
+    is_gone_on_with("5c43fb3-single-forked");
 }
