@@ -2,6 +2,7 @@
 
 use super::*;
 use tests::cluster::Cluster;
+use tests::files::copy;
 
 fn write(client: &Client, name: &str) {
     import(client, &(0..200).map(|i| format!("{name}{{i=\"{i}\"}} {i}\n")).collect::<String>());
@@ -22,12 +23,19 @@ fn snapshots_restore_a_node_and_a_cluster() {
     terminal.check(sum, "{} 19900 …");
     terminal.nodes.clear();
 
-    let cluster = Cluster::start(&terminal.path("cluster"), 3);
+    let mut cluster = Cluster::start(&terminal.path("cluster"), 3);
     write(&cluster.nodes[0].client, "kept");
     for (shown, client) in ["a:7420", "b:7420", "c:7420"].iter().zip(cluster.clients()) {
         terminal.route(shown, client.url());
     }
-    terminal.run(page.rest());
-    drop(cluster);
+    terminal.run(page.through("sarsen server --data-dir /srv/restored"));
+    for (name, node) in ["a", "b", "c"].iter().zip(&mut cluster.nodes) {
+        node.kill();
+        copy(&node.dir.join("data"), &terminal.path(&format!("srv/copy/{name}")));
+    }
     terminal.check("sarsen query instant 'sum(kept)'", "{} 19900 …");
+    terminal.nodes.clear();
+
+    terminal.run(page.rest());
+    terminal.check("sarsen query instant 'sum(kept)' --url http://127.0.0.1:7470", "{} 19900 …");
 }
