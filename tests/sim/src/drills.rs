@@ -1,6 +1,7 @@
 //! Drills that run after the cluster has recovered. With all other faults gone, they can demand exact outcomes.
 
-use super::checks::Check;
+use super::REPAIR_MS;
+use super::checks::{Check, unequal};
 use super::clients::{Answer, Request};
 use super::machine::EPOCH_MS;
 use super::network::Machine;
@@ -96,7 +97,9 @@ impl World {
         let first = (EPOCH_MS - 3 * 86_400_000) / cell_ms * cell_ms;
         for window in 0..3 {
             self.demand(vec![(machines[0], self.write_of_all_series(first + window * SHORT_WINDOW_MS))])?;
+            // A row that reached a replica after the flush, as in a move, would rightly keep its cell waiting.
             self.run_for(500);
+            self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
             for engine in self.processes().filter_map(|(_, process)| process.replica()) {
                 engine.flush_all().map_err(|error| error.to_string())?;
             }

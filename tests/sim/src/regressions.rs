@@ -61,4 +61,6 @@ pub const ALL: &[Regression] = &[
     ("a departure leaves a majority of the next voters", 86650),
     // A removed node accepted the write, and the check counted a majority that another write had created.
     ("a write to one copy promises no majority", 87356),
+    // The drill flushed while a node was joining, so repaired rows stayed in memory in the cell that it checks.
+    ("the old-clock drill waits for moves", 3_989_944_309),
 ];
