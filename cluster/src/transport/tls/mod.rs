@@ -129,7 +129,7 @@ impl Tls {
     pub(super) async fn connect(&self, stream: Stream, peer: Option<NodeId>) -> Result<Stream, Failure> {
         let mut config = ClientConfig::builder_with_protocol_versions(&[&TLS13])
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(KeyOnly { is_mandatory: true }))
+            .with_custom_certificate_verifier(Arc::new(KeyOnly))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.credentials.present())));
         config.alpn_protocols = vec![HTTP2.into(), WAITING.into()];
         let name = peer.map_or(NODE_NAME.to_owned(), |peer| format!("{:x}.{NODE_NAME}", peer.0));
@@ -159,7 +159,7 @@ impl Tls {
         waits: bool,
     ) -> io::Result<(Stream, Proof, Option<NodeId>)> {
         let mut config = ServerConfig::builder_with_protocol_versions(&[&TLS13])
-            .with_client_cert_verifier(Arc::new(KeyOnly { is_mandatory: true }))
+            .with_client_cert_verifier(Arc::new(KeyOnly))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(self.credentials.present())));
         config.alpn_protocols = vec![if waits { WAITING } else { HTTP2 }.into()];
         config.send_tls13_tickets = 0;

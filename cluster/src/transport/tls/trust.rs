@@ -41,10 +41,7 @@ impl Trust {
 
 /// A verifier that accepts any certificate whose key the peer holds. On its own it does not authenticate the peer.
 #[derive(Debug)]
-pub struct KeyOnly {
-    /// Whether clients must present a certificate.
-    pub is_mandatory: bool,
-}
+pub struct KeyOnly;
 
 /// Defines the signature methods shared by the client and server verifiers.
 macro_rules! signatures {
@@ -90,7 +87,7 @@ impl ServerCertVerifier for KeyOnly {
 
 impl ClientCertVerifier for KeyOnly {
     fn client_auth_mandatory(&self) -> bool {
-        self.is_mandatory
+        true
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
