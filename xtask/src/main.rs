@@ -40,7 +40,7 @@ enum Command {
     Bench(bench::Options),
     /// Makes a Debian package, a tarball and container images in target/package
     Package(package::Options),
-    /// Writes the files in operator/deploy that are printed: kinds, roles, Helm chart
+    /// Generates the CRDs, roles and Helm chart in operator/deploy
     Manifests,
     /// Writes the Grafana dashboards and alert rules in docs/monitoring
     Monitoring,

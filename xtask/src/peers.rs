@@ -1,8 +1,8 @@
 //! Provides the external programs that tests and tools need: Debian's Prometheus, node exporter, vmagent and faketime;
-//! Chromium for the web page; Kubernetes for the operator; and LLVM tools for tuning the simulator.
+//! Chromium for the web page; Kubernetes and Helm for the operator; and LLVM tools for tuning the simulator.
 //!
 //! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
-//! Kubernetes and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it all.
+//! Kubernetes, Helm and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it.
 
 use crate::process::{Missing, must, output, which};
 use crate::workspace;
@@ -146,6 +146,17 @@ pub fn kubernetes(path: &OsStr) -> Result<OsString> {
     // Prepend the directory, since the versions on the `PATH` may be too old.
     let dirs = [dir.join("bin")].into_iter().chain(std::env::split_paths(path));
     std::env::join_paths(dirs).context("joining the PATH")
+}
+
+/// Returns the path of `helm`: the installed one, or conda-forge's.
+pub fn helm() -> Result<PathBuf> {
+    let dir = workspace::target_dir()?.join("peers/helm");
+    let program = which("helm").unwrap_or_else(|| dir.join("bin/helm"));
+    if !program.is_file() {
+        ensure!(which("micromamba").is_some(), Missing("helm on the PATH, or micromamba to fetch it"));
+        fetch_from_conda(&["kubernetes-helm"], &dir)?;
+    }
+    Ok(program)
 }
 
 /// Returns the path of `cargo-nextest`: the installed one, conda-forge's, or one built from crates.io.

@@ -1,85 +1,35 @@
-//! Tests the Helm chart's values schema and rendered output.
+//! Tests the Helm chart's values schema and rendered output with `helm template`.
 
-use super::template::fill_in;
 use super::{Choices, Component, NAME, objects};
-use boon::{Compiler, SchemaIndex, Schemas};
 use serde_json::{Value, json};
-use std::path::Path;
+use std::process::Command;
 
-fn read(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/helm/sarsen-operator").join(name);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/helm/sarsen-operator");
 
 fn parse(text: &str) -> Value {
     serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// Returns `values.yaml` with `--set` overrides applied. As in Helm, integers and booleans are parsed, and `null`
-/// removes a value.
-fn values(settings: &str) -> Value {
-    let mut values = parse(&read("values.yaml"));
-    for setting in settings.split(',').filter(|setting| !setting.is_empty()) {
-        let (path, text) = setting.split_once('=').expect("name=value");
-        let value = match text {
-            "null" | "true" | "false" => serde_json::from_str(text).unwrap(),
-            text => text.parse::<i64>().map_or_else(|_| json!(text), |number| json!(number)),
-        };
-        let mut place = &mut values;
-        let path = path.replace("\\.", "\n").replace('[', ".[");
-        let mut names = path.split('.').map(|name| name.replace('\n', ".")).peekable();
-        while let Some(name) = names.next() {
-            if value.is_null() && names.peek().is_none() {
-                place.as_object_mut().expect("a map").remove(&name);
-                break;
-            }
-            place = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
-                Some(index) => {
-                    let index: usize = index.parse().expect("an index");
-                    if !place.is_array() {
-                        *place = json!([]);
-                    }
-                    let list = place.as_array_mut().expect("a list");
-                    list.resize(list.len().max(index + 1), Value::Null);
-                    &mut list[index]
-                }
-                None => &mut place[name],
-            };
-        }
-        if !value.is_null() {
-            *place = value;
-        }
+/// Renders the chart with the given `--set` overrides. Returns the objects in install order, or Helm's error.
+fn render(settings: &str) -> Result<Vec<Value>, String> {
+    let output = Command::new(std::env::var_os("HELM").unwrap_or("helm".into()))
+        .args(["template", NAME, CHART, "--namespace=db", "--kube-version=1.31.0", "--set", settings])
+        .output()
+        .expect("helm is on the PATH or in HELM");
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
     }
-    values
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.split("---\n").map(parse).filter(|object| !object.is_null()).collect())
 }
 
-struct Schema(Schemas, SchemaIndex);
-
-impl Schema {
-    fn read() -> Schema {
-        let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
-        let schema = serde_json::from_str(&read("values.schema.json")).expect("JSON");
-        compiler.add_resource("values.json", schema).expect("a schema");
-        let index = compiler.compile("values.json", &mut schemas).unwrap_or_else(|error| panic!("{error:#}"));
-        Schema(schemas, index)
-    }
-
-    fn check(&self, values: &Value) -> Result<(), String> {
-        self.0.validate(values, self.1).map_err(|error| format!("{error:#}"))
-    }
-}
-
-/// Renders the chart's templates and returns the objects.
-fn install(values: &Value, namespace: &str) -> Vec<Value> {
-    let names = ["rbac.yaml", "cluster-role.yaml", "deployment.yaml"];
-    let texts = names.map(|name| fill_in(&read(&format!("templates/{name}")), values, namespace));
-    let objects = texts.iter().flat_map(|text| text.split("---\n"));
-    objects.map(parse).filter(|object| !object.is_null()).collect()
+fn install(settings: &str) -> Vec<Value> {
+    render(settings).unwrap_or_else(|error| panic!("--set {settings}: {error}"))
 }
 
 /// Returns the operator's pod template for the given `--set` overrides.
 fn pod(settings: &str) -> Value {
-    install(&values(settings), "db").pop().expect("a deployment")["spec"]["template"].take()
+    install(settings).pop().expect("a deployment")["spec"]["template"].take()
 }
 
 const GOOD: [&str; 20] = [
@@ -107,17 +57,16 @@ const GOOD: [&str; 20] = [
 ];
 
 #[test]
-fn what_people_set_is_valid() {
-    let schema = Schema::read();
+#[ignore = "needs helm"]
+fn common_values_are_accepted() {
     for settings in GOOD {
-        schema.check(&values(settings)).unwrap_or_else(|error| panic!("--set {settings}: {error}"));
         assert_eq!(pod(settings)["spec"]["containers"][0]["name"], "operator", "--set {settings}");
     }
 }
 
 #[test]
-fn what_is_mistyped_is_refused_by_name() {
-    let schema = Schema::read();
+#[ignore = "needs helm"]
+fn invalid_values_are_rejected_by_name() {
     for (settings, place) in [
         ("image=null", "image"),
         ("imagePullPolicy=Sometimes", "/imagePullPolicy"),
@@ -131,7 +80,7 @@ fn what_is_mistyped_is_refused_by_name() {
         ("tolerations[0].seconds=60", "seconds"),
         ("affinity.podAntiAfinity.x=y", "podAntiAfinity"),
         ("podAnnotations.inject=false", "/podAnnotations/inject"),
-        ("podLabels.app\\.kubernetes\\.io/name=other", "/podLabels"),
+        ("podLabels.app\\.kubernetes\\.io/name=other", "app.kubernetes.io/name"),
         ("serviceAccount.annotation.x=y", "annotation"),
         ("resources=null", "resources"),
         ("resources.request.cpu=1", "request"),
@@ -142,32 +91,43 @@ fn what_is_mistyped_is_refused_by_name() {
         ("resources.limits.memory=256", "/resources/limits/memory"),
         ("resources.memoryMax=256MB", "/resources/memoryMax"),
     ] {
-        let found = schema.check(&values(settings)).expect_err(settings);
-        assert!(found.contains(place), "--set {settings}: {found}");
+        let error = render(settings).expect_err(settings);
+        // Older versions of Helm print `a.b` in place of `/a/b`.
+        let place = place.trim_start_matches('/').replace('/', ".");
+        let is_named = error.replace('/', ".").contains(&place);
+        assert!(error.contains("specifications of the schema") && is_named, "--set {settings}: {error}");
     }
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_chart_installs_what_the_command_prints() {
+    // Helm orders objects by kind.
+    let sorted = |mut objects: Vec<Value>| {
+        objects.sort_by_key(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()));
+        objects
+    };
     let printed = |cluster_scoped| {
         let choices = Choices::new("db", None);
         let parts = [Component::Rbac, Component::Deployment];
         parts.iter().flat_map(|&part| objects(&choices, Some(part), cluster_scoped)).collect::<Vec<_>>()
     };
-    assert_eq!(install(&values(""), "db"), printed(true));
-    assert_eq!(install(&values("clusterRole=false"), "db"), printed(false));
+    assert_eq!(sorted(install("")), sorted(printed(true)));
+    assert_eq!(sorted(install("clusterRole=false")), sorted(printed(false)));
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn every_value_has_its_place() {
-    let settings: Vec<&str> = GOOD.iter().copied().filter(|one| !one.contains("null")).collect();
-    let values = values(&settings.join(","));
-    let objects = install(&values, "db");
+    let settings: Vec<&str> =
+        GOOD.iter().copied().filter(|one| !one.is_empty() && !one.contains("null")).collect();
+    let objects = install(&settings.join(","));
     let account = objects.iter().find(|object| object["kind"] == "ServiceAccount").expect("an account");
     insta::assert_snapshot!(super::yaml(&[account.clone(), objects.last().expect("a deployment").clone()]));
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn short_names_of_resources_win() {
     let resources = |settings| pod(settings)["spec"]["containers"][0]["resources"].take();
     let usual = json!({ "requests": { "cpu": "50m", "memory": "64Mi" }, "limits": { "memory": "256Mi" } });
@@ -181,7 +141,7 @@ fn short_names_of_resources_win() {
 
 #[test]
 fn the_chart_has_the_version_of_the_operator() {
-    let chart = parse(&read("Chart.yaml"));
+    let chart = parse(&std::fs::read_to_string(format!("{CHART}/Chart.yaml")).unwrap());
     assert_eq!(chart["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(chart["appVersion"], env!("CARGO_PKG_VERSION"));
     assert_eq!(chart["name"], NAME);

@@ -14,8 +14,6 @@ mod chart_tests;
 mod deployment;
 mod files;
 mod rbac;
-#[cfg(test)]
-mod template;
 
 pub use files::files;
 

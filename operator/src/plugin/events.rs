@@ -50,12 +50,9 @@ fn report(event: &Event) -> EventReport {
 
 /// Formats Events as a table.
 pub fn events_table(events: &[EventReport], now: Ms) -> String {
-    let rows: Vec<_> = events
-        .iter()
-        .map(|event| {
-            let age = age(now, event.time.as_millisecond());
-            [age, event.about.clone(), event.reason.clone(), event.message.clone()]
-        })
-        .collect();
-    table(["AGE", "EVENT ABOUT", "REASON", "MESSAGE"], &rows)
+    let rows = events.iter().map(|event| {
+        let age = age(now, event.time.as_millisecond());
+        [age, event.about.clone(), event.reason.clone(), event.message.clone()]
+    });
+    table(["AGE", "EVENT ABOUT", "REASON", "MESSAGE"], rows)
 }

@@ -75,16 +75,12 @@ impl Display for Clusters {
         if self.items.is_empty() {
             return writeln!(f, "no databases in namespace {}", self.namespace);
         }
-        let rows: Vec<_> = self
-            .items
-            .iter()
-            .map(|row| {
-                let [ready, shards, version] =
-                    [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
-                [row.name.clone(), row.phase.clone(), ready, shards, version, row.message.clone()]
-            })
-            .collect();
-        f.write_str(&table(["NAME", "PHASE", "READY", "SHARDS", "VERSION", "MESSAGE"], &rows))
+        let rows = self.items.iter().map(|row| {
+            let [ready, shards, version] =
+                [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
+            [row.name.clone(), row.phase.clone(), ready, shards, version, row.message.clone()]
+        });
+        f.write_str(&table(["NAME", "PHASE", "READY", "SHARDS", "VERSION", "MESSAGE"], rows))
     }
 }
 
@@ -125,23 +121,19 @@ impl Display for Status {
         }
         let [ready, shards, version] = [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
         writeln!(f, "{ready} instances ready, {shards} shards with all copies, version {version}")?;
-        let groups: Vec<_> = self
-            .groups
-            .iter()
-            .map(|group| {
-                let numbers =
-                    [group.desired, group.ready, group.updated, group.leaving, group.initializing_shards];
-                let [desired, ready, updated, leaving, copying] = numbers.map(|number| number.to_string());
-                [group.name.clone(), desired, ready, updated, leaving, copying]
-            })
-            .collect();
-        section(f, &table(["GROUP", "WANTED", "READY", "UPDATED", "LEAVING", "SHARDS COPYING"], &groups))?;
-        let instances: Vec<_> = self.instances.iter().map(|instance| self.instance(instance)).collect();
-        section(f, &table(["INSTANCE", "MACHINE", "ZONE", "READY", "ROLE", "TROUBLE"], &instances))?;
-        let replacements: Vec<_> = self.replacements.iter().map(|one| self.replacement(one)).collect();
-        section(f, &table(["OLD", "NEW", "REASON", "AGE", "STEP", "COPIED", "TIME LEFT"], &replacements))?;
-        let waiting: Vec<_> = self.waiting.iter().map(|one| self.waits(one)).collect();
-        section(f, &table(["WAITS", "REASON", "MESSAGE"], &waiting))
+        let groups = self.groups.iter().map(|group| {
+            let numbers =
+                [group.desired, group.ready, group.updated, group.leaving, group.initializing_shards];
+            let [desired, ready, updated, leaving, copying] = numbers.map(|number| number.to_string());
+            [group.name.clone(), desired, ready, updated, leaving, copying]
+        });
+        section(f, &table(["GROUP", "WANTED", "READY", "UPDATED", "LEAVING", "SHARDS COPYING"], groups))?;
+        let instances = self.instances.iter().map(|instance| self.instance(instance));
+        section(f, &table(["INSTANCE", "MACHINE", "ZONE", "READY", "ROLE", "TROUBLE"], instances))?;
+        let replacements = self.replacements.iter().map(|one| self.replacement(one));
+        section(f, &table(["OLD", "NEW", "REASON", "AGE", "STEP", "COPIED", "TIME LEFT"], replacements))?;
+        let waiting = self.waiting.iter().map(|one| self.waits(one));
+        section(f, &table(["WAITS", "REASON", "MESSAGE"], waiting))
     }
 }
 

@@ -2,23 +2,16 @@
 
 use crate::api::Span;
 use crate::plan::Ms;
+use comfy_table::{Table, presets};
 
 /// Formats a table in kubectl's style. Returns an empty string if there are no rows.
-pub fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
-    if rows.is_empty() {
-        return String::new();
+pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 3));
     }
-    let header = header.map(str::to_owned);
-    let width = |column: usize| {
-        let cells = rows.iter().chain([&header]).map(|row| row[column].chars().count());
-        cells.max().unwrap_or(0)
-    };
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}   "));
-        format!("{}\n", cells.collect::<String>().trim_end())
-    };
-    [&header].into_iter().chain(rows).map(line).collect()
+    if table.is_empty() { String::new() } else { table.trim_fmt() + "\n" }
 }
 
 /// Returns the text, or `-` if it is missing or empty.

@@ -132,16 +132,12 @@ impl Display for Why {
         if self.findings.is_empty() {
             writeln!(f, "Nothing is wrong with it.")?;
         }
-        let rows: Vec<_> = self
-            .findings
-            .iter()
-            .map(|one| {
-                let since = one.since.map(|since| age(self.now, since.as_millisecond()));
-                let source = format!("{:?}", one.source);
-                [one.about.clone(), source, one.reason.clone(), cell(since.as_deref()), one.message.clone()]
-            })
-            .collect();
-        section(f, &table(["ABOUT", "FOUND IN", "REASON", "FOR", "MESSAGE"], &rows))?;
+        let rows = self.findings.iter().map(|one| {
+            let since = one.since.map(|since| age(self.now, since.as_millisecond()));
+            let source = format!("{:?}", one.source);
+            [one.about.clone(), source, one.reason.clone(), cell(since.as_deref()), one.message.clone()]
+        });
+        section(f, &table(["ABOUT", "FOUND IN", "REASON", "FOR", "MESSAGE"], rows))?;
         section(f, &events_table(&self.events, self.now))
     }
 }

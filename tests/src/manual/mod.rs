@@ -20,7 +20,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("tsbench ", "a long benchmark, by a program from outside the repository"),
     ("docker ", "it needs a container engine"),
     ("kind ", "it needs a container engine"),
-    ("helm ", "the suite does not fetch Helm; the operator's tests check the chart"),
+    ("helm ", "the operator's tests render the chart with `helm template`"),
     ("kubectl -n sarsen port-forward ", "the simulated kubelets forward no ports"),
 ];
 

@@ -20,6 +20,7 @@ enum Need {
     PreviousRelease,
     DebianPeers,
     Kubernetes,
+    Helm,
     PackagingTools,
     Browser,
 }
@@ -36,6 +37,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "the previous release" => &[Need::PreviousRelease],
             "the xtask program" => &[],
             "kube-apiserver" => &[Need::Kubernetes],
+            "helm" => &[Need::Helm],
             "chromium" => &[Need::Browser],
             "prometheus"
             | "prometheus-node-exporter"
@@ -103,6 +105,7 @@ impl Environment {
             _ if self.without_peers => bail!(Missing("another program, and --without-peers is given")),
             Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
             Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),
+            Need::Helm => self.set("HELM", peers::helm()?),
             Need::PackagingTools => {
                 ensure!(peers::is_debian(), Missing("Debian"));
                 peers::packaging()?;

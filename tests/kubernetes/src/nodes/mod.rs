@@ -35,7 +35,6 @@ pub mod network;
 pub mod parameters;
 pub mod probe;
 pub mod process;
-pub mod quantity;
 pub mod record;
 pub mod shared;
 pub mod status;

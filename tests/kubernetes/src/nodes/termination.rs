@@ -1,13 +1,13 @@
 //! Reasons for a kubelet to terminate or reject a pod. The pod object remains in phase `Failed` until it is deleted.
 
-use super::quantity::thousandths;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use operator::plan::thousandths;
 use std::time::Duration;
 
 /// Part of the eviction message, for the threshold `--eviction-hard=memory.available<100Mi`.
 const THRESHOLD: &str = "Threshold quantity: 100Mi, available: 68412Ki. ";
 /// Memory use above its request that an eviction message reports for each container.
-const EXCESS_KIBIBYTES: i128 = 262_144;
+const EXCESS_KIBIBYTES: u128 = 262_144;
 /// Grace period of an evicted pod.
 const GRACE_OF_EVICTION: Duration = Duration::from_secs(1);
 

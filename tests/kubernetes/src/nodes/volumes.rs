@@ -10,12 +10,12 @@
 
 use super::affinity;
 use super::parameters::Parameters;
-use super::quantity::thousandths;
 use super::world::{OUT_OF_SERVICE, Snapshot, has_taint, is_over, node_of, readiness};
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
+use operator::plan::thousandths;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
