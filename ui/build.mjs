@@ -1,4 +1,4 @@
-// Builds the files in dist/, which the server embeds. With --check it compares them instead.
+// Builds the files in dist/, which the server embeds. With --check, only verifies that they are current.
 
 import { build } from "esbuild";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -7,7 +7,7 @@ import { gunzipSync, gzipSync } from "node:zlib";
 
 const COMPRESSED_BYTES_MAX = 600_000;
 
-/** The licence of every package in the bundle. */
+/** Returns the licence texts of all bundled packages. */
 function licenses(inputs) {
   const folders = inputs.flatMap((path) => path.match(/.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []);
   const texts = [...new Set(folders)].sort().map((folder) => {
@@ -43,10 +43,10 @@ for (const [name, text] of files) {
   const path = `dist/${name}.gz`;
   if (!process.argv.includes("--check")) writeFileSync(path, gzipSync(text, { level: 9 }));
   const compressed = readFileSync(path);
-  // Versions of zlib compress differently, so the content is compared.
+  // Compare the uncompressed content, because zlib versions compress differently.
   if (gunzipSync(compressed).toString() !== text)
     throw new Error(`${path} is out of date; run \`cargo xtask ui\``);
   bytes += compressed.length;
 }
-console.log(`the page has ${bytes} bytes, compressed`);
-if (bytes > COMPRESSED_BYTES_MAX) throw new Error(`the page may have ${COMPRESSED_BYTES_MAX} bytes at most`);
+console.log(`compressed size: ${bytes} bytes`);
+if (bytes > COMPRESSED_BYTES_MAX) throw new Error(`the page exceeds ${COMPRESSED_BYTES_MAX} bytes`);

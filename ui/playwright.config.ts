@@ -6,7 +6,7 @@ export default defineConfig({
   reporter: "./tests/support/reporter.ts",
   workers: 1,
   forbidOnly: true,
-  // Long enough for a heavily loaded machine. A test that passes never waits for these.
+  // Long enough for a heavily loaded machine. A passing test never reaches these timeouts.
   timeout: 300_000,
   expect: { timeout: 60_000 },
   use: {

@@ -1,4 +1,4 @@
-// A real cluster of three.
+// Tests with a real three-node cluster.
 
 import { range, shop } from "./support/data";
 import type { Flags, Node } from "./support/node";
@@ -59,11 +59,11 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   page,
   newNode,
 }) => {
-  // With two copies on three nodes there is room to drain one.
+  // With replication factor 2, one of three nodes can be drained.
   const [a, b, c] = await threeNodes(newNode, 2);
   const name = await b.name();
   const job = region(page, `drain ${name}`);
-  /** If the placement has changed since the plan was made, the page shows the new plan and asks again. */
+  /** Starts the job. Retries, because the page asks for confirmation again if the plan has become stale. */
   async function start() {
     await expect(async () => {
       if (await button(page, "Start").isVisible()) await button(page, "Start").click({ timeout: 5000 });
@@ -81,7 +81,7 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await inspect(page, "plan");
   expect((await a.cluster()).jobs).toEqual([]);
 
-  // Without its destination the job cannot end, however slowly the browser clicks.
+  // Kill the destination node, so that the job cannot finish before the test cancels it.
   await c.kill();
   await expect(page).toHaveTitle(/^Unavailable/);
   await start();
@@ -94,7 +94,7 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await start();
   await button(job, "Pause").click();
   await expect(job.locator(".badge")).toHaveText("paused");
-  await page.getByLabel("Throttle").selectOption("16.0 MiB/s a node");
+  await page.getByLabel("Throttle").selectOption("16.0 MiB/s per node");
   await expect.poll(async () => (await a.cluster()).moves.limit_bytes_per_second).toBe(16 << 20);
   await c.start();
   await expect(page).toHaveTitle(/^As configured/);

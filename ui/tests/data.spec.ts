@@ -1,4 +1,4 @@
-// The pages about the data of a node: Explore, Cardinality, Namespaces, Activity.
+// Tests the Explore, Cardinality, Namespaces and Activity pages.
 
 import { shop } from "./support/data";
 import { button, expect, inspect, open, region, rows, test } from "./support/test";
@@ -47,7 +47,7 @@ test("a shorter retention shows what it hides before it is applied", async ({ pa
 test("a running query is stopped, and is then among the slow ones", async ({ page, node }) => {
   await open(page, node, "activity");
   await expect(page.getByText("No query is running.")).toBeVisible();
-  // Minutes of work, in many small parts.
+  // A query that runs for minutes, as many small subexpressions.
   const query = "sum(mad_over_time(sin(vector(time()))[1d:1s]))";
   const body = new URLSearchParams({
     query: Array(40).fill(query).join(" + "),

@@ -1,4 +1,4 @@
-// The page as a whole: first start, states of the node, proxies, keyboard.
+// Tests the application shell: first start, node states, proxies and keyboard shortcuts.
 
 import type { Page } from "@playwright/test";
 import { execFileSync, execSync } from "node:child_process";
@@ -39,7 +39,7 @@ test("the first page is usable within a second", async ({ page, node }) => {
   console.log(
     `usable after ${Math.round(Number(await usable.jsonValue()))} ms, with ${Math.round(cpu)} ms of CPU time`,
   );
-  // The time on the clock depends on what else the machine does, so the bound is on CPU time.
+  // Bound CPU time, because wall-clock time depends on the machine's load.
   expect(cpu).toBeGreaterThan(0);
   expect(cpu).toBeLessThan(1000);
 });
@@ -82,19 +82,19 @@ test("the page follows a node that waits for a cluster, is gone, returns and sta
   node.spawn();
   await node.answers("/-/healthy");
   await open(page, node, "cluster");
-  await expect(region(page, "This node waits for a cluster")).toBeVisible();
+  await expect(region(page, "This node is waiting for a cluster")).toBeVisible();
   await inspect(page, "waiting");
   await seed.start();
   await expect(region(page, "Safety")).toContainText("2 of 2");
 
   await node.kill();
-  await expect(page.getByRole("alert").first()).toContainText("This node does not answer.");
+  await expect(page.getByRole("alert").first()).toContainText("This node is not responding.");
   await expect(region(page, "Safety").getByRole("heading")).toHaveText("No answer");
   await inspect(page, "gone");
   await node.start();
   await expect(page.getByRole("alert")).toHaveCount(0);
 
-  // Opening a pipe blocks, as on a disk that hangs. That keeps the node in its start.
+  // Opening a FIFO blocks like a hanging disk, which keeps the node in its starting state.
   await node.kill();
   rmSync(`${node.dir}/identity`);
   execFileSync("mkfifo", [`${node.dir}/identity`]);

@@ -1,12 +1,12 @@
-// The typed client of the HTTP API.
+// A typed client for the HTTP API.
 
 import type { Metadata, QueryData } from "./prometheus";
 import type * as Api from "./types";
 
-/** The node's address with any path prefix, without a slash at its end. This script is at `ui/app.js` below it. */
+/** The node's base URL, including any path prefix, without a trailing slash. This script is served at `BASE/ui/app.js`. */
 export const BASE = location.origin + new URL("..", import.meta.url).pathname.slice(0, -1);
 
-/** A node has its status in memory. If it takes longer than this, it is frozen or cut off. */
+/** Timeout for status requests. Status is served from memory, so a slower node is frozen or unreachable. */
 const STATUS_TIMEOUT_MS = 6000;
 
 export interface Answer<T> {
@@ -16,7 +16,7 @@ export interface Answer<T> {
 }
 
 export class ApiError extends Error {
-  /** `status` is 0 when there was no answer. */
+  /** `status` is 0 if no response was received. */
   constructor(
     readonly status: number,
     message: string,
@@ -29,7 +29,7 @@ export type Params = Record<string, string | number | boolean | undefined>;
 export type Operation = "add" | "drain" | "heal" | "remove" | "replace" | "rebalance" | "replication-factor";
 
 async function request<T>(path: string, init: RequestInit): Promise<Answer<T>> {
-  const noAnswer = () => Promise.reject(new ApiError(0, "The node does not answer."));
+  const noAnswer = () => Promise.reject(new ApiError(0, "The node is not responding."));
   const response = await fetch(`${BASE}/api/v1/${path}`, init).catch(noAnswer);
   const text = await response.text().catch(noAnswer);
   const body = response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text) : {};
@@ -46,7 +46,7 @@ async function status<T>(path: string) {
   return (await request<T>(path, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) })).data;
 }
 
-/** Reads accept a partial answer, so callers must show the warnings. */
+/** Returns a function for a read endpoint. It accepts partial results, so callers must show the warnings. */
 function read<T>(path: string) {
   return (params: Params, signal: AbortSignal) =>
     request<T>(path, { method: "POST", body: encode({ ...params, partial: true }), signal });

@@ -1,17 +1,17 @@
-// Requests as the state of a component.
+// Hooks that expose API requests as component state.
 
 import { useEffect, useState } from "preact/hooks";
 import { ApiError } from "./client";
 
 export interface Loaded<T> {
-  /** The last answer for the current inputs. It stays when a later request fails. */
+  /** The latest response for the current inputs. It is kept if a later request fails. */
   data?: T;
   error?: Error;
   loading: boolean;
   reload: () => void;
 }
 
-/** Loads whenever `inputs` change as JSON, and again `everyMs` after each answer. */
+/** Calls `load` whenever `inputs` change (compared as JSON), and again `everyMs` after each response. */
 export function useLoad<T>(
   load: (signal: AbortSignal) => Promise<T>,
   inputs: unknown[],
@@ -36,7 +36,7 @@ export function useLoad<T>(
           data: old.key === key ? old.data : undefined,
           error: error as Error,
         }));
-        // Each further request would make the browser ask for a password again.
+        // Stop polling, because each request would make the browser prompt for a password again.
         if (error instanceof ApiError && error.status === 401) return;
       }
       if (everyMs) timer = window.setTimeout(run, everyMs);
@@ -56,7 +56,7 @@ export function useLoad<T>(
   };
 }
 
-/** Runs a change, and calls `onDone` if it succeeds. */
+/** Tracks the state of a mutating request, and calls `onDone` if it succeeds. */
 export function useAction(onDone?: () => void) {
   const [state, setState] = useState<{ busy?: boolean; error?: Error }>({});
   async function run(change: () => Promise<unknown>) {

@@ -1,4 +1,4 @@
-// The formats that Prometheus defines. Sarsen's own are in types.ts, which is generated from the crate `api`.
+// Types of the Prometheus API. Sarsen's own types are in types.ts, which is generated from the `api` crate.
 
 import type { ExplainedPart } from "./types";
 
@@ -36,7 +36,7 @@ export interface Metadata {
   unit: string;
 }
 
-/** A result as a list of series. A scalar or a string is one series without labels. */
+/** Returns a query result as a list of series. A scalar or string becomes one series without labels. */
 export function seriesOf(data: QueryData): Series[] {
   switch (data.resultType) {
     case "vector":
@@ -47,5 +47,5 @@ export function seriesOf(data: QueryData): Series[] {
   }
 }
 
-/** Reads a value as Prometheus writes it, infinities included. */
+/** Parses a sample value in Prometheus's format, including `+Inf` and `-Inf`. */
 export const parseValue = (text: string) => Number(text.replace("Inf", "Infinity"));

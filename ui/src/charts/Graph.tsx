@@ -8,10 +8,10 @@ import { type Column, Table } from "../parts/Table";
 import { align, type Grid } from "./grid";
 import { type Drawing, type OnZoom, Plot } from "./Plot";
 
-/** Readable on both themes. */
+/** Line colours that are readable in both themes. */
 const COLORS = "#1f9bb0 #e8803a #8f72e0 #48a855 #e0557a #c49a16 #4a82e8 #a9765a #c95fc9 #7d8f9c".split(" ");
 
-/** `tag` tells the series of several expressions apart. */
+/** A series whose `tag` identifies its expression, if there are several expressions. */
 export type TaggedSeries = Series & { tag?: string };
 type Line = ReturnType<typeof toLine>;
 
@@ -29,20 +29,20 @@ function toLine(
       <i class="swatch" style={{ background: color }} />
       {tag && <b>{tag} </b>}
       <SeriesName labels={metric} />
-      {counts.length > 0 && <small> count of the histogram</small>}
+      {counts.length > 0 && <small> histogram count</small>}
     </>
   );
   return { id: `${tag} ${selector(metric)}`, name, color, values, known };
 }
 
-/** Points without a neighbour: a line would not show them. */
+/** Returns the indices of points without a neighbour, which a line would not show. */
 function isolated(values: (number | null)[]) {
   return [...values.keys()].filter(
     (at) => values[at] !== null && values[at - 1] == null && values[at + 1] == null,
   );
 }
 
-/** Short labels, unless they would all look the same. */
+/** Formats axis labels compactly, or in full if compact labels would not be distinct. */
 const valueLabels: uPlot.Axis.Values = (_, ticks) => {
   const labels = ticks.map(compact);
   return new Set(labels).size === ticks.length ? labels : ticks.map(String);
@@ -79,7 +79,7 @@ interface Props {
   legendRows?: number;
 }
 
-/** Lines with their legend. A click in the legend shows one line alone. */
+/** A line graph with a legend. Clicking a legend entry hides all other lines. */
 export function Graph({ series, grid, onZoom, legendRows = 10 }: Props) {
   const [chosenId, setChosenId] = useState<string>();
   const lines = useMemo(() => series.map((one, index) => toLine(one, index, grid)), [series]);

@@ -9,7 +9,7 @@ import { type Drawing, type OnZoom, Plot } from "./Plot";
 
 const AXIS_LABELS_MAX = 16;
 
-/** The colour for a share of the highest count. The root keeps rare values visible. */
+/** Returns the colour for a fraction of the highest count. The square root keeps small counts visible. */
 function shade(share: number, dark: boolean) {
   const heat = Math.sqrt(share);
   return dark

@@ -9,7 +9,7 @@ const HEIGHT = 340;
 
 export type OnZoom = (start: number, end: number) => void;
 
-/** What a kind of chart adds to the time axis. A new object redraws the chart. */
+/** The chart-specific content of a plot. Passing a new object redraws the chart. */
 export interface Drawing {
   lines: { style: uPlot.Series; values: (number | null)[] }[];
   yAxis: uPlot.Axis;
@@ -25,7 +25,7 @@ interface Props {
   onZoom?: OnZoom;
 }
 
-/** The time of day, with the date below it where the date changes. */
+/** Formats time axis labels as the time of day, with the date below wherever it changes. */
 const timeLabels: uPlot.Axis.Values = (_plot, ticks, _axis, _space, step) => {
   const labels = ticks.map((tick) => localTime(tick * 1000).split(" ") as [string, string]);
   return labels.map(([date, time], index) => {
@@ -34,7 +34,7 @@ const timeLabels: uPlot.Axis.Values = (_plot, ticks, _axis, _space, step) => {
   });
 };
 
-/** A chart over time, with a tooltip, and zoom by dragging. */
+/** A time-series chart with a tooltip and drag-to-zoom. */
 export function Plot({ label, grid, drawing, tooltip, onZoom }: Props) {
   const host = useRef<HTMLDivElement>(null);
   const dark = useContext(Dark);

@@ -6,11 +6,11 @@ import { align, column, type Grid } from "./grid";
 
 export interface Bucket {
   upper: number;
-  /** By column of the grid; sparse. */
+  /** A sparse array of counts, indexed by grid column. */
   counts: number[];
 }
 
-/** The sum of all histograms among `series`, lowest bucket first. */
+/** Returns the sum of all histograms in `series`, lowest bucket first. */
 export function buckets(series: Series[], grid: Grid): Bucket[] {
   const rows = new Map<number, number[]>();
   function add(upper: number, at: number, count: number) {
@@ -22,7 +22,7 @@ export function buckets(series: Series[], grid: Grid): Bucket[] {
     for (const [, , upper, count] of histogram.buckets ?? [])
       add(parseValue(upper), column(grid, seconds), Number(count));
   }
-  // A classic bucket includes all lower buckets of the same histogram.
+  // Classic buckets are cumulative, so subtract the next lower bucket of the same histogram.
   const bound = ({ metric }: Series) => parseValue(metric.le ?? "NaN");
   const classic = series.filter((one) => !Number.isNaN(bound(one))).sort((a, b) => bound(a) - bound(b));
   const lowerByHistogram = new Map<string, number[]>();

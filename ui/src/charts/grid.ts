@@ -3,7 +3,7 @@ import type { Point } from "../api/prometheus";
 /** The times at which a range query is evaluated, in Unix seconds. */
 export type Grid = { start: number; end: number; step: number };
 
-/** A grid that ends exactly at `end`, so that the newest sample shows. */
+/** Returns a grid that ends exactly at `end`, so that the newest sample is visible. */
 export function makeGrid(end: number, range: number, step = Math.ceil(range / 240)): Grid {
   return { start: end - Math.ceil(range / step) * step, end, step };
 }
@@ -14,7 +14,7 @@ export function times({ start, end, step }: Grid) {
 
 export const column = (grid: Grid, seconds: number) => Math.round((seconds - grid.start) / grid.step);
 
-/** One value for each time of the grid. Gaps, NaN and infinities are null. */
+/** Returns one value per grid column. Gaps, NaN and infinities become null. */
 export function align(grid: Grid, points: Point[]) {
   const values = new Array<number | null>(column(grid, grid.end) + 1).fill(null);
   for (const [seconds, text] of points) {

@@ -1,13 +1,13 @@
-// Numbers, times and ids for people.
+// Formats numbers, times and ids for display.
 
 const whole = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 4 });
 
 export const count = (n: number) => whole.format(n);
-export const several = (n: number, one: string, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
+export const plural = (n: number, one: string, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const percent = (share: number) => `${Math.round(share * 100)} %`;
 
-/** A value with four significant digits. */
+/** Formats a value with at most four significant digits. */
 export function compact(n: number) {
   const size = Math.abs(n);
   return Number.isFinite(n) && n !== 0 && (size < 1e-4 || size >= 1e15)
@@ -20,7 +20,7 @@ export function bytes(n: number) {
   return power === 0 ? `${n} B` : `${(n / 1024 ** power).toFixed(1)} ${"KMGTP"[power - 1]}iB`;
 }
 
-/** A measured or estimated time, rounded. */
+/** Formats a duration, rounded to a suitable unit. */
 export function elapsed(seconds: number) {
   if (seconds < 1) return `${Number((seconds * 1000).toFixed(1))} ms`;
   if (seconds < 120) return `${Number(seconds.toFixed(1))} s`;
@@ -28,13 +28,13 @@ export function elapsed(seconds: number) {
   return seconds < 172_800 ? `${(seconds / 3600).toFixed(1)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
-/** `2026-01-02 15:04:05`, in the browser's time zone. */
+/** Formats a time as `2026-01-02 15:04:05`, in the browser's time zone. */
 export function localTime(ms: number) {
   const shifted = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
   return shifted.toJSON()?.slice(0, 19).replace("T", " ") ?? "–";
 }
 
-/** Cuts the node ids in a text to eight digits, as the command line does. */
+/** Truncates the node ids in `text` to eight digits, as the command line does. */
 export const shortIds = (text: string) => text.replace(/\b([0-9a-f]{8})[0-9a-f]{20,24}\b/g, "$1");
 
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,10 +1,10 @@
-// Pieces of PromQL as text.
+// Parses and formats PromQL durations and selectors.
 
 import type { Labels } from "../api/prometheus";
 
 const UNITS = { y: 31_536_000, w: 604_800, d: 86_400, h: 3600, m: 60, s: 1 };
 
-/** The seconds of a duration such as `1h30m`; undefined if it is none, or 0. */
+/** Parses a duration such as `1h30m` into seconds. Returns undefined if it is invalid or zero. */
 export function parseDuration(text: string) {
   if (!/^(\d+[ywdhms])+$/.test(text)) return undefined;
   const parts = [...text.matchAll(/(\d+)(\D)/g)];
@@ -22,7 +22,7 @@ export function printDuration(seconds: number) {
   return text || "1s";
 }
 
-/** A selector for these labels. Names outside the classic alphabet are quoted. */
+/** Formats labels as a selector. Quotes names that are not valid legacy Prometheus names. */
 export function selector({ __name__: metric = "", ...labels }: Labels) {
   const quote = JSON.stringify;
   const pairs = Object.entries(labels).map(

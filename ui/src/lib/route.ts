@@ -1,4 +1,4 @@
-// The address holds the page and its state after `#`, so it can be shared and works under any path prefix.
+// The URL fragment holds the page and its state, so links can be shared and work under any path prefix.
 
 import { useLayoutEffect, useState } from "preact/hooks";
 
@@ -9,7 +9,7 @@ function parse(hash: string) {
   return { page, params: new URLSearchParams(search) };
 }
 
-/** The address of a page. Empty parameters are left out. */
+/** Returns the URL of a page, omitting empty parameters. */
 export function link(page: string, params: RouteParams = {}, kept = new URLSearchParams()) {
   for (const [name, values] of Object.entries(params)) {
     kept.delete(name);
@@ -18,7 +18,7 @@ export function link(page: string, params: RouteParams = {}, kept = new URLSearc
   return kept.size ? `#/${page}?${kept}` : `#/${page}`;
 }
 
-/** Changes some parameters of the current page. False if nothing changes. */
+/** Updates parameters of the current page. Returns whether the URL changed. */
 export function setParams(changes: RouteParams) {
   const before = location.hash;
   const { page, params } = parse(before);

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 
-/** State that the browser keeps between visits. */
+/** Like `useState`, but persists the value in local storage. */
 export function useStored<T>(name: string, initial: T) {
   const key = `sarsen.${name}`;
   const [value, setValue] = useState<T>(() => {
@@ -15,7 +15,7 @@ export function useStored<T>(name: string, initial: T) {
     try {
       localStorage[key] = JSON.stringify(next);
     } catch {
-      // Storage is full or forbidden. The value then lasts for this visit only.
+      // Local storage is full or disabled, so the value lasts only for this visit.
     }
   }
   return [value, store] as const;

@@ -4,12 +4,12 @@ import { useStored } from "./stored";
 
 const system = matchMedia("(prefers-color-scheme: dark)");
 
-/** Whether the theme is dark. Charts need it, since CSS does not reach into a canvas. */
+/** Whether the theme is dark. Charts need this, because CSS does not apply inside a canvas. */
 export const Dark = createContext(false);
 
-/** The theme follows the system, unless the other one was chosen. */
+/** Returns the current theme, which follows the system setting unless the user has overridden it. */
 export function useTheme() {
-  // Not on every render: Chromium drops the change event if `matches` is read before the event is due.
+  // Do not read `matches` on every render: Chromium drops the change event if it is read before the event fires.
   const [systemDark, setSystemDark] = useState(() => system.matches);
   const [chosen, choose] = useStored<boolean | null>("dark", null);
   const dark = chosen ?? systemDark;

@@ -71,7 +71,7 @@ function Growth({ by }: { by: number }) {
   );
 }
 
-/** The totals, and what dropping the chosen label would save; if none is chosen, the costliest. */
+/** Shows the totals, and the effect of dropping the chosen label. The default is the label that adds the most series. */
 function Summary({ data: { series, series_before, labels }, label }: { data: Cardinality; label: string }) {
   const byCost = labels.toSorted((a, b) => a.series_without - b.series_without);
   const shown = byCost.find(({ name, series_without }) => (label ? name === label : series_without < series));

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { api } from "../api/client";
 import { useAction, useLoad } from "../api/hooks";
 import type { Namespace } from "../api/types";
-import { bytes, count, several } from "../lib/format";
+import { bytes, count, plural } from "../lib/format";
 import { Card, Figures } from "../parts/Card";
 import { matches, Search, Select } from "../parts/controls";
 import { Dialog } from "../parts/Dialog";
@@ -11,7 +11,7 @@ import { Table } from "../parts/Table";
 import { POLL_MS } from "../shell/status";
 
 const CONSISTENCIES = { one: "one copy", majority: "a majority", all: "all copies" };
-const DURABILITIES = { fsync: "after fsync", interval: "at once; a power cut can lose 200 ms" };
+const DURABILITIES = { fsync: "after fsync", interval: "immediately; a power failure can lose 200 ms" };
 
 export function NamespacesPage() {
   const storage = useLoad(api.storage, [], 30 * POLL_MS).data;
@@ -40,7 +40,7 @@ export function NamespacesPage() {
 }
 
 function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: () => void }) {
-  // Only edited settings are sent, so that a change from elsewhere is not undone.
+  // Send only the edited settings, so that concurrent changes to other settings are kept.
   const [edits, setEdits] = useState<Partial<Namespace>>({});
   const [reviewing, setReviewing] = useState(false);
   const field = (setting: keyof Namespace) => ({
@@ -69,8 +69,8 @@ function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: (
           />
         </label>
         <Select<string> label="Acknowledge writes" options={DURABILITIES} {...field("durability")} />
-        <Select<string> label="Writes need" options={CONSISTENCIES} {...field("write_consistency")} />
-        <Select<string> label="Reads ask" options={CONSISTENCIES} {...field("read_consistency")} />
+        <Select<string> label="Write consistency" options={CONSISTENCIES} {...field("write_consistency")} />
+        <Select<string> label="Read consistency" options={CONSISTENCIES} {...field("read_consistency")} />
         <button class="primary" disabled={Object.keys(edits).length === 0}>
           Review changes
         </button>
@@ -117,8 +117,8 @@ function Review(props: {
         />
       )}
       {hides && (
-        <Notice tone="warn" title="Older samples are hidden at once.">
-          This node has {several(hides.samples, "such sample")}. They are removed for good after{" "}
+        <Notice tone="warn" title="Older samples are hidden immediately.">
+          This node has {plural(hides.samples, "such sample")}. They are permanently removed after{" "}
           {hides.removed_after} of running time. Until then, a longer retention brings them back.
         </Notice>
       )}
@@ -134,10 +134,7 @@ function Limits() {
     ([key]) => /^(limits\.|retention_)/.test(key) && matches(key, search),
   );
   return (
-    <Card
-      title="Limits"
-      aside={<small>From the configuration of this node; they hold for all namespaces</small>}
-    >
+    <Card title="Limits" aside={<small>From this node's configuration; they apply to all namespaces</small>}>
       <Search label="Search limits" value={search} onInput={setSearch} />
       <Pending of={flags} />
       <dl class="limits">

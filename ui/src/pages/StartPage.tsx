@@ -31,8 +31,8 @@ service:
   },
 };
 
-/** Everything but the metrics that the node stores about itself. */
-const FOREIGN = '{__name__!="", job!="sarsen"}';
+/** Selects all series except the node's own metrics. */
+const USER_SERIES = '{__name__!="", job!="sarsen"}';
 
 function Snippet({ code }: { code: string }) {
   return (
@@ -46,7 +46,7 @@ function Snippet({ code }: { code: string }) {
 function FirstSample() {
   const [metric, setMetric] = useState<string>();
   async function look(signal: AbortSignal) {
-    if (!metric) setMetric((await api.metricNames({ "match[]": FOREIGN, limit: 1 }, signal)).data[0]);
+    if (!metric) setMetric((await api.metricNames({ "match[]": USER_SERIES, limit: 1 }, signal)).data[0]);
   }
   const { error } = useLoad(look, [], metric ? undefined : POLL_MS);
   return (
@@ -78,7 +78,7 @@ export function StartPage() {
       >
         <p>{RECIPES[sender].hint}</p>
         <Snippet code={RECIPES[sender].code} />
-        <small>If this node asks for a password or a token, give the sender one that may write.</small>
+        <small>If this node requires authentication, give the sender credentials with the write role.</small>
       </Card>
       <Card title="Read it in Grafana">
         <p>Add a data source of the type Prometheus with this URL.</p>

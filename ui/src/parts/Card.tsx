@@ -1,4 +1,4 @@
-// A section of a page, and the small displays inside it.
+// The card layout, and small display components.
 
 import type { ComponentChildren } from "preact";
 import type { Tone } from "./Notice";
@@ -19,7 +19,7 @@ export function Badge({ tone = "plain", children }: { tone?: Tone; children: Com
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
-/** Named figures, side by side. */
+/** A row of labelled values. */
 export function Figures({ of }: { of: Record<string, ComponentChildren> }) {
   return (
     <dl class="figures">
@@ -33,7 +33,7 @@ export function Figures({ of }: { of: Record<string, ComponentChildren> }) {
   );
 }
 
-/** A share from 0 to 1. It only illustrates a number beside it, so screen readers skip it. */
+/** A bar for a fraction from 0 to 1. It is decorative, so it is hidden from screen readers. */
 export function Bar({ share, tone = "info" }: { share: number; tone?: Tone }) {
   return (
     <span class={`bar ${tone}`} aria-hidden="true">

@@ -1,4 +1,4 @@
-// Messages: the node's sentences, errors and warnings.
+// Components for status messages, errors and warnings.
 
 import type { ComponentChildren } from "preact";
 import { type Answer, ApiError } from "../api/client";
@@ -16,13 +16,13 @@ export function Notice(props: { tone: Tone; title?: string; children?: Component
   );
 }
 
-/** A sentence from the node, with short ids, and its `commands` set as code. */
+/** Renders a message from the node, with shortened ids and with backticked text as code. */
 export function Prose({ text }: { text: string }) {
   const pieces = shortIds(text).split("`");
   return <>{pieces.map((piece, index) => (index % 2 ? <code>{piece}</code> : piece))}</>;
 }
 
-const REFUSALS: Record<number, string> = {
+const AUTH_ERRORS: Record<number, string> = {
   401: "You are not signed in (401). Reload the page to sign in.",
   403: "You are not allowed to do this (403).",
 };
@@ -30,13 +30,13 @@ const REFUSALS: Record<number, string> = {
 export function Failure({ error }: { error?: Error }) {
   if (!error) return null;
   return (
-    <Notice tone="bad" title={error instanceof ApiError ? REFUSALS[error.status] : undefined}>
+    <Notice tone="bad" title={error instanceof ApiError ? AUTH_ERRORS[error.status] : undefined}>
       {error.message}
     </Notice>
   );
 }
 
-/** The error of a request, or that its first answer is on its way. */
+/** Shows a loading indicator until the first response arrives, or the request's error. */
 export function Pending({ of }: { of: Loaded<unknown> }) {
   return of.loading && !of.data ? <p class="empty">Loading…</p> : <Failure error={of.error} />;
 }

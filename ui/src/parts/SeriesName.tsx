@@ -1,7 +1,7 @@
 import { selector } from "../lib/promql";
 import type { Labels } from "../api/prometheus";
 
-/** The selector of a series, with its quoted strings highlighted. */
+/** Renders a series as a selector, with quoted strings highlighted. */
 export function SeriesName({ labels }: { labels: Labels }) {
   const pieces = selector(labels).split(/("(?:[^"\\]|\\.)*")/);
   return (

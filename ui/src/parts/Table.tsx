@@ -19,7 +19,7 @@ interface Props<Row> {
   rowKey?: (row: Row) => string | number;
 }
 
-/** A table that renders one page of rows at a time, so that any number of rows stays fast. */
+/** A table that renders one page of rows at a time, so that it stays fast with many rows. */
 export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 50, rowKey }: Props<Row>) {
   const [page, setPage] = useState(0);
   const [sort, setSort] = useState({ title: "", sign: 1 });

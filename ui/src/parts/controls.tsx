@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 interface Choice<T extends string> {
   label: string;
   value: T;
-  /** The text for each value. */
+  /** Display text by value. */
   options: Record<T, string>;
   onChange: (value: T) => void;
 }
@@ -47,13 +47,13 @@ export function Search(props: { label: string; value: string; onInput: (value: s
   );
 }
 
-/** Whether every word of `search` is in `text`. */
+/** Returns whether `text` contains every word of `search`, ignoring case. */
 export function matches(text: string, search: string) {
   const words = search.toLowerCase().split(/\s+/);
   return words.every((word) => text.toLowerCase().includes(word));
 }
 
-/** The clipboard API exists only on HTTPS and localhost. */
+/** Copies text to the clipboard. Has a fallback, because the clipboard API exists only on HTTPS and localhost. */
 async function copy(text: string) {
   if (navigator.clipboard) return navigator.clipboard.writeText(text);
   const area = document.body.appendChild(document.createElement("textarea"));

@@ -4,10 +4,10 @@ import { elapsed, shortIds } from "../lib/format";
 import { link, useRoute } from "../lib/route";
 import { Dark, useTheme } from "../lib/theme";
 import { Failure } from "../parts/Notice";
-import { NodeNotices, NotOpen } from "./NodeNotices";
+import { NodeNotices, StartupCard } from "./NodeNotices";
 import { PAGES } from "./pages";
 import { Shortcuts } from "./Shortcuts";
-import { judge, useStatus } from "./status";
+import { verdictOf, useStatus } from "./status";
 
 export function App() {
   const { page, params } = useRoute();
@@ -15,10 +15,10 @@ export function App() {
   const status = useStatus();
   const [crash, clearCrash] = useErrorBoundary();
   const { node, cluster } = status.data ?? {};
-  const verdict = judge(status);
+  const verdict = verdictOf(status);
   const current = PAGES.find(({ path }) => path === page);
 
-  // The menu leads back to a page as it was left, so a look at the cluster does not lose a query.
+  // Menu links restore each page's last URL, so that visiting another page does not discard a query.
   const visited = useRef(new Map<string, string>()).current;
   visited.set(page, link(page, {}, params));
   const addressOf = (path: string) => visited.get(path) ?? link(path);
@@ -27,7 +27,7 @@ export function App() {
   useLayoutEffect(() => {
     if (cluster && !current) location.replace(link(cluster.has_data ? "query" : "start"));
   }, [cluster, current]);
-  // The verdict comes first, so that it can be read on a tab in the background.
+  // Put the verdict first, so that it is visible on a background tab.
   useLayoutEffect(() => {
     document.title = [verdict.title, current?.title, "Sarsen"].filter(Boolean).join(" · ");
   }, [verdict.title, current]);
@@ -60,7 +60,7 @@ export function App() {
         <h1 class="unseen">{current?.title ?? "Sarsen"}</h1>
         <NodeNotices status={status} />
         <Failure error={crash} />
-        {node && !cluster && <NotOpen node={node} />}
+        {node && !cluster && <StartupCard node={node} />}
         {node && cluster && current && !crash && (
           <current.Page node={node} cluster={cluster} verdict={verdict} params={params} />
         )}

@@ -1,4 +1,4 @@
-// What every page says about the node that serves it.
+// Notices about the serving node's state, shown on every page.
 
 import { BASE } from "../api/client";
 import type { Loaded } from "../api/hooks";
@@ -6,10 +6,10 @@ import type { NodeStatus } from "../api/types";
 import { bytes, capitalize, localTime } from "../lib/format";
 import { Card } from "../parts/Card";
 import { Failure, Notice, Prose } from "../parts/Notice";
-import { isRefusal, type Status } from "./status";
+import { isAuthError, type Status } from "./status";
 
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
-  if (error) return isRefusal(error) ? <Failure error={error} /> : <Gone last={data} />;
+  if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
   if (!data) return null;
   const { state, reason, conditions } = data.node;
   return (
@@ -28,11 +28,11 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
   );
 }
 
-function Gone({ last }: { last?: Status }) {
+function Unreachable({ last }: { last?: Status }) {
   const others = last?.cluster?.nodes.filter(({ id, health }) => id !== last.node.node && health === "up");
   return (
-    <Notice tone="bad" title="This node does not answer.">
-      {last && `What you see is from ${localTime(last.receivedMs)}. `}The page keeps trying.
+    <Notice tone="bad" title="This node is not responding.">
+      {last && `Showing data from ${localTime(last.receivedMs)}. `}The page keeps retrying.
       {others?.slice(0, 3).map(({ http_address }) => (
         <>
           {" "}
@@ -43,11 +43,11 @@ function Gone({ last }: { last?: Status }) {
   );
 }
 
-/** Stands in for every page until the node's data is open. */
-export function NotOpen({ node: { state, reason, progress } }: { node: NodeStatus }) {
+/** Replaces every page while the node is starting or waiting for a cluster. */
+export function StartupCard({ node: { state, reason, progress } }: { node: NodeStatus }) {
   return (
     <div class="narrow">
-      <Card title={state === "waiting" ? "This node waits for a cluster" : `This node is ${state}`}>
+      <Card title={state === "waiting" ? "This node is waiting for a cluster" : `This node is ${state}`}>
         <p>
           <Prose text={capitalize(progress?.step ?? reason)} />
         </p>
@@ -61,10 +61,10 @@ export function NotOpen({ node: { state, reason, progress } }: { node: NodeStatu
         )}
         {state === "waiting" && (
           <p>
-            If there is no cluster yet, make one with <code>sarsen cluster create --url {BASE}</code>.
+            If there is no cluster yet, create one with <code>sarsen cluster create --url {BASE}</code>.
           </p>
         )}
-        <small>The page goes on by itself when the node is ready.</small>
+        <small>This page updates automatically when the node is ready.</small>
       </Card>
     </div>
   );

@@ -7,12 +7,12 @@ const KEYS = [
   ["Enter", "Run the query"],
   ["Shift Enter", "Start a new line"],
   ["Ctrl Space", "Show completions"],
-  ["Tab", "Take the completion"],
+  ["Tab", "Accept the completion"],
   ["Esc", "Leave the expression"],
   ...PAGES.map(({ key, title }) => [`g ${key}`, title]),
 ];
 
-/** Handles the keys that work on every page, and lists all keys. */
+/** Handles the global keyboard shortcuts, and shows a dialog that lists all shortcuts. */
 export function Shortcuts({ addressOf }: { addressOf: (path: string) => string }) {
   const [open, setOpen] = useState(false);
   useLayoutEffect(() => {

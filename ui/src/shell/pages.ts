@@ -7,7 +7,7 @@ import { NamespacesPage } from "../pages/NamespacesPage";
 import { QueryPage } from "../pages/query/QueryPage";
 import { StartPage } from "../pages/StartPage";
 
-/** All pages, in the order of the menu. `g` and then `key` opens one. */
+/** All pages, in menu order. Pressing `g` and then `key` opens a page. */
 export const PAGES = [
   { path: "query", title: "Query", key: "q", Page: QueryPage },
   { path: "explore", title: "Explore", key: "e", Page: ExplorePage },

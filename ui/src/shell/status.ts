@@ -1,4 +1,4 @@
-// The status that every page sees, and the verdict that follows from it.
+// Polls the node and cluster status for all pages, and derives the health verdict.
 
 import { api, ApiError } from "../api/client";
 import { type Loaded, useLoad } from "../api/hooks";
@@ -10,7 +10,7 @@ export const POLL_MS = 1000;
 
 export interface Status {
   node: NodeStatus;
-  /** Missing while the node starts or waits for a cluster. */
+  /** Absent while the node is starting or waiting for a cluster. */
   cluster?: ClusterStatus;
   receivedMs: number;
 }
@@ -37,20 +37,20 @@ export function useStatus() {
   return useLoad(load, [], POLL_MS);
 }
 
-export const isRefusal = (error: Error) => error instanceof ApiError && [401, 403].includes(error.status);
+export const isAuthError = (error: Error) => error instanceof ApiError && [401, 403].includes(error.status);
 
-/** An old answer never counts: without a current one, the page does not say that data is safe. */
-export function judge({ data, error }: Loaded<Status>): Verdict {
+/** Returns the health verdict. It never reports data as safe based on a stale response. */
+export function verdictOf({ data, error }: Loaded<Status>): Verdict {
   if (error) {
     const text = "The state of the cluster is unknown. Other nodes may be working";
-    return { tone: "bad", title: isRefusal(error) ? "No access" : "No answer", text };
+    return { tone: "bad", title: isAuthError(error) ? "No access" : "No answer", text };
   }
   if (!data) return { tone: "plain", title: "Connecting", text: "" };
   const { node, cluster } = data;
   if (!cluster) return { tone: "info", title: capitalize(node.state), text: node.reason };
   const tones = { safe: "good", degraded: "warn", unavailable: "bad", unknown: "warn" } as const;
   return {
-    // A single node is a choice, not an incident.
+    // Running a single node is deliberate, so it is not shown as a warning.
     tone: cluster.title === "ONE NODE" ? "info" : tones[cluster.safety],
     title: capitalize(cluster.title.toLowerCase()),
     text: capitalize(cluster.summary),

@@ -1,8 +1,8 @@
-// Metrics for the tests.
+// Sample metrics for the tests.
 
 export const range = (length: number) => [...Array(length).keys()];
 
-/** The last hour of a small shop: 12 series of requests, of which 6 were there yesterday, and a histogram. */
+/** Returns an hour of metrics for a small shop: a histogram and 12 request series, 6 of which also existed yesterday. */
 export function shop(now = Date.now()) {
   const lines: string[] = [];
   function counter(series: string, rate: (minute: number) => number) {

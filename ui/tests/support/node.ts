@@ -10,7 +10,7 @@ import type { ClusterStatus } from "../../src/api/types";
 
 export type Flags = Record<string, string>;
 
-/** A free port below those of outgoing connections, so that it is still free when a node restarts. */
+/** Returns an address with a free port below the ephemeral range, so that the port is still free when a node restarts. */
 async function freeAddress(): Promise<string> {
   const port = randomInt(10_000, 30_000);
   const server = createServer().listen(port, "127.0.0.1");
@@ -82,12 +82,12 @@ export class Node {
     return (await (await fetch(`${this.url}/api/v1/status/cluster`)).json()).data;
   }
 
-  /** The id as the page shows it. */
+  /** Returns the shortened node id that the page displays. */
   async name() {
     return (await this.cluster()).me.slice(0, 8);
   }
 
-  /** Writes lines of the text format. It repeats as a real sender does. */
+  /** Writes lines in the Prometheus text format. Retries until it succeeds, like a real sender. */
   async write(lines: string[]) {
     const request = { method: "POST", body: lines.join("\n") + "\n" };
     await expect

@@ -1,6 +1,6 @@
 import type { FullResult, Reporter, TestCase, TestError, TestResult } from "@playwright/test/reporter";
 
-/** Reports as `cargo test` does, so that `cargo xtask test` counts these tests with all others. */
+/** Reports results in the format of `cargo test`, so that `cargo xtask test` can count them. */
 export default class CargoReporter implements Reporter {
   private passed = 0;
   private failed = 0;

@@ -1,4 +1,4 @@
-// Playwright's `test` with real nodes, and the checks that every page must pass.
+// Playwright fixtures that run real nodes, and the checks that every page must pass.
 
 import { AxeBuilder } from "@axe-core/playwright";
 import { test as base, expect, type Locator, type Page } from "@playwright/test";
@@ -7,7 +7,7 @@ import { type Flags, Node } from "./node";
 export { expect };
 
 interface Fixtures {
-  /** Makes a node that is not started yet, and is removed after the test. */
+  /** Creates a node without starting it. The node is removed after the test. */
   newNode: (flags?: Flags) => Promise<Node>;
   /** One running node without data. */
   node: Node;
@@ -46,7 +46,7 @@ export const go = (page: Page, name: string) => page.getByRole("navigation").get
 export const open = (page: Page, node: Node, path: string, params: Record<string, string> = {}) =>
   page.goto(`${node.url}/#/${path}?${new URLSearchParams(params)}`);
 
-/** Checks accessibility in both themes, and that a narrow window needs no sideways scrolling. With SCREENSHOTS set, it saves a picture of each. */
+/** Checks accessibility in both themes, and that a narrow window does not scroll horizontally. Saves screenshots if SCREENSHOTS is set. */
 export async function inspect(page: Page, name: string) {
   async function save(variant: string) {
     if (process.env.SCREENSHOTS)

@@ -31,23 +31,23 @@ export function ClusterPage({ cluster, node, verdict }: PageProps) {
           of={{
             "Nodes answering": `${nodes.filter(({ health }) => health === "up").length} of ${nodes.length}`,
             "Fewest live copies": `${shards.min_copies} of ${cluster.replication_factor}`,
-            "Shards short of copies": `${shards.under_replicated} of ${shards.total}`,
+            "Under-replicated shards": `${shards.under_replicated} of ${shards.total}`,
             "Shards unavailable": shards.unavailable,
             Autopilot: autopilot.paused
               ? "paused"
               : autopilot.lease
-                ? `left to ${autopilot.lease.holder}`
+                ? `delegated to ${autopilot.lease.holder}`
                 : "on",
           }}
         />
       </section>
       {!cluster.leader && (
         <Notice tone="warn" title="The control plane has no leader.">
-          Changes of nodes and settings wait for one.
+          Changes to nodes and settings are blocked until one is elected.
         </Notice>
       )}
       {autopilot.held && (
-        <Notice tone="warn" title="The copies of a lost node are not made anew:">
+        <Notice tone="warn" title="The copies of a lost node are not being rebuilt:">
           <Prose text={autopilot.held} />
         </Notice>
       )}

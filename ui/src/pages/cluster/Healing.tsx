@@ -3,7 +3,7 @@ import { bytes, count, elapsed, shortIds } from "../../lib/format";
 import { Card, Figures } from "../../parts/Card";
 import { Table } from "../../parts/Table";
 
-/** Repair, hints and damage. A node knows the details only of its own. */
+/** Shows repair, hint and damage statistics. Details are available only for the node that serves the page. */
 export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster: ClusterStatus }) {
   const scope = <small>On this node</small>;
   return (
@@ -17,7 +17,7 @@ export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster
           }}
         />
         <small>
-          Copies are compared all the time.
+          Copies are compared continuously.
           {repair.eta_ms > 0 && ` This round ends in about ${elapsed(repair.eta_ms / 1000)}.`}
         </small>
       </Card>
@@ -37,7 +37,7 @@ export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster
       <Card title="Damage">
         <Figures
           of={{
-            "Places on this node": count(damage.length),
+            "Ranges on this node": count(damage.length),
             "Nodes with damage": nodes.filter((node) => node.damaged).length,
           }}
         />

@@ -25,7 +25,7 @@ const isActive = ({ state }: Job) => state === "running" || state === "paused";
 export function JobsPage({ cluster }: PageProps) {
   const jobs = useLoad(api.jobs, [], POLL_MS);
   if (!jobs.data) return <Pending of={jobs} />;
-  // From the same answer as the moves below, so that their numbers agree.
+  // Take active jobs from the same response as the moves below, so that their numbers agree.
   const active = cluster.jobs.filter(isActive);
   return (
     <>
@@ -35,7 +35,7 @@ export function JobsPage({ cluster }: PageProps) {
       ))}
       {active.length === 0 && (
         <Notice tone="plain">
-          No job is running. A change of nodes on the <a href={link("cluster")}>Cluster page</a> starts one.
+          No job is running. Changing a node on the <a href={link("cluster")}>Cluster page</a> starts one.
         </Notice>
       )}
       <Moves cluster={cluster} />
@@ -119,8 +119,8 @@ function ActiveJob({ job }: { job: Job }) {
           }
         >
           <p>
-            The job is undone as far as possible, and copies move back. A node that is gone for ever stays
-            gone.
+            The job is undone as far as possible, and copies move back. A node that was already removed cannot
+            be restored.
           </p>
         </Dialog>
       )}

@@ -8,12 +8,12 @@ import { Failure, Notice, Prose } from "../../parts/Notice";
 
 const THROTTLES = [0, 1, 4, 16, 64, 256, 1024].map((mebibytes) => mebibytes * 2 ** 20);
 
-/** What is left to be copied in the whole cluster, and the throttle for all jobs. */
+/** Shows the cluster's remaining shard moves, and the throttle that applies to all jobs. */
 export function Moves({ cluster: { moves, shards, waits_for } }: { cluster: ClusterStatus }) {
   const action = useAction();
   const limit = moves.limit_bytes_per_second ?? 0;
   const options = Object.fromEntries(
-    [...THROTTLES, limit].map((rate) => [rate, rate ? `${bytes(rate)}/s a node` : "as configured"]),
+    [...THROTTLES, limit].map((rate) => [rate, rate ? `${bytes(rate)}/s per node` : "as configured"]),
   );
   const throttle = (rate: string) =>
     action.run(() => api.throttle({ bytes_per_second: Number(rate) || null }));

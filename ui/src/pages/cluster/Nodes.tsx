@@ -2,7 +2,7 @@ import { api } from "../../api/client";
 import { useLoad } from "../../api/hooks";
 import { seriesOf } from "../../api/prometheus";
 import type { Member, NodeStatus } from "../../api/types";
-import { bytes, capitalize, count, elapsed, percent, several, shortIds } from "../../lib/format";
+import { bytes, capitalize, count, elapsed, percent, plural, shortIds } from "../../lib/format";
 import { Badge, Bar } from "../../parts/Card";
 import { Prose, type Tone } from "../../parts/Notice";
 import { POLL_MS } from "../../shell/status";
@@ -13,7 +13,7 @@ interface Memory {
   limit?: number;
 }
 
-/** Heartbeats do not carry memory, so it is read from the metrics that the nodes store about themselves. */
+/** Returns a lookup of memory usage by node id. It queries the nodes' own metrics, because heartbeats omit memory. */
 function useMemory(own: NodeStatus) {
   const query = '{__name__=~"sarsen_node_memory_bytes|sarsen_node_memory_limit_bytes"}';
   const answer = useLoad((signal) => api.query({ query }, signal), [], 5 * POLL_MS).data;
@@ -50,7 +50,7 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
         {node.id === own.node && <Badge>this node</Badge>}
       </div>
       <small>
-        {node.http_address} · {several(node.shards, "shard")}
+        {node.http_address} · {plural(node.shards, "shard")}
         {node.series != null && ` · ${count(node.series)} series`}
       </small>
       {node.health === "up" && <Usage node={node} memory={memoryOf(node.id)} />}
@@ -61,7 +61,7 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
       )}
       {node.filling && (
         <p>
-          Receiving {several(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}
+          Receiving {plural(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}
           {node.filling.eta_s ? `, ${elapsed(node.filling.eta_s)} left` : ""}.
         </p>
       )}

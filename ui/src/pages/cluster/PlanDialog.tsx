@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { api, type Operation } from "../../api/client";
 import { useAction, useLoad } from "../../api/hooks";
 import type { ClusterStatus, Member, OperationRequest, Plan } from "../../api/types";
-import { bytes, capitalize, count, elapsed, several, shortIds } from "../../lib/format";
+import { bytes, capitalize, count, elapsed, plural, shortIds } from "../../lib/format";
 import { link } from "../../lib/route";
 import { Figures } from "../../parts/Card";
 import { Select } from "../../parts/controls";
@@ -18,11 +18,11 @@ export interface Change {
 const EFFECTS: Record<Operation, string> = {
   add: "The node gets its share of the copies.",
   drain: "The node's copies move to other nodes. It stays a member and can be added again.",
-  heal: "The node's copies are made on other nodes now. It is welcome when it comes back.",
-  remove: "The node's copies move to other nodes. Then it is gone for ever, and its process ends.",
+  heal: "The node's copies are rebuilt on other nodes now. It can rejoin later.",
+  remove: "The node's copies move to other nodes. It is then permanently removed, and its process exits.",
   replace:
-    "A node that was started with `--join` and `--standby` takes this node's copies. Then this node is gone for ever.",
-  rebalance: "Copies move to where they should be.",
+    "A node that was started with `--join` and `--standby` takes this node's copies. This node is then permanently removed.",
+  rebalance: "Copies move until the nodes are balanced.",
   "replication-factor": "Every shard gets this number of copies.",
 };
 
@@ -33,22 +33,22 @@ export function operationsFor({ health, member_state }: Member): Operation[] {
   return member_state === "up" ? ["drain", "replace", "remove"] : ["add", "remove"];
 }
 
-/** Shows the plan of a change. Nothing starts before its plan is on the screen. */
+/** Previews a cluster operation. The user can start it only after its plan is displayed. */
 export function PlanDialog(props: { change: Change; cluster: ClusterStatus; onClose: () => void }) {
   const { operation, node } = props.change;
   const standbys = props.cluster.nodes.filter(({ member_state }) => member_state === "joining");
-  const [chosenHeir, setHeir] = useState<string>();
+  const [chosenReplacement, setReplacement] = useState<string>();
   const [factor, setFactor] = useState(String(props.cluster.replication_factor));
   const [lost, setLost] = useState(false);
-  const heir = chosenHeir ?? standbys[0]?.id;
+  const replacement = chosenReplacement ?? standbys[0]?.id;
   const isFinal = operation === "remove" || operation === "replace";
 
   let request: Partial<OperationRequest> = { node: node?.id, lost };
-  if (operation === "replace") request = { old: node?.id, new: heir, lost };
+  if (operation === "replace") request = { old: node?.id, new: replacement, lost };
   if (operation === "replication-factor") request = { factor: Number(factor) };
 
   const preview = useLoad(async () => {
-    if (operation === "replace" && !heir) throw new Error("No node stands by.");
+    if (operation === "replace" && !replacement) throw new Error("No standby node is available.");
     return (await api.plan(operation, request)).plan;
   }, [request]);
   const plan = preview.error ? undefined : preview.data;
@@ -56,8 +56,8 @@ export function PlanDialog(props: { change: Change; cluster: ClusterStatus; onCl
 
   async function start() {
     try {
-      // The node refuses if the placement has changed since the plan was made. The new plan is shown then.
-      // While shards move it changes every moment, and a check would make it impossible to start anything.
+      // With `epoch`, the node rejects a stale plan, and the dialog shows a new one.
+      // Omit it while shards are moving, because it then changes too often for any request to succeed.
       await api.start(operation, { ...request, epoch: props.cluster.shards.moving ? null : plan?.epoch });
     } catch (error) {
       preview.reload();
@@ -72,7 +72,7 @@ export function PlanDialog(props: { change: Change; cluster: ClusterStatus; onCl
       disabled={!plan || preview.loading || action.busy}
       onClick={() => action.run(start)}
     >
-      {isFinal ? `${title} for ever` : "Start"}
+      {isFinal ? `${title} permanently` : "Start"}
     </button>
   );
   return (
@@ -80,11 +80,11 @@ export function PlanDialog(props: { change: Change; cluster: ClusterStatus; onCl
       <p>
         <Prose text={EFFECTS[operation]} />
       </p>
-      {operation === "replace" && heir && (
+      {operation === "replace" && replacement && (
         <Select
           label="New node"
-          value={heir}
-          onChange={setHeir}
+          value={replacement}
+          onChange={setReplacement}
           options={Object.fromEntries(
             standbys.map(({ id, address }) => [id, `${shortIds(id)} (${address})`]),
           )}
@@ -101,7 +101,7 @@ export function PlanDialog(props: { change: Change; cluster: ClusterStatus; onCl
       {isFinal && node?.health === "down" && (
         <label>
           <input type="checkbox" checked={lost} onChange={() => setLost(!lost)} />
-          It never comes back: give it up at once, and make its copies from the others
+          The node will never return: remove it now, and rebuild its copies from other nodes
         </label>
       )}
       <Pending of={preview} />
@@ -132,11 +132,11 @@ function PlanDetails({ plan }: { plan: Plan }) {
       )}
       {plan.stranded_shards.length > 0 && (
         <Notice tone="bad">
-          Shards {plan.stranded_shards.join(", ")} have no live copy to make others from.
+          Shards {plan.stranded_shards.join(", ")} have no live copy to rebuild from.
         </Notice>
       )}
       {plan.other_moves > 0 && (
-        <small>{several(plan.other_moves, "more move is", "more moves are")} made for other reasons.</small>
+        <small>{plural(plan.other_moves, "more move is", "more moves are")} made for other reasons.</small>
       )}
       <Table
         label="Planned moves"

@@ -6,21 +6,21 @@ import { Card } from "../../parts/Card";
 import { Pending } from "../../parts/Notice";
 import { POLL_MS } from "../../shell/status";
 
-/** The CSS classes of each state. States differ in pattern as well as in colour. */
-const LOOKS = {
+/** CSS classes by state. States differ in pattern as well as in colour. */
+const CLASSES = {
   complete: "good",
   filling: "info striped",
   leaving: "plain striped",
-  "short of copies": "warn half",
+  "under-replicated": "warn half",
   unavailable: "bad hollow",
   "no copy": "",
 };
 
-type State = keyof typeof LOOKS;
+type State = keyof typeof CLASSES;
 
 function shardState({ state }: PlacedShard): State {
   if (state === "ok") return "complete";
-  return state === "under_replicated" ? "short of copies" : "unavailable";
+  return state === "under_replicated" ? "under-replicated" : "unavailable";
 }
 
 function copyState(shard: PlacedShard, node: Member): State {
@@ -40,20 +40,20 @@ function Row({ name, states }: { name: string; states: State[] }) {
       <small class="series">{name}</small>
       <div role="img" aria-label={`${name}: ${totals.join(", ")}`}>
         {states.map((state, shard) => (
-          <i class={`cell ${LOOKS[state]}`} title={`Shard ${shard}: ${state}`} />
+          <i class={`cell ${CLASSES[state]}`} title={`Shard ${shard}: ${state}`} />
         ))}
       </div>
     </>
   );
 }
 
-/** A column for each shard and a row for each node. The first row sums up each shard. */
+/** A grid with one column per shard and one row per node. The first row shows each shard's overall state. */
 export function ShardGrid({ nodes }: { nodes: Member[] }) {
   const placement = useLoad(api.placement, [], POLL_MS);
   const shards = placement.data?.shards;
   const legend = (
     <div class="row key">
-      {Object.entries(LOOKS).map(([state, look]) => (
+      {Object.entries(CLASSES).map(([state, look]) => (
         <small>
           <i class={`cell ${look}`} />
           {state}

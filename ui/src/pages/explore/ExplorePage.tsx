@@ -10,7 +10,7 @@ import { Pending, Warnings } from "../../parts/Notice";
 import type { PageProps } from "../../shell/status";
 import { type Metric, MetricDetails } from "./MetricDetails";
 
-/** Metrics that are listed at a time. The search finds the others. */
+/** Maximum number of metrics listed at once. */
 const LISTED_MAX = 300;
 
 async function loadMetrics(signal: AbortSignal) {

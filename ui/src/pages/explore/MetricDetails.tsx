@@ -15,7 +15,7 @@ export type Metric = { name: string } & Partial<Metadata>;
 
 const VALUES_LISTED_MAX = 8;
 
-/** The query that suits the type of a metric. Without metadata, the end of its name decides. */
+/** Suggests a query for a metric's type. Without metadata, infers the type from the name's suffix. */
 function suggest({ name, type }: Metric, labels = {}) {
   const series = selector({ __name__: name, ...labels });
   if (type === "gauge") return { expr: series, view: "graph" };
@@ -26,11 +26,11 @@ function suggest({ name, type }: Metric, labels = {}) {
   return { expr: series, view: "graph" };
 }
 
-function Glance({ metric }: { metric: Metric }) {
+function Preview({ metric }: { metric: Metric }) {
   const query = suggest(metric);
   const settings = readSettings(new URLSearchParams(query));
   const result = useLoad((signal) => evaluate(settings, signal), [settings]);
-  const { answer, error, isCut } = result.data?.outcomes[0] ?? {};
+  const { answer, error, isTruncated } = result.data?.outcomes[0] ?? {};
   return (
     <Card title={metric.name} aside={<a href={link("query", query)}>Open in Query</a>}>
       <p class="row">
@@ -39,7 +39,7 @@ function Glance({ metric }: { metric: Metric }) {
         {metric.help}
       </p>
       <small>
-        <code>{query.expr}</code> in the last hour{isCut && `, first ${settings.limit} series`}
+        <code>{query.expr}</code> in the last hour{isTruncated && `, first ${settings.limit} series`}
       </small>
       <Pending of={result} />
       <Failure error={error} />
@@ -96,7 +96,7 @@ function LabelList({ metric }: { metric: Metric }) {
 export function MetricDetails({ metric }: { metric: Metric }) {
   return (
     <div class="stack">
-      <Glance metric={metric} />
+      <Preview metric={metric} />
       <LabelList metric={metric} />
     </div>
   );

@@ -1,6 +1,6 @@
 import { type QueryData, seriesOf } from "../../api/prometheus";
 import type { ExplainedPart } from "../../api/types";
-import { bytes, count, elapsed, several } from "../../lib/format";
+import { bytes, count, elapsed, plural } from "../../lib/format";
 import { Bar } from "../../parts/Card";
 import { Table } from "../../parts/Table";
 
@@ -8,7 +8,7 @@ function flatten(part: ExplainedPart, depth = 0): (ExplainedPart & { depth: numb
   return [{ ...part, depth }, ...part.parts.flatMap((inner) => flatten(inner, depth + 1))];
 }
 
-/** The statistics of a query in one line, which opens to its plan. */
+/** A one-line summary of a query's statistics, which expands to show its plan. */
 export function Cost({ data }: { data: QueryData }) {
   const { stats, explain } = data;
   if (!stats) return null;
@@ -16,7 +16,7 @@ export function Cost({ data }: { data: QueryData }) {
     <details>
       <summary>
         {count(explain?.series ?? seriesOf(data).length)} series ·{" "}
-        {several(stats.samples.totalQueryableSamples, "sample")} read · {elapsed(stats.timings.execTotalTime)}{" "}
+        {plural(stats.samples.totalQueryableSamples, "sample")} read · {elapsed(stats.timings.execTotalTime)}{" "}
         · Plan
       </summary>
       {explain && (
@@ -49,8 +49,8 @@ export function Cost({ data }: { data: QueryData }) {
         />
       )}
       <small>
-        It waited {elapsed(stats.timings.execQueueTime)} for its turn, and held at most{" "}
-        {several(stats.samples.peakSamples, "sample")}.
+        The query was queued for {elapsed(stats.timings.execQueueTime)}, and held at most{" "}
+        {plural(stats.samples.peakSamples, "sample")}.
       </small>
     </details>
   );

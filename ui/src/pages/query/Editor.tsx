@@ -16,13 +16,13 @@ import { BASE } from "../../api/client";
 import { diagnose } from "./diagnose";
 import { editorTheme } from "./editorTheme";
 
-/** Completion offers the names of series that had samples within this time. */
+/** How far back completion looks for metric and label names. */
 const LOOKBACK_MS = 12 * 3_600_000;
 
 interface Props {
   label: string;
   value: string;
-  /** The node's error for exactly this text. */
+  /** The node's error message for the current `value`. */
   error?: string;
   onInput: (value: string) => void;
   onRun: () => void;
@@ -58,7 +58,7 @@ export function Editor(props: Props) {
   latest.current = props;
 
   useLayoutEffect(() => {
-    // In a shadow root CodeMirror needs no <style> element, which the content security policy forbids.
+    // The content security policy forbids <style> elements. CodeMirror does not need one inside a shadow root.
     const root = host.current!.attachShadow({ mode: "open" });
     const promql = new PromQLExtension().setComplete({
       remote: { url: BASE, lookbackInterval: LOOKBACK_MS },
@@ -68,9 +68,9 @@ export function Editor(props: Props) {
       parent: root,
       doc: props.value,
       extensions: [
-        // The node's parser decides what is an error.
+        // Disable the built-in linter, because errors come from the node's parser.
         promql.activateLinter(false).asExtension(),
-        // Nothing is selected at first, so that Enter runs what was typed.
+        // Preselect no completion, so that Enter runs the query as typed.
         autocompletion({ icons: false, selectOnOpen: false, interactionDelay: 0 }),
         keys(() => latest.current.onRun()),
         history(),

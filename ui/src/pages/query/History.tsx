@@ -6,7 +6,7 @@ import { Table } from "../../parts/Table";
 
 const ENTRIES_MAX = 100;
 
-/** Remembers the expressions that were run in this browser, and offers them again. */
+/** Records the expressions run in this browser, and lets the user pick one again. */
 export function History({
   current,
   onChoose,

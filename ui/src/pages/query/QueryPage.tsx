@@ -16,7 +16,7 @@ import { TimePicker, zoom } from "./TimePicker";
 
 const EXAMPLES = [
   { title: "Targets that are up", expr: "up", view: "table" },
-  { title: "Samples written a second", expr: "sum(rate(sarsen_ingest_samples_total[5m]))" },
+  { title: "Samples written per second", expr: "sum(rate(sarsen_ingest_samples_total[5m]))" },
   {
     title: "How long requests take",
     expr: "sum by (le) (rate(sarsen_http_request_duration_seconds_bucket[5m]))",
@@ -30,7 +30,7 @@ export function QueryPage({ params, node }: PageProps) {
   const settings = readSettings(params);
   const { expressions, view, limit, refresh } = settings;
   const result = useLoad((signal) => evaluate(settings, signal), [settings], refresh && refresh * 1000);
-  // What is typed reaches the address only when it is run.
+  // Edits are written to the URL only when the query is run.
   const [drafts, setDrafts] = useState(expressions);
   useLayoutEffect(() => setDrafts(expressions), [JSON.stringify(expressions)]);
 
@@ -40,7 +40,7 @@ export function QueryPage({ params, node }: PageProps) {
   }
 
   function expression(draft: string, index: number) {
-    const { answer, error, isCut } = result.data?.outcomes[index] ?? {};
+    const { answer, error, isTruncated } = result.data?.outcomes[index] ?? {};
     const label = `Expression ${letter(index)}`;
     return (
       <div class="stack tight">
@@ -65,7 +65,7 @@ export function QueryPage({ params, node }: PageProps) {
         </div>
         <Failure error={error} />
         <Warnings of={answer} />
-        {isCut && (
+        {isTruncated && (
           <Notice tone="info">
             Only the first {count(limit)} series are shown.{" "}
             <button onClick={() => setParams({ limit: String(limit * 10) })}>

@@ -7,7 +7,7 @@ import { matches, Search } from "../../parts/controls";
 import { SeriesName } from "../../parts/SeriesName";
 import { Table } from "../../parts/Table";
 
-/** Samples that are listed for one series of a range vector. */
+/** Maximum number of samples listed per series of a range vector. */
 const SAMPLES_MAX = 1000;
 
 const print = (value: string | Histogram) =>

@@ -15,7 +15,7 @@ export function zoom(start: number, end: number) {
   setParams({ range: printDuration(end - start), end: toParam(end) });
 }
 
-/** Chooses the duration in one parameter of the address. `none` names the choice of no duration. */
+/** A selector for a duration in a URL parameter. `none` is the label of the empty choice. */
 function Duration(props: { label: string; seconds?: number; choices: string[]; none?: string }) {
   const value = props.seconds ? printDuration(props.seconds) : "";
   const choices = [...props.choices, value].sort((a, b) => (parseDuration(a) ?? 0) - (parseDuration(b) ?? 0));
@@ -36,7 +36,7 @@ function End({ label, seconds }: { label: string; seconds?: number }) {
   function commit(input: HTMLInputElement) {
     const end = toParam(Date.parse(draft) / 1000);
     input.setCustomValidity(
-      end || ["", "now"].includes(draft) ? "" : `Write a time such as ${localTime(Date.now())}`,
+      end || ["", "now"].includes(draft) ? "" : `Enter a time such as ${localTime(Date.now())}`,
     );
     if (input.reportValidity()) setParams({ end });
   }

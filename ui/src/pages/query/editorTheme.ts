@@ -1,4 +1,4 @@
-// The editor's look. The colours are the page's CSS variables, so it follows the theme.
+// The editor's styles. They use the page's CSS variables, so they follow the theme.
 
 import { HighlightStyle, syntaxHighlighting } from "@codemirror/language";
 import { EditorView } from "@codemirror/view";

@@ -1,4 +1,4 @@
-// From the page's address to the answers of the node.
+// Reads the query settings from the URL, and evaluates the expressions.
 
 import { type Answer, api } from "../../api/client";
 import { type QueryData, seriesOf } from "../../api/prometheus";
@@ -8,12 +8,12 @@ import { parseDuration } from "../../lib/promql";
 
 export const VIEWS = { graph: "Graph", table: "Table", heatmap: "Heat map" };
 
-/** Series of one expression that are fetched at first. */
+/** Default maximum number of series per expression, by view. */
 const LIMITS = { graph: 100, table: 50_000, heatmap: 2000 };
 
 export type Settings = ReturnType<typeof readSettings>;
 
-/** Values that make no sense are replaced by the default. */
+/** Parses the query settings. Invalid values fall back to their defaults. */
 export function readSettings(params: URLSearchParams) {
   const text = (name: string) => params.get(name) ?? "";
   const view = Object.hasOwn(VIEWS, text("view")) ? (text("view") as keyof typeof VIEWS) : "graph";
@@ -31,17 +31,17 @@ export function readSettings(params: URLSearchParams) {
 export interface Outcome {
   answer?: Answer<QueryData>;
   error?: Error;
-  /** Whether the answer has only the first `limit` series. */
-  isCut?: boolean;
+  /** Whether the result was truncated to `limit` series. */
+  isTruncated?: boolean;
 }
 
-/** The name of the expression at `index`: A, B, … */
+/** Returns the label of the expression at `index`: A, B, … */
 export const letter = (index: number) => (index + 10).toString(36).toUpperCase();
 
-/** The node's time in seconds. The browser's clock may be wrong, and would then hide the newest samples. */
+/** Returns the node's time in Unix seconds. A slow browser clock would hide the newest samples. */
 export const nodeTime = async () => Math.ceil(Date.parse((await api.node()).clock.now) / 1000);
 
-/** Evaluates all expressions at the same times. One that fails does not hide the others. */
+/** Evaluates all expressions on the same time grid. A failing expression does not affect the others. */
 export async function evaluate(
   { expressions, view, range, end, step, limit }: Settings,
   signal: AbortSignal,
@@ -55,7 +55,7 @@ export async function evaluate(
         ? api.query({ ...params, time: grid.end }, signal)
         : api.queryRange({ ...params, ...grid }, signal));
       const warnings = answer.warnings?.filter((text) => text !== "results truncated due to limit");
-      return { answer: { ...answer, warnings }, isCut: warnings?.length !== answer.warnings?.length };
+      return { answer: { ...answer, warnings }, isTruncated: warnings?.length !== answer.warnings?.length };
     } catch (error) {
       return { error: error as Error };
     }
