@@ -1,28 +1,27 @@
-//! The autopilot, which makes the copies of lost nodes anew.
+//! The autopilot, which rebuilds the copies of lost nodes.
 
 use serde::{Deserialize, Serialize};
 
-/// `/api/v1/admin/cluster/autopilot`
+/// The response of `/api/v1/admin/cluster/autopilot`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Autopilot {
-    /// Whether it is paused.
     pub paused: bool,
-    /// Set while an outside program heals the cluster instead.
+    /// Set while an external program, such as the operator, heals the cluster instead.
     pub lease: Option<Lease>,
-    /// Why a node that has been away for too long is not taken for lost.
+    /// The reason that a node past its grace period is not declared lost.
     pub held: Option<String>,
 }
 
-/// The right of an outside program to heal the cluster.
+/// An external program's exclusive right to heal the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Lease {
-    /// The program's name.
+    /// Name of the program that holds the lease.
     pub holder: String,
-    /// Seconds that the lease lasts after each renewal.
+    /// Lifetime of the lease after each renewal, in seconds.
     pub ttl_s: u64,
 }
 
@@ -31,7 +30,7 @@ pub struct Lease {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
-    /// Whether to stop taking nodes for lost.
+    /// Whether to stop declaring nodes lost.
     pub paused: bool,
 }
 
@@ -40,8 +39,8 @@ pub struct PauseRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
-    /// The program's name.
+    /// Name of the program that requests the lease.
     pub holder: String,
-    /// Seconds that the lease lasts; 0 gives it up.
+    /// Lifetime of the lease in seconds. 0 releases it.
     pub ttl_s: u64,
 }

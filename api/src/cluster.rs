@@ -5,215 +5,203 @@ use crate::{Autopilot, Job};
 use serde::{Deserialize, Serialize};
 
 words! {
-    /// How safe the data is.
+    /// The replication health of the cluster.
     Safety {
-        /// Every shard has the copies that are wanted.
+        /// Every shard is fully replicated.
         Safe = "safe",
-        /// Some shards have fewer copies. Reads and writes work.
+        /// Some shards are under-replicated. Reads and writes still work.
         Degraded = "degraded",
-        /// Some reads or writes are answered with 503.
+        /// Some reads or writes fail with status 503.
         Unavailable = "unavailable",
     }
 }
 
 words! {
-    /// The state of a node that the cluster has agreed on.
+    /// A node's membership state, as committed by the control plane.
     MemberState {
-        /// It stands by without copies.
+        /// The node is on standby and holds no copies.
         Joining = "joining",
-        /// It has its share of the copies.
+        /// The node holds its share of the copies.
         Up = "up",
-        /// Its copies move, or have moved, to other nodes.
+        /// The node's copies are moving, or have moved, to other nodes.
         Draining = "draining",
-        /// It was away for too long, and its copies are made elsewhere.
+        /// The node was unreachable for too long, so its copies are rebuilt on other nodes.
         Lost = "lost",
-        /// It was removed for ever.
+        /// The node was permanently removed.
         Gone = "gone",
     }
 }
 
 words! {
-    /// Whether a node has answered lately.
+    /// A node's reachability.
     Health {
-        /// It answers.
+        /// The node responds.
         Up = "up",
-        /// It has not answered for a few seconds.
+        /// The node has not responded for a few seconds.
         Suspect = "suspect",
-        /// It has not answered for longer.
+        /// The node has not responded for long enough to count as down.
         Down = "down",
     }
 }
 
-/// `GET /api/v1/status/cluster`
+/// The response of `GET /api/v1/status/cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterStatus {
-    /// How safe the data is.
     #[serde(default)]
     pub safety: Safety,
-    /// A finer verdict for people, such as `ONE NODE`.
+    /// A short, more specific form of `safety` for display, such as `ONE NODE`.
     #[serde(default)]
     pub title: String,
-    /// The reason for the verdict, and what would improve it.
+    /// Explanation of `safety`, with a suggested fix.
     #[serde(default)]
     pub summary: String,
-    /// The cluster's id.
+    /// Cluster id.
     pub cluster: String,
-    /// The node that answers.
+    /// Id of the responding node.
     #[serde(default)]
     pub me: String,
-    /// The leader of the control plane.
+    /// Id of the control plane's leader, if there is one.
     pub leader: Option<String>,
-    /// The epoch of the placement.
+    /// The placement epoch.
     pub epoch: u64,
-    /// Whether any write may have been acknowledged. Older nodes do not say.
+    /// Whether any write may have been acknowledged. Older nodes omit it.
     pub has_data: Option<bool>,
-    /// Copies of each shard that are wanted.
+    /// Desired number of copies of each shard.
     pub replication_factor: u8,
-    /// Shards by state.
     #[serde(default)]
     pub shards: ShardCounts,
-    /// The members.
     pub nodes: Vec<Member>,
-    /// Nodes that were removed for ever.
+    /// Permanently removed nodes.
     #[serde(default)]
     pub gone: Vec<FormerMember>,
-    /// Active jobs, and the last finished ones.
+    /// Active jobs, and the most recently finished jobs.
     #[serde(default)]
     pub jobs: Vec<Job>,
-    /// What is left to be copied.
     #[serde(default)]
     pub moves: Moves,
-    /// What blocks moves, and what would help.
+    /// Reasons that shard moves are blocked, with suggested fixes.
     #[serde(default)]
     pub waits_for: Vec<String>,
-    /// Whether lost nodes are healed automatically.
     #[serde(default)]
     pub autopilot: Autopilot,
-    /// Repair on the node that answers.
+    /// Repair statistics of the responding node.
     #[serde(default)]
     pub repair: Repair,
-    /// Hints on the node that answers.
+    /// Hint statistics of the responding node.
     #[serde(default)]
     pub hints: Hints,
-    /// Damage on the node that answers.
+    /// Damaged ranges on the responding node.
     #[serde(default)]
     pub damage: Vec<Damage>,
 }
 
-/// Shards by state.
+/// Number of shards in each state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ShardCounts {
-    /// All shards.
     pub total: u32,
-    /// Shards with fewer live copies than wanted.
+    /// Shards with fewer live copies than the replication factor.
     pub under_replicated: u32,
-    /// Shards without a live majority.
+    /// Shards without a majority of live copies.
     pub unavailable: u32,
-    /// Live copies of the shard that has the fewest.
+    /// Lowest number of live copies of any shard.
     pub min_copies: u32,
-    /// Shards that are moving.
+    /// Shards with a move in progress.
     pub moving: u32,
 }
 
-/// A node of the cluster. Measurements are missing until the leader has had a heartbeat from it.
+/// A node of the cluster. Measurements are absent until the leader has received a heartbeat from the node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Member {
-    /// Its id.
     pub id: String,
-    /// Its failure domain; empty if it has none.
+    /// The node's failure domain. Empty if it has none.
     pub zone: String,
-    /// One word for people: `member_state`, or `health` where that is worse.
+    /// The state for display: `member_state`, or `health` if that is worse.
     pub state: String,
-    /// What the cluster has agreed on. Older nodes only give `state`.
+    /// The committed membership state. Older nodes report only `state`.
     pub member_state: Option<MemberState>,
-    /// Whether it answers.
     pub health: Health,
-    /// Whether it refuses writes.
+    /// Whether the node rejects writes.
     pub read_only: bool,
-    /// A sentence about a node that is not simply up.
+    /// Explanation of the state, if the node is not simply up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Where other nodes reach it.
+    /// Address for traffic between nodes.
     pub address: String,
-    /// The address of its HTTP API.
+    /// Address of the HTTP API.
     pub http_address: String,
-    /// Its version of Sarsen, if the node that answers knows it.
+    /// The node's Sarsen version, if the responding node knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Its share of the data relative to the others.
+    /// Weight that determines the node's share of the data.
     pub capacity: u32,
-    /// How often it was started.
+    /// Number of times that the node has started.
     pub starts: u64,
-    /// Shards of which it has a copy.
+    /// Number of shards with a copy on the node.
     pub shards: usize,
-    /// Whether it votes in the control plane.
+    /// Whether the node votes in the control plane.
     pub voter: bool,
-    /// Its copies by state.
     pub copies: CopyCounts,
-    /// What is left to be copied to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filling: Option<Filling>,
-    /// The age of its last heartbeat.
+    /// Age of the last heartbeat, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen_ms_ago: Option<u64>,
-    /// How many other nodes hear it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen_by: Option<SeenBy>,
-    /// The epoch that it has accepted.
+    /// The latest placement epoch that the node has accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// Its active series.
+    /// Number of active series.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub series: Option<u64>,
-    /// The busy share of its CPUs, from 0 to 1.
+    /// CPU utilization, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<f64>,
-    /// Damaged places on its disk.
+    /// Number of damaged ranges on the node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damaged: Option<u32>,
-    /// Its disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
 }
 
-/// A node's copies by state.
+/// Number of a node's shard copies in each state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CopyCounts {
-    /// Copies that are being filled.
+    /// Copies that are still receiving data.
     pub initializing: u32,
-    /// Copies that answer reads.
+    /// Copies that serve reads.
     pub available: u32,
-    /// Copies that are being given up.
+    /// Copies that are moving off the node.
     pub leaving: u32,
 }
 
-/// What is left to be copied to a node.
+/// The data that a node still has to receive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Filling {
-    /// Copies left.
+    /// Number of remaining shard copies.
     pub copies: u64,
-    /// Their estimated size.
+    /// Estimated remaining bytes.
     pub bytes: u64,
-    /// Estimated seconds left.
+    /// Estimated remaining time, in seconds.
     pub eta_s: Option<u64>,
 }
 
-/// How many other nodes hear a node.
+/// The number of other nodes that can reach a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SeenBy {
-    /// The nodes that hear it.
+    /// Number of other nodes that recently heard from the node.
     pub count: u32,
-    /// The other nodes that the leader hears.
+    /// Number of other nodes that the leader can reach.
     pub of: u32,
 }
 
@@ -222,129 +210,124 @@ pub struct SeenBy {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Disk {
-    /// Free space; 0 while the node refuses writes.
+    /// Free space. Reported as 0 while the node rejects writes.
     pub free_bytes: u64,
-    /// The size of the disk.
     pub total_bytes: u64,
 }
 
-/// A node that was removed for ever.
+/// A permanently removed node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct FormerMember {
-    /// Its id.
     pub id: String,
-    /// Its last address.
+    /// The node's last known address.
     pub address: String,
-    /// When it was removed, in Unix milliseconds.
+    /// Time of the removal, in Unix milliseconds.
     pub gone_ms: Option<u64>,
-    /// The node that took its place.
+    /// Id of the node that replaced it.
     pub replaced_by: Option<String>,
 }
 
-/// What is left to be copied in the whole cluster.
+/// The remaining shard moves of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Moves {
-    /// Copies left.
+    /// Number of remaining shard copies.
     pub copies: u64,
-    /// Their estimated size.
+    /// Estimated remaining bytes.
     pub bytes: u64,
-    /// The recent rate.
+    /// Recent transfer rate.
     pub bytes_per_second: Option<u64>,
-    /// Estimated seconds left.
+    /// Estimated remaining time, in seconds.
     pub eta_s: Option<u64>,
-    /// The throttle for each node, if one is set.
+    /// Transfer rate limit per node, if a throttle is set.
     pub limit_bytes_per_second: Option<u64>,
 }
 
-/// What a node's repair has done since the node started.
+/// A node's repair statistics since it started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Repair {
-    /// Ranges of time compared with another copy.
+    /// Number of time windows compared with another copy.
     pub windows_compared: u64,
-    /// Ranges that differed.
+    /// Number of compared windows that differed.
     pub windows_divergent: u64,
-    /// Ranges that differed when they were last compared.
+    /// Number of windows that differed in their most recent comparison.
     pub divergent_now: u64,
-    /// Samples fetched.
+    /// Number of samples fetched from other nodes.
     pub rows_fetched: u64,
-    /// Fetched samples that were missing here.
+    /// Number of fetched samples that were missing locally.
     pub rows_appended: u64,
-    /// Bytes fetched.
     pub bytes_fetched: u64,
-    /// Comparisons under way.
+    /// Number of comparisons in progress.
     pub running: u64,
-    /// Comparisons that are due.
+    /// Number of comparisons that are due.
     pub waiting: u64,
-    /// Estimated time for these; 0 if unknown.
+    /// Estimated time to finish the pending comparisons, in milliseconds. 0 if unknown.
     pub eta_ms: u64,
-    /// New copies that are being filled.
+    /// Number of new shard copies that are being filled.
     pub copying: u64,
-    /// New copies that were filled.
+    /// Number of new shard copies that were completed.
     pub copied: u64,
 }
 
-/// Writes that a node keeps for nodes that missed them.
+/// Statistics on hints: writes that a node stores for other nodes that missed them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Hints {
-    /// Bytes on disk.
+    /// Size of the hints on disk.
     pub bytes: u64,
-    /// Bytes that wait for the disk.
+    /// Size of the hints that are not yet on disk.
     pub queued_bytes: u64,
-    /// Writes kept.
+    /// Number of writes stored as hints.
     pub kept: u64,
-    /// Writes delivered later.
+    /// Number of hints delivered.
     pub replayed: u64,
-    /// Writes left to repair.
+    /// Number of missed writes that were not stored. Repair restores them.
     pub dropped: u64,
-    /// Bytes that made room for newer hints.
+    /// Size of the hints evicted to make room for newer hints.
     pub dropped_bytes: u64,
-    /// Bytes that were not delivered in time.
+    /// Size of the hints that expired before delivery.
     pub expired_bytes: u64,
-    /// The nodes that hints wait for.
+    /// Pending hints by destination node.
     pub nodes: Vec<HintBacklog>,
 }
 
-/// The hints that wait for one node.
+/// The pending hints for one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HintBacklog {
-    /// The node.
+    /// Id of the destination node.
     pub id: String,
-    /// Their size.
     pub bytes: u64,
 }
 
-/// A range in which a copy may lack samples.
+/// A time range in which a shard copy may lack samples.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Damage {
-    /// The shard.
     pub shard: u16,
-    /// The start, in Unix milliseconds.
+    /// Start of the range, in Unix milliseconds.
     pub start: i64,
-    /// The end, in Unix milliseconds.
+    /// End of the range, in Unix milliseconds.
     pub end: i64,
-    /// What was found.
+    /// Description of the damage.
     pub what: String,
 }
 
-/// `POST /api/v1/admin/cluster/create`
+/// The response of `POST /api/v1/admin/cluster/create`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Created {
-    /// The cluster that the node belongs to.
+    /// Id of the cluster that the node belongs to.
     pub cluster: Option<String>,
-    /// The node's id.
+    /// Id of the responding node.
     pub node: String,
 }

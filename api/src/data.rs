@@ -7,47 +7,46 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct PurgeRequest {
-    /// Only count.
+    /// Count the samples without removing them.
     pub dry_run: bool,
-    /// Take this machine's clock for right, whatever contradicts it.
+    /// Trust this machine's clock, even if there is evidence that it is wrong.
     pub trust_clock: bool,
 }
 
-/// Samples on one node that are past a retention.
+/// The samples on one node that are older than a retention period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Amount {
-    /// Their number.
     pub samples: u64,
-    /// The size of their blocks.
+    /// Size of the blocks that hold the samples.
     pub bytes: u64,
-    /// The time of the oldest, in RFC 3339.
+    /// Timestamp of the oldest sample, in RFC 3339.
     pub oldest: Option<String>,
 }
 
-/// `POST /api/v1/admin/tsdb/delete_series` with `dry_run`.
+/// The response of `POST /api/v1/admin/tsdb/delete_series` with `dry_run`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Matched {
-    /// Series that would lose samples.
+    /// Number of series that would lose samples.
     pub series: usize,
-    /// Samples that would be deleted.
+    /// Number of samples that would be deleted.
     pub samples: u64,
 }
 
-/// `POST /api/v1/admin/tsdb/snapshot`
+/// The response of `POST /api/v1/admin/tsdb/snapshot`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Snapshot {
-    /// The name of its folder.
+    /// Name of the snapshot directory.
     pub name: String,
-    /// The absolute path of the folder, on the node's machine.
+    /// Absolute path of the snapshot directory, on the node's machine.
     pub path: String,
-    /// Blocks in it.
+    /// Number of blocks in the snapshot.
     pub blocks: u64,
-    /// Their size.
+    /// Total size of the blocks.
     pub bytes: u64,
 }

@@ -6,34 +6,34 @@ use serde::{Deserialize, Serialize};
 words! {
     /// The state of a job.
     JobState {
-        /// Its moves are being made.
+        /// The job's moves are in progress.
         Running = "running",
-        /// It begins no more moves.
+        /// The job starts no new moves.
         Paused = "paused",
-        /// Nothing is left to do.
+        /// The job completed successfully.
         Done = "done",
-        /// It was given up.
+        /// The job was cancelled before it completed.
         Cancelled = "cancelled",
-        /// It can never be done.
+        /// The job cannot be completed.
         Failed = "failed",
     }
 }
 
 impl JobState {
-    /// Whether the job is not over.
+    /// Returns whether the job is running or paused.
     pub fn is_active(self) -> bool {
         matches!(self, JobState::Running | JobState::Paused)
     }
 }
 
 words! {
-    /// What the expected time of a plan is based on.
+    /// The basis of a plan's time estimate.
     Estimate {
-        /// The rate of the copies under way.
+        /// The measured rate of the transfers in progress.
         Measured = "measured",
-        /// The throttle, so the time is a lower bound.
+        /// The rate limit, so the estimate is a lower bound.
         Limit = "limit",
-        /// The plan copies nothing.
+        /// The plan copies no data.
         NothingIsCopied = "nothing is copied",
     }
 }
@@ -49,39 +49,39 @@ pub struct OperationRequest {
     /// The node to replace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old: Option<String>,
-    /// The node that replaces it.
+    /// The replacement for `old`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new: Option<String>,
     /// The new replication factor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub factor: Option<u8>,
-    /// Answer with the plan, and change nothing.
+    /// Return the plan without changing anything.
     pub dry_run: bool,
-    /// The node that leaves never comes back.
+    /// Declare that the departing node will never return.
     pub lost: bool,
-    /// Refuse unless the placement is at this epoch.
+    /// Reject the request unless the placement is at this epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// The name to record in the job.
+    /// Name of the requester, recorded in the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
 }
 
-/// The body and the answer of `POST /api/v1/admin/cluster/throttle`.
+/// The body and the response of `POST /api/v1/admin/cluster/throttle`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Throttle {
-    /// What each node may take from others; null for its configured limit.
+    /// Maximum rate at which each node receives shard data. Null restores each node's configured limit.
     pub bytes_per_second: Option<u64>,
 }
 
-/// The answer to an operation, and to a change of a job.
+/// The response to starting an operation or changing a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobAnswer {
-    /// The job; null if it finished so long ago that it is forgotten.
+    /// Null if the job finished so long ago that it is no longer recorded.
     pub job: Option<Job>,
 }
 
@@ -90,87 +90,82 @@ pub struct JobAnswer {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Job {
-    /// Its number.
     pub id: u64,
     /// The operation, such as `drain`.
     pub kind: String,
-    /// The operation with its nodes, in words.
+    /// Human-readable description of the operation and its nodes.
     pub what: String,
-    /// The node that gives up copies.
+    /// Id of the node that copies move from.
     pub leaving: Option<String>,
-    /// The node that gets copies.
+    /// Id of the node that copies move to.
     pub coming: Option<String>,
-    /// Its state.
     pub state: JobState,
-    /// `copying`, `waiting` or `finishing` while it runs; otherwise the state.
+    /// `copying`, `waiting` or `finishing` while the job runs. Otherwise the same as `state`.
     pub phase: String,
-    /// How far it is, once a leader has said so.
+    /// Progress from 0 to 100. Null until the leader has reported it.
     pub percent: Option<f64>,
-    /// Copies to make in all.
+    /// Total number of shard copies to create.
     pub copies: u64,
-    /// Copies left.
     pub copies_left: Option<u64>,
-    /// Bytes to copy in all.
+    /// Total number of bytes to copy.
     pub bytes: u64,
-    /// Bytes left.
     pub bytes_left: Option<u64>,
-    /// The recent rate.
+    /// Recent transfer rate.
     pub bytes_per_second: Option<u64>,
-    /// Estimated seconds left.
+    /// Estimated remaining time, in seconds.
     pub eta_s: Option<u64>,
-    /// What blocks it.
+    /// The reason that the job is blocked, if any.
     pub waits_for: Option<String>,
-    /// Why it failed.
+    /// The reason that the job failed, if it did.
     pub error: Option<String>,
-    /// The name given in the request.
+    /// Name of the requester.
     pub by: String,
-    /// Its start, in Unix milliseconds.
+    /// Start time, in Unix milliseconds.
     pub created_ms: u64,
-    /// Its end, in Unix milliseconds.
+    /// End time, in Unix milliseconds.
     pub finished_ms: Option<u64>,
-    /// Grows with every change of the job.
+    /// A counter that increases with every change to the job.
     pub revision: u64,
 }
 
-/// The answer to an operation with `dry_run`.
+/// The response to an operation with `dry_run`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PlanAnswer {
-    /// What the operation would do.
     pub plan: Plan,
 }
 
-/// What an operation would do.
+/// A preview of an operation's effects.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Plan {
     /// The operation, such as `drain`.
     pub kind: String,
-    /// The operation with its nodes, in words.
+    /// Human-readable description of the operation and its nodes.
     pub what: String,
-    /// The epoch that the plan was made under. Older nodes do not say.
+    /// The placement epoch that the plan is based on. Older nodes omit it.
     pub epoch: Option<u64>,
-    /// Its moves, in order.
+    /// The moves in execution order.
     pub moves: Vec<PlannedMove>,
-    /// Copies to make.
+    /// Number of shard copies to create.
     pub copies: u64,
-    /// Their estimated size.
+    /// Estimated number of bytes to copy.
     pub bytes: u64,
-    /// The fewest live copies of any shard at any moment, if no node fails.
+    /// Lowest number of live copies of any shard during the operation, assuming that no node fails.
     pub fewest_live_copies: usize,
-    /// The expected time.
+    /// Estimated duration, in seconds.
     pub expected_s: Option<u64>,
-    /// What that time is based on.
+    /// The basis of `expected_s`.
     pub expected_by: Estimate,
-    /// What each node may take from others.
+    /// Maximum rate at which each node receives shard data.
     pub limit_bytes_per_second: u64,
-    /// Moves that are made for other reasons.
+    /// Number of pending moves that are unrelated to this operation.
     pub other_moves: usize,
-    /// Shards that should move and have no live copy.
+    /// Shards that should move but have no live copy to read from.
     pub stranded_shards: Vec<u16>,
-    /// Why shards will have fewer copies than wanted.
+    /// The reason that some shards will remain under-replicated, if any.
     pub shortfall: Option<String>,
 }
 
@@ -179,20 +174,19 @@ pub struct Plan {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PlannedMove {
-    /// Its place in the plan, from 1.
+    /// Position in the plan, starting at 1.
     pub order: usize,
-    /// The shard.
     pub shard: u16,
-    /// The node that gives up a copy.
+    /// Id of the node that loses a copy.
     pub from: Option<String>,
-    /// The node that gets a copy.
+    /// Id of the node that receives a copy.
     pub to: Option<String>,
-    /// The reason.
+    /// The reason for the move.
     pub why: String,
-    /// The estimated size.
+    /// Estimated number of bytes to copy.
     pub bytes: u64,
-    /// Its place among the moves of its shard, from 1.
+    /// Position among the moves of the same shard, starting at 1.
     pub step: u64,
-    /// Live copies of the shard when the move begins.
+    /// Number of live copies of the shard when the move starts.
     pub live_copies: usize,
 }

@@ -1,9 +1,9 @@
-//! The JSON of Sarsen's own HTTP API, as types. The server writes them; the command line, the operator and the web page read them.
+//! The JSON types of Sarsen's own HTTP API. The server writes them; the command line, the operator and the web page
+//! read them. The formats that Prometheus defines are not here.
 //!
-//! An answer may come from a node of another version. So readers ignore unknown fields, take the default for a missing field unless
-//! decisions depend on it, and read an unknown word as `Unknown`. Requests refuse unknown fields: a misspelt `dry_run` must not change anything.
-//!
-//! The formats that Prometheus defines are not here. The server writes those straight from its columns.
+//! A response may come from a node of another version. Readers therefore ignore unknown fields, default missing fields
+//! unless decisions depend on them, and parse unknown enum values as `Unknown`. Requests reject unknown fields, so that
+//! a misspelled `dry_run` cannot change anything.
 
 mod autopilot;
 mod cardinality;

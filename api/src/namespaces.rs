@@ -1,4 +1,4 @@
-//! Namespaces and their settings. Values are written as in the configuration.
+//! Namespaces and their settings. Values use the syntax of the configuration file.
 
 use crate::Amount;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Namespace {
-    /// Its name.
     pub name: String,
     /// `forever`, or a duration.
     #[serde(default)]
@@ -23,28 +22,25 @@ pub struct Namespace {
     pub read_consistency: String,
 }
 
-/// `POST /api/v1/admin/namespaces`
+/// The response of `POST /api/v1/admin/namespaces`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NamespaceChanges {
     /// False for a dry run.
     pub applied: bool,
-    /// The settings that differ.
     pub changes: Vec<SettingChange>,
-    /// What a shorter retention hides on this node.
+    /// The samples on this node that a shorter retention hides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hides: Option<Hidden>,
 }
 
-/// One setting that changes.
+/// A change to one setting of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct SettingChange {
-    /// The namespace.
     pub namespace: String,
-    /// The setting.
     pub setting: String,
     /// The old value.
     pub from: String,
@@ -59,14 +55,13 @@ pub struct SettingChange {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Hidden {
-    /// How many they are.
     #[serde(flatten)]
     pub amount: Amount,
-    /// The running time after which they are removed for good.
+    /// Node uptime after which the hidden samples are permanently removed.
     pub removed_after: String,
 }
 
-/// `DELETE /api/v1/admin/namespaces/{name}`
+/// The response of `DELETE /api/v1/admin/namespaces/{name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

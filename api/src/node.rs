@@ -1,49 +1,46 @@
-//! What a node says about itself.
+//! The status of a single node.
 
 use crate::words::words;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 words! {
-    /// Where a node is in its life.
+    /// The lifecycle phase of a node.
     Phase {
-        /// It opens its data.
+        /// The node is opening its data directory.
         Starting = "starting",
-        /// It has no cluster yet.
+        /// The node is waiting to join a cluster.
         Waiting = "waiting",
-        /// It takes reads and writes.
+        /// The node serves reads and writes.
         Ready = "ready",
-        /// It answers reads and writes nothing more.
+        /// The disk has failed. The node serves reads but rejects writes.
         DiskFailed = "disk_failed",
-        /// It is about to be stopped.
+        /// The node was drained in preparation for shutdown.
         Drained = "drained",
-        /// It is shutting down.
+        /// The node is shutting down.
         Stopping = "stopping",
     }
 }
 
-/// `GET /api/v1/status/node`. It is answered while the node starts, too.
+/// The response of `GET /api/v1/status/node`, which is also available during startup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeStatus {
-    /// The version of Sarsen.
+    /// The node's Sarsen version.
     pub version: String,
-    /// Where the node is in its life.
     pub state: Phase,
-    /// The state as a sentence.
+    /// Human-readable explanation of `state`.
     pub reason: String,
-    /// Everything that needs attention.
     pub conditions: Vec<Condition>,
-    /// The node's id, once it is known.
+    /// Node id, once it is known.
     pub node: Option<String>,
-    /// The cluster's id, once it is known.
+    /// Cluster id, once it is known.
     pub cluster: Option<String>,
-    /// The epoch of the placement that the node works under.
+    /// The placement epoch that the node currently uses.
     pub epoch: Option<u64>,
-    /// Time since the process began to serve.
+    /// Time since the process started serving.
     pub uptime_seconds: u64,
-    /// The data directory.
     pub data_dir: String,
     /// The retention of the namespace `default`.
     pub retention: String,
@@ -52,54 +49,53 @@ pub struct NodeStatus {
     /// Resident memory of the process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resident_bytes: Option<u64>,
-    /// User and system time of the process.
+    /// User and system CPU time of the process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_seconds: Option<f64>,
-    /// The node's data, once it is open.
+    /// Absent until the storage engine is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// How far the start is, while the node starts.
+    /// Present only during startup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,
-    /// The machine's clock.
     pub clock: Clock,
 }
 
-/// Something on a node that needs attention.
+/// A problem on a node that needs attention.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Condition {
-    /// Its name, such as `read_only`.
+    /// Machine-readable name, such as `read_only`.
     pub condition: String,
-    /// What is wrong, why, and what ends it.
+    /// Description of the problem, its cause and its fix.
     pub text: String,
 }
 
-/// The data of one node.
+/// Statistics of a node's storage engine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct Storage {
-    /// Series in memory.
+    /// Number of series in memory.
     pub series: u64,
-    /// Samples in memory.
+    /// Number of samples in memory.
     pub head_samples: u64,
-    /// Memory of series and samples, roughly.
+    /// Approximate memory used by series and samples.
     pub head_bytes: u64,
-    /// Blocks on disk.
+    /// Number of blocks on disk.
     pub blocks: u64,
-    /// Samples in all blocks.
+    /// Number of samples in all blocks.
     pub block_samples: u64,
-    /// Bytes of all blocks.
+    /// Total size of all blocks.
     pub block_bytes: u64,
-    /// Segments of the log.
+    /// Number of write-ahead log segments.
     pub wal_segments: u64,
-    /// Bytes of the log that are not yet durable.
+    /// Bytes in the write-ahead log that are not yet durable.
     pub wal_pending_bytes: u64,
-    /// Why writes are refused, if they are.
+    /// The reason that writes are rejected, if any.
     pub read_only: Option<String>,
-    /// Damage that was found while opening.
+    /// Descriptions of the damage found at startup.
     pub suspect: Vec<String>,
 }
 
@@ -108,57 +104,55 @@ pub struct Storage {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Clock {
-    /// Its time, in RFC 3339.
+    /// The current time, in RFC 3339.
     pub now: String,
-    /// `confirmed`, `unconfirmed` or `doubted`.
+    /// Trust in the clock: `confirmed`, `unconfirmed` or `doubted`.
     pub standing: String,
-    /// The evidence against it.
+    /// The evidence that the clock is wrong, if any.
     pub doubt: Option<String>,
-    /// By node id: how far that node's clock is ahead.
+    /// Milliseconds by which each other node's clock is ahead of this clock, by node id.
     pub nodes_ahead_ms: BTreeMap<String, i64>,
 }
 
-/// `GET /-/ready`, without an envelope.
+/// The response of `GET /-/ready`. It is not wrapped in a `data` field.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Readiness {
     /// Whether requests should be sent to this node.
     pub ready: bool,
-    /// Where the node is in its life.
     pub state: Phase,
-    /// The state as a sentence.
+    /// Human-readable explanation of `state`.
     pub reason: String,
-    /// Everything that needs attention.
     pub conditions: Vec<Condition>,
-    /// How far the start is, while the node starts.
+    /// Present only during startup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,
 }
 
-/// The current step of a start.
+/// The progress of the current startup step.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StartProgress {
-    /// What is being done.
+    /// Description of the step.
     pub step: String,
-    /// Bytes done in this step.
+    /// Bytes processed in this step.
     pub done_bytes: u64,
-    /// Bytes of this step; 0 if unknown.
+    /// Total bytes to process in this step. 0 if unknown.
     pub total_bytes: u64,
 }
 
-/// `/drain`, without an envelope.
+/// The response of `/drain`. It is not wrapped in a `data` field.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Drained {
     /// Always true.
     pub drained: bool,
-    /// The leader of the control plane afterwards.
+    /// Id of the control plane's leader after the drain.
     pub leader: Option<String>,
-    /// Why memory could not be written to blocks.
+    /// The reason that in-memory samples could not be flushed to blocks, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

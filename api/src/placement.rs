@@ -1,16 +1,16 @@
-//! Which node holds which shard.
+//! The assignment of shards to nodes.
 
 use crate::words::words;
 use serde::{Deserialize, Serialize};
 
 words! {
-    /// Whether a shard has its copies.
+    /// The replication health of a shard.
     ShardState {
-        /// All wanted copies are live.
+        /// All copies are live.
         Ok = "ok",
-        /// Fewer copies are live, and they are a majority.
+        /// Some copies are not live, but a majority is.
         UnderReplicated = "under_replicated",
-        /// No majority is live.
+        /// Fewer than a majority of the copies are live.
         Unavailable = "unavailable",
     }
 }
@@ -18,27 +18,27 @@ words! {
 words! {
     /// The state of one copy.
     ReplicaState {
-        /// It is being filled.
+        /// The copy is still receiving data.
         Initializing = "initializing",
-        /// It is complete.
+        /// The copy is complete.
         Available = "available",
-        /// It is complete, and its move is not finished yet.
+        /// The copy is complete, but the move that created it has not finished.
         Arrived = "arrived",
-        /// It is being given up.
+        /// The copy is moving off its node.
         Leaving = "leaving",
     }
 }
 
-/// `GET /api/v1/status/placement`
+/// The response of `GET /api/v1/status/placement`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Placement {
-    /// The number of changes so far.
+    /// Version of the placement. It increases with every change.
     pub epoch: u64,
-    /// Copies of each shard that are wanted.
+    /// Desired number of copies of each shard.
     #[serde(default)]
     pub replication_factor: u8,
-    /// Every shard, in order.
+    /// All shards, ordered by number.
     pub shards: Vec<PlacedShard>,
 }
 
@@ -46,22 +46,19 @@ pub struct Placement {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PlacedShard {
-    /// Its number.
     #[serde(default)]
     pub shard: u16,
-    /// Whether it has its copies.
     #[serde(default)]
     pub state: ShardState,
-    /// Complete copies on nodes that answer.
+    /// Number of complete copies on reachable nodes.
     #[serde(default)]
     pub live: usize,
-    /// `copying` or `cut-over` while it moves.
+    /// Phase of the move in progress, if any: `copying` or `cut-over`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r#move: Option<String>,
-    /// Copies that a majority read needs.
+    /// Number of copies that a majority read needs.
     #[serde(default)]
     pub need: usize,
-    /// Its copies.
     pub replicas: Vec<Replica>,
 }
 
@@ -69,8 +66,7 @@ pub struct PlacedShard {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Replica {
-    /// The node that holds it.
+    /// Id of the node that holds the copy.
     pub node: String,
-    /// Its state.
     pub state: ReplicaState,
 }

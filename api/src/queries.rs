@@ -1,58 +1,58 @@
-//! What queries cost.
+//! Running queries, slow queries and query cost.
 
 use serde::{Deserialize, Serialize};
 
-/// `GET /api/v1/status/queries`: the queries that one node was asked.
+/// The response of `GET /api/v1/status/queries`. It covers only queries sent to the responding node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Queries {
-    /// Queries that run or wait for their turn, oldest first.
+    /// Running and queued queries, oldest first.
     pub running: Vec<QueryRecord>,
-    /// The last queries that were slow or were stopped, newest first.
+    /// Recent queries that were slow or were stopped, newest first.
     pub slow: Vec<QueryRecord>,
-    /// The time from which a query is slow.
+    /// Minimum duration of a slow query.
     pub slow_seconds: f64,
 }
 
-/// One query or lookup.
+/// A query, or a lookup of series or labels.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct QueryRecord {
-    /// Its number on this node.
+    /// Identifies the query on this node.
     pub id: u64,
-    /// The path of the request.
+    /// URL path of the request.
     pub path: String,
-    /// The expression or the selectors; long ones are cut.
+    /// The expression or the selectors, truncated if long.
     pub query: String,
-    /// The time from `start` to `end`, if it has both.
+    /// Time from the request's `start` to its `end`, if it has both.
     pub range_seconds: Option<f64>,
     /// The request's `User-Agent`.
     pub client: String,
-    /// When it was received, in Unix milliseconds.
+    /// Time at which the request was received, in Unix milliseconds.
     pub started_ms: i64,
-    /// How long it has taken.
+    /// Elapsed time.
     pub seconds: f64,
-    /// Why it ended without a result.
+    /// The reason that the query failed, if it did.
     pub error: Option<String>,
 }
 
-/// `explain` in the answer to a query: the cost of one part of the expression.
+/// The cost of one subexpression, in the `explain` field of a query response.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ExplainedPart {
-    /// The part as PromQL.
+    /// The subexpression as PromQL.
     pub expr: String,
-    /// Its time, with the parts inside it.
+    /// Evaluation time, including nested subexpressions.
     pub seconds: f64,
-    /// Series that it gave.
+    /// Number of series in the result.
     pub series: usize,
-    /// Samples that it read.
+    /// Number of samples read.
     pub samples: u64,
-    /// Memory that it took.
+    /// Memory used.
     pub bytes: u64,
-    /// The parts inside it.
+    /// The nested subexpressions.
     pub parts: Vec<ExplainedPart>,
 }

@@ -1,9 +1,9 @@
-//! Keeps `schema.json` equal to the types. The TypeScript types of the web page are generated from that file.
+//! Checks that `schema.json` matches the types. The web page's TypeScript types are generated from that file.
 
 use crate::*;
 use schemars::generate::SchemaSettings;
 
-/// The types that the web page uses, and all types inside them.
+/// Returns the JSON Schema of the types that the web page uses.
 fn schema() -> String {
     let mut generator = SchemaSettings::draft07().for_serialize().into_generator();
     let roots = [

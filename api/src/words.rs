@@ -1,6 +1,6 @@
-//! Enums that are one word in JSON.
+//! Enums that are serialized as JSON strings.
 
-/// Defines such an enum. It also gets `Unknown`, so that a word from a newer node does not make the whole answer unreadable.
+/// Defines a string enum with an extra `Unknown` variant, so that a value from a newer node does not fail the response.
 macro_rules! words {
     (#[doc = $doc:literal] $name:ident { $(#[doc = $about:literal] $variant:ident = $word:literal,)+ }) => {
         #[doc = $doc]
@@ -8,14 +8,14 @@ macro_rules! words {
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         pub enum $name {
             $(#[doc = $about] #[serde(rename = $word)] $variant,)+
-            /// Not known, or a word of a newer version.
+            /// The value is missing, or comes from a newer version.
             #[default]
             #[serde(rename = "unknown", other)]
             Unknown,
         }
 
         impl $name {
-            /// The word in JSON.
+            /// Returns the JSON string.
             pub fn word(self) -> &'static str {
                 match self {
                     $($name::$variant => $word,)+
@@ -23,7 +23,7 @@ macro_rules! words {
                 }
             }
 
-            /// The reverse of [`Self::word`].
+            /// Parses the JSON string. Returns `Unknown` if it is not recognized.
             pub fn from_word(word: &str) -> $name {
                 match word {
                     $($word => $name::$variant,)+
