@@ -1,18 +1,18 @@
-# Both images and the plugin of kubectl, from the root of the repository:
+# Builds both images and the kubectl plugin. Run from the root of the repository:
 #
 #   docker build -f operator/deploy/Dockerfile --target sarsen          -t sarsen:0.1.0 .
 #   docker build -f operator/deploy/Dockerfile --target sarsen-operator -t sarsen-operator:0.1.0 .
 #   docker build -f operator/deploy/Dockerfile --target kubectl-sarsen  --output ~/.local/bin .
 #
-# Static programs and nothing else: no shell, no package manager; a user without a name or rights, and a root that may be read-only.
+# The images hold only static binaries, run as an unprivileged user, and work with a read-only root file system.
 
-# `cargo xtask package` has the files already, and puts them in place of this stage.
+# `cargo xtask package` replaces this stage with the files that it has already built.
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo xtask package --files /files
 
-# No image to run: `--output` writes the program to a folder.
+# Not a runnable image: `--output` writes the program to a folder.
 FROM scratch AS kubectl-sarsen
 COPY --from=build /files/kubectl-sarsen /
 
@@ -25,7 +25,7 @@ WORKDIR /home/nonroot
 
 FROM base AS sarsen
 COPY --from=build /files/sarsen /usr/local/bin/sarsen
-# So that a volume that is new to an engine without fsGroup belongs to the user.
+# Makes the user own a new volume on container engines without fsGroup.
 COPY --from=build --chown=65532:65532 /files/empty/ /var/lib/sarsen/
 EXPOSE 7420 7421
 ENTRYPOINT ["/usr/local/bin/sarsen"]

@@ -1,7 +1,7 @@
 # kubectl apply -k operator/deploy
 #
-# Another image: add `images: [{name: sarsen-operator, newName: …, newTag: …}]`. Another namespace: `sarsen-operator manifests --namespace NAME`.
-# Without rights outside of the namespace: take out cluster-role.yaml, and read in docs/operate/operator.md what is lost.
+# To change the image, add `images: [{name: sarsen-operator, newName: …, newTag: …}]`. For another namespace, use `sarsen-operator manifests --namespace NAME`.
+# To install without cluster-wide permissions, remove cluster-role.yaml. docs/operate/operator.md lists the limitations.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,7 +1,7 @@
 # A database of three nodes in three zones: every sample is kept in each of them, and one zone can be lost.
 #
 # Change the image, the zones (`kubectl get nodes -L topology.kubernetes.io/zone`) and the storage class (`kubectl get storageclass`). A node that is lost
-# is replaced on another machine of its zone, so have one machine more there than `nodes` says.
+# is replaced on another machine of its zone, so keep one spare machine in each zone.
 apiVersion: sarsen.dev/v1alpha1
 kind: SarsenCluster
 metadata:
@@ -28,7 +28,7 @@ spec:
     requests: {cpu: 1, memory: 2Gi}
     limits: {memory: 2Gi}
 ---
-# How long samples are kept. Without this, for ever.
+# How long samples are kept. The default is forever.
 apiVersion: sarsen.dev/v1alpha1
 kind: SarsenNamespace
 metadata:

@@ -6,19 +6,19 @@
 use crate::api::{SarsenCluster, names};
 use crate::database::{self, Client as Database};
 use crate::observe::ready_ips;
-use crate::plan::{Action, End, Facts, Note, Observed, Request, Shared};
+use crate::plan::{Action, Deletion, Identity, Note, Observed, Request, Shared};
 use crate::render;
 use crate::render::security::{self, Origin};
 use crate::secrets;
 use hyper::Method;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim as Pvc, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -36,14 +36,17 @@ pub enum Error {
     #[error("cert-manager is not installed: install it, or remove spec.security.tls.issuerRef")]
     NoCertManager,
     /// The target of the action no longer exists.
-    #[error("{0} is not there any more")]
+    #[error("{0} no longer exists")]
     Gone(String),
     /// An object with the required name exists and does not belong to this cluster.
-    #[error("{}", taken(what, whose))]
-    Taken {
-        what: Shared,
+    #[error(
+        "{} {} already exists and does not belong to this cluster{owner}: delete it if it is unused, or choose another name for the cluster or the group",
+        .object.kind, .object.name
+    )]
+    NameTaken {
+        object: Shared,
         /// Message fragment that names the owning cluster. Empty if no other cluster owns the object.
-        whose: String,
+        owner: String,
     },
 }
 
@@ -55,18 +58,16 @@ impl Error {
                 status.is_conflict()
                     || status.is_not_found()
                     || status.is_already_exists()
-                    || is_of_another(status)
+                    || is_uid_mismatch(status)
             }
             Error::Database(database::Error::Refused { status, .. }) => {
                 *status == hyper::StatusCode::CONFLICT
             }
-            Error::Gone(_) | Error::Database(database::Error::Nobody) => true,
+            Error::Gone(_) | Error::Database(database::Error::NoReadyNode) => true,
             _ => false,
         }
     }
-}
 
-impl Error {
     /// Returns the error message if the API server or the database responded with a rejection.
     pub fn refusal(&self) -> Option<String> {
         match self {
@@ -77,28 +78,20 @@ impl Error {
     }
 
     /// Returns whether the error is permanent: a retry would fail until the user changes something.
-    pub fn lasts(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
     }
 }
 
 /// Returns whether a patch failed its UID precondition. If the object was recreated, the API server treats the UID in
 /// the patch as an attempt to change an immutable field.
-fn is_of_another(status: &kube::core::Status) -> bool {
+fn is_uid_mismatch(status: &kube::core::Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     status.code == 422 && causes.into_iter().any(|cause| cause.field == "metadata.uid")
 }
 
-/// Formats the message for a name conflict.
-pub fn taken(what: &Shared, whose: &str) -> String {
-    let Shared { kind, name } = what;
-    format!(
-        "{kind} {name} exists and is not of this cluster{whose}: delete it if it is of no use, or choose another name for the cluster or the group"
-    )
-}
-
 /// Executes actions for one cluster.
-pub struct Hands<'a> {
+pub struct Executor<'a> {
     pub client: &'a Client,
     pub database: &'a Database,
     pub cluster: &'a SarsenCluster,
@@ -106,15 +99,13 @@ pub struct Hands<'a> {
     pub observed: &'a Observed,
 }
 
-impl Hands<'_> {
+impl Executor<'_> {
     /// Executes one action.
     pub async fn act(&self, action: &Action) -> Result<(), Error> {
         match action {
-            Action::AddFinalizer => {
-                Ok(set_finalizer(self.client, self.cluster, names::FINALIZER, true).await?)
-            }
-            Action::RemoveFinalizer => {
-                Ok(set_finalizer(self.client, self.cluster, names::FINALIZER, false).await?)
+            Action::AddFinalizer | Action::RemoveFinalizer => {
+                let on = *action == Action::AddFinalizer;
+                Ok(set_finalizer(self.client, self.cluster, names::FINALIZER, on).await?)
             }
             Action::CreateToken => {
                 self.create_secret(&render::token_secret(self.cluster, &secrets::join_token())).await
@@ -132,34 +123,37 @@ impl Hands<'_> {
             Action::CreateClaim { instance, group, replaces } => {
                 self.create_claim(instance, group, replaces.as_ref()).await
             }
-            Action::Note { instance, uid, note } => self.annotate(instance, uid, annotations(note)).await,
+            Action::Note { instance, uid, note } => {
+                let notes = BTreeMap::from_iter(annotations(note));
+                let patch = json!({ "metadata": { "uid": uid, "annotations": notes } });
+                self.patch::<Pvc>(&render::names::claim(instance), Patch::Merge(patch)).await
+            }
             Action::ExpandClaim { instance, uid } => self.expand(instance, uid).await,
             Action::DeleteClaim { instance, uid, version, .. } => {
-                let only = Preconditions { uid: Some(uid.clone()), resource_version: Some(version.clone()) };
-                let params = DeleteParams { preconditions: Some(only), ..DeleteParams::background() };
-                self.claims().delete(&render::names::claim(instance), &params).await?;
+                let params = delete_if(Some(uid.clone()), Some(version.clone()));
+                self.api::<Pvc>().delete(&render::names::claim(instance), &params).await?;
                 Ok(())
             }
             Action::CreatePod { instance, group } => {
                 let group = self.group(group)?;
                 let pod = render::pod(self.cluster, group, instance);
-                let made = self.pods().create(&PostParams::default(), &pod).await;
-                self.made(made, "Pod", instance).await
+                let made = self.api::<Pod>().create(&PostParams::default(), &pod).await;
+                self.check_created(made, "Pod", instance).await
             }
             Action::DeletePod { instance, uid, end, .. } => {
-                let mut params = DeleteParams { preconditions: only(uid), ..DeleteParams::background() };
+                let mut params = delete_if(Some(uid.clone()), None);
                 match end {
-                    End::Stop | End::Over => {}
-                    End::Change => self.try_next(instance).await?,
-                    End::Force => params.grace_period_seconds = Some(0),
-                    End::Now => params.grace_period_seconds = Some(1),
+                    Deletion::Graceful | Deletion::Finished => {}
+                    Deletion::Rollout => self.dry_run_update(instance).await?,
+                    Deletion::Force => params.grace_period_seconds = Some(0),
+                    Deletion::Immediate => params.grace_period_seconds = Some(1),
                 }
-                self.pods().delete(instance, &params).await?;
+                self.api::<Pod>().delete(instance, &params).await?;
                 Ok(())
             }
             Action::SetGate { instance, uid, open } => self.set_gate(instance, uid, *open).await,
             Action::Adopt { instance, uid } => self.adopt(instance, uid).await,
-            Action::Ask(request) => self.ask(request).await,
+            Action::Admin(request) => self.call_admin_api(request).await,
         }
     }
 
@@ -167,11 +161,7 @@ impl Hands<'_> {
         self.cluster.namespace().unwrap_or_default()
     }
 
-    fn pods(&self) -> Api<Pod> {
-        Api::namespaced(self.client.clone(), &self.namespace())
-    }
-
-    fn claims(&self) -> Api<PersistentVolumeClaim> {
+    fn api<K: Kind>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace())
     }
 
@@ -181,18 +171,18 @@ impl Hands<'_> {
     }
 
     /// Checks with a dry run that the API server would accept the instance's updated pod.
-    async fn try_next(&self, instance: &str) -> Result<(), Error> {
+    async fn dry_run_update(&self, instance: &str) -> Result<(), Error> {
         let known = self.observed.pods.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
         let next = render::pod(self.cluster, self.group(&known.group)?, instance);
         let params = PostParams { dry_run: true, ..PostParams::default() };
-        match self.pods().create(&params, &next).await {
+        match self.api::<Pod>().create(&params, &next).await {
             Ok(_) => Ok(()),
             // The API server checks for a name conflict last, so all other checks have passed.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(kube::Error::Api(status)) if status.message.contains("exceeded quota") => {
                 // Deleting the old pod frees its quota, so only an increase is a problem.
-                let there = self.pods().get(instance).await?;
-                match render::asks_for_more(&next, &there) {
+                let there = self.api::<Pod>().get(instance).await?;
+                match render::requests_more(&next, &there) {
                     true => Err(kube::Error::Api(status).into()),
                     false => Ok(()),
                 }
@@ -215,8 +205,7 @@ impl Hands<'_> {
     }
 
     async fn create_secret(&self, secret: &Secret) -> Result<(), Error> {
-        let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace());
-        match api.create(&PostParams::default(), secret).await {
+        match self.api::<Secret>().create(&PostParams::default(), secret).await {
             // Keep the existing Secret. It outlives the `SarsenCluster`, because retained PVCs are unusable without it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             other => Ok(other.map(drop)?),
@@ -232,7 +221,7 @@ impl Hands<'_> {
         let api = self.any(kind);
         // The caches hold only objects with the cluster label, so check for a name conflict directly.
         if let Some(found) = api.get_metadata_opt(name).await? {
-            self.check_ours(shared, &found.metadata)?;
+            self.check_owner(shared, &found.metadata)?;
         }
         api.patch(name, &PatchParams::apply(render::MANAGER).force(), &Patch::Apply(&object)).await?;
         Ok(())
@@ -242,13 +231,11 @@ impl Hands<'_> {
         let Shared { kind, name } = shared;
         let api = self.any(kind);
         let Some(found) = api.get_metadata_opt(name).await? else { return Ok(()) };
-        self.check_ours(shared, &found.metadata)?;
-        if !is_owner(self.cluster, &found.metadata) {
+        self.check_owner(shared, &found.metadata)?;
+        if !self.cluster.owns(&found.metadata) {
             return Err(Error::Gone(format!("{kind} {name} of this cluster")));
         }
-        let preconditions = Preconditions { uid: found.uid(), resource_version: found.resource_version() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::background() };
-        api.delete(name, &params).await?;
+        api.delete(name, &delete_if(found.uid(), found.resource_version())).await?;
         Ok(())
     }
 
@@ -258,25 +245,30 @@ impl Hands<'_> {
 
     /// Fails if the object does not belong to this cluster. The operator never takes over objects that it did not
     /// create.
-    fn check_ours(&self, what: &Shared, found: &ObjectMeta) -> Result<(), Error> {
+    fn check_owner(&self, object: &Shared, found: &ObjectMeta) -> Result<(), Error> {
         let label = found.labels.as_ref().and_then(|labels| labels.get(names::CLUSTER));
-        let whose = match label {
+        let owner = match label {
             Some(name) if *name == self.cluster.name_any() => return Ok(()),
             // The cluster owns the object, but its label was removed.
-            None if is_owner(self.cluster, found) => return Ok(()),
-            Some(other) => format!(", but of SarsenCluster {other}"),
+            None if self.cluster.owns(found) => return Ok(()),
+            Some(other) => format!(", but to SarsenCluster {other}"),
             None => String::new(),
         };
-        Err(Error::Taken { what: what.clone(), whose })
+        Err(Error::NameTaken { object: object.clone(), owner })
     }
 
     /// Interprets the result of a create request. `AlreadyExists` means either a stale cache or a name conflict.
-    async fn made<K>(&self, made: Result<K, kube::Error>, kind: &str, name: &str) -> Result<(), Error> {
+    async fn check_created<K>(
+        &self,
+        made: Result<K, kube::Error>,
+        kind: &str,
+        name: &str,
+    ) -> Result<(), Error> {
         let Err(error) = made else { return Ok(()) };
         if matches!(&error, kube::Error::Api(status) if status.is_already_exists())
             && let Some(found) = self.any(kind).get_metadata_opt(name).await?
         {
-            self.check_ours(&Shared { kind: kind.into(), name: name.into() }, &found.metadata)?;
+            self.check_owner(&Shared { kind: kind.into(), name: name.into() }, &found.metadata)?;
         }
         Err(error.into())
     }
@@ -295,22 +287,13 @@ impl Hands<'_> {
             notes.insert(names::REPLACES_SINCE.to_owned(), now());
         }
         let claim = render::claim(self.cluster, group, instance, notes);
-        let made = self.claims().create(&PostParams::default(), &claim).await;
-        self.made(made, "PersistentVolumeClaim", &claim.name_any()).await
+        let made = self.api::<Pvc>().create(&PostParams::default(), &claim).await;
+        self.check_created(made, "PersistentVolumeClaim", &claim.name_any()).await
     }
 
-    async fn annotate(
-        &self,
-        instance: &str,
-        uid: &str,
-        notes: Vec<(&'static str, Option<String>)>,
-    ) -> Result<(), Error> {
-        let notes: BTreeMap<&str, Option<String>> = notes.into_iter().collect();
-        // The UID is immutable, so the patch fails if the PVC was recreated under the same name.
-        let patch = json!({ "metadata": { "uid": uid, "annotations": notes } });
-        self.claims()
-            .patch_metadata(&render::names::claim(instance), &PatchParams::default(), &Patch::Merge(patch))
-            .await?;
+    /// Patches an object. Callers put the immutable UID into the patch, so that it fails on a recreated object.
+    async fn patch<K: Kind>(&self, name: &str, patch: Patch<Value>) -> Result<(), Error> {
+        self.api::<K>().patch(name, &PatchParams::default(), &patch).await?;
         Ok(())
     }
 
@@ -318,70 +301,83 @@ impl Hands<'_> {
         let claim = self.observed.claims.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
         let size = &self.cluster.spec.storage_of(&claim.group).size;
         let patch = json!({ "metadata": { "uid": uid }, "spec": { "resources": { "requests": { "storage": size } } } });
-        self.claims()
-            .patch(&render::names::claim(instance), &PatchParams::default(), &Patch::Merge(patch))
-            .await?;
-        Ok(())
+        self.patch::<Pvc>(&render::names::claim(instance), Patch::Merge(patch)).await
     }
 
     async fn set_gate(&self, instance: &str, uid: &str, open: bool) -> Result<(), Error> {
         let (status, reason, message) = match open {
-            true => ("True", "CopiesThere", "every copy that the instance is to have is there"),
-            false => ("False", "CopiesMissing", "copies are being made, or the instance has none yet"),
+            true => ("True", "CopiesThere", "the instance has all its shard copies"),
+            false => {
+                ("False", "CopiesMissing", "the instance is still receiving shard copies, or has none yet")
+            }
         };
         let condition = json!({
             "type": names::GATE, "status": status, "reason": reason, "message": message, "lastTransitionTime": now(),
         });
         // A strategic merge patch merges conditions by type, which preserves the kubelet's conditions.
         let patch = json!({ "metadata": { "uid": uid }, "status": { "conditions": [condition] } });
-        self.pods().patch_status(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
+        self.api::<Pod>().patch_status(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
         Ok(())
     }
 
     async fn adopt(&self, instance: &str, uid: &str) -> Result<(), Error> {
         // A strategic merge patch preserves other owner references.
         let patch = json!({ "metadata": { "uid": uid, "ownerReferences": [render::owner(self.cluster)] } });
-        self.pods().patch_metadata(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
-        Ok(())
+        self.patch::<Pod>(instance, Patch::Strategic(patch)).await
     }
 
-    async fn ask(&self, request: &Request) -> Result<(), Error> {
-        if let Request::Create { instance } = request {
-            let ip = self.observed.pods.get(instance).and_then(|pod| pod.ip.as_deref());
-            let ip = ip.ok_or_else(|| Error::Gone(instance.clone()))?;
-            self.database.post(ip, "/api/v1/admin/cluster/create", &json!({})).await?;
-            return Ok(());
-        }
-        if let Request::Cancel { job } = request {
-            let path = format!("/api/v1/admin/jobs/{job}/cancel");
-            self.database
-                .any(ready_ips(self.observed.pods.values()), Method::POST, &path, Some(&json!({})))
-                .await?;
-            return Ok(());
-        }
+    async fn call_admin_api(&self, request: &Request) -> Result<(), Error> {
         let by = render::MANAGER;
         let (operation, body) = match request {
-            Request::Create { .. } | Request::Cancel { .. } => unreachable!("BUG: asked above"),
-            Request::Add { node } => ("add", json!({ "node": node, "by": by })),
+            Request::Create { instance } => {
+                let ip = self.observed.pods.get(instance).and_then(|pod| pod.ip.as_deref());
+                let ip = ip.ok_or_else(|| Error::Gone(instance.clone()))?;
+                self.database.post(ip, "/api/v1/admin/cluster/create", &json!({})).await?;
+                return Ok(());
+            }
+            Request::Cancel { job } => (&*format!("jobs/{job}/cancel"), json!({})),
+            Request::Add { node } => ("cluster/add", json!({ "node": node, "by": by })),
             Request::Replace { old, new, lost, epoch } => {
-                ("replace", json!({ "old": old, "new": new, "lost": lost, "epoch": epoch, "by": by }))
+                ("cluster/replace", json!({ "old": old, "new": new, "lost": lost, "epoch": epoch, "by": by }))
             }
             Request::Remove { node, lost, epoch } => {
-                ("remove", json!({ "node": node, "lost": lost, "epoch": epoch, "by": by }))
+                ("cluster/remove", json!({ "node": node, "lost": lost, "epoch": epoch, "by": by }))
             }
-            Request::Heal { node, epoch } => ("heal", json!({ "node": node, "epoch": epoch, "by": by })),
+            Request::Heal { node, epoch } => {
+                ("cluster/heal", json!({ "node": node, "epoch": epoch, "by": by }))
+            }
         };
-        let path = format!("/api/v1/admin/cluster/{operation}");
+        let path = format!("/api/v1/admin/{operation}");
         self.database.any(ready_ips(self.observed.pods.values()), Method::POST, &path, Some(&body)).await?;
         Ok(())
     }
 }
 
-/// Adds or removes a finalizer. Fails with a conflict if `object` is stale.
-pub async fn set_finalizer<K>(client: &Client, object: &K, name: &str, on: bool) -> Result<(), kube::Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+/// A namespaced Kubernetes kind with a static type.
+pub trait Kind:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope>
+    + Clone
+    + Debug
+    + DeserializeOwned
+    + Send
+    + Sync
+    + 'static
 {
+}
+
+impl<K> Kind for K where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Send
+        + Sync
+        + 'static
+{
+}
+
+/// Adds or removes a finalizer. Fails with a conflict if `object` is stale.
+pub async fn set_finalizer<K: Kind>(client: &Client, object: &K, name: &str, on: bool) -> kube::Result<()> {
     let mut list = object.finalizers().to_vec();
     list.retain(|other| other != name);
     if on {
@@ -394,14 +390,9 @@ where
     Ok(())
 }
 
-/// Returns whether the object has an owner reference to the UID of `cluster`.
-fn is_owner(cluster: &SarsenCluster, of: &ObjectMeta) -> bool {
-    let owners = of.owner_references.iter().flatten();
-    owners.into_iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
-}
-
-fn only(uid: &str) -> Option<Preconditions> {
-    Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None })
+/// Returns delete options with the given preconditions.
+fn delete_if(uid: Option<String>, resource_version: Option<String>) -> DeleteParams {
+    DeleteParams::background().preconditions(Preconditions { uid, resource_version })
 }
 
 /// Returns the annotations to set for `note`. A value of `None` removes the annotation.
@@ -417,15 +408,15 @@ fn annotations(note: &Note) -> Vec<(&'static str, Option<String>)> {
             vec![(names::REPLACES, None), (names::REPLACES_WHY, None), (names::REPLACES_SINCE, None)]
         }
         Note::Create => vec![(names::CREATES, Some("true".into()))],
-        Note::Facts(facts) => known(facts),
+        Note::Identity(identity) => known(identity),
     }
 }
 
-fn known(facts: &Facts) -> Vec<(&'static str, Option<String>)> {
-    let host = facts.host.as_ref();
+fn known(identity: &Identity) -> Vec<(&'static str, Option<String>)> {
+    let host = identity.host.as_ref();
     let all = [
-        (names::NODE_ID, facts.node_id.clone()),
-        (names::CLUSTER_ID, facts.cluster_id.clone()),
+        (names::NODE_ID, identity.node_id.clone()),
+        (names::CLUSTER_ID, identity.cluster_id.clone()),
         (names::HOST, host.map(|host| host.name.clone())),
         (names::HOST_UID, host.map(|host| host.uid.clone())),
         (names::HOST_MACHINE, host.map(|host| host.machine.clone())),
@@ -446,7 +437,7 @@ mod tests {
     use kube::core::Status;
 
     #[test]
-    fn what_was_decided_on_something_that_has_changed_is_no_failure() {
+    fn errors_caused_by_stale_state_are_not_failures() {
         let kube = |code: u16, reason: &str| {
             Error::Kube(kube::Error::Api(Status::failure("no", reason).with_code(code).boxed()))
         };
@@ -467,38 +458,40 @@ mod tests {
             kube(404, "NotFound"),
             invalid("metadata.uid"),
             refused(StatusCode::CONFLICT),
-            Error::Database(database::Error::Nobody),
+            Error::Database(database::Error::NoReadyNode),
             Error::Gone("x".into()),
         ] {
             assert!(outdated.is_outdated(), "{outdated}");
         }
-        let what = Shared { kind: "Service".into(), name: "metrics".into() };
+        let object = Shared { kind: "Service".into(), name: "metrics".into() };
         for failure in [
             kube(403, "Forbidden"),
             kube(500, "InternalError"),
             invalid("spec.resources"),
             refused(StatusCode::BAD_REQUEST),
             refused(StatusCode::SERVICE_UNAVAILABLE),
-            Error::Taken { what, whose: String::new() },
+            Error::NameTaken { object, owner: String::new() },
         ] {
             assert!(!failure.is_outdated(), "{failure}");
         }
     }
 
     #[test]
-    fn a_name_that_is_taken_is_told_with_who_has_it_and_the_way_out() {
-        let what = Shared { kind: "Pod".into(), name: "a-b-c-1".into() };
-        let said = Error::Taken { what, whose: ", but of SarsenCluster a-b".into() }.to_string();
+    fn a_name_conflict_reports_the_owner_and_a_fix() {
+        let object = Shared { kind: "Pod".into(), name: "a-b-c-1".into() };
+        let said = Error::NameTaken { object, owner: ", but to SarsenCluster a-b".into() }.to_string();
         assert!(
-            said.starts_with("Pod a-b-c-1 exists and is not of this cluster, but of SarsenCluster a-b: "),
+            said.starts_with(
+                "Pod a-b-c-1 already exists and does not belong to this cluster, but to SarsenCluster a-b: "
+            ),
             "{said}"
         );
         assert!(said.contains("choose another name"), "{said}");
     }
 
     #[test]
-    fn what_is_not_known_now_is_not_written_over_what_was_known() {
-        let note = Note::Facts(Box::new(Facts { node_id: Some("ab".into()), ..Facts::default() }));
+    fn unknown_values_do_not_overwrite_annotations() {
+        let note = Note::Identity(Box::new(Identity { node_id: Some("ab".into()), ..Identity::default() }));
         assert_eq!(annotations(&note), [(names::NODE_ID, Some("ab".to_owned()))]);
         assert_eq!(annotations(&Note::Clear), [(names::SUSPECT_WHY, None), (names::SUSPECT_SINCE, None)]);
     }

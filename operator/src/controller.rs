@@ -5,30 +5,28 @@
 //!                                    └─ otherwise ─► observe (fresh) ─► plan ──┘
 //! ```
 
-use crate::act::{self as doing, Hands, set_finalizer};
+use crate::act::{self, Executor, Kind, set_finalizer};
 use crate::api::{ClusterStatus, SarsenCluster, names};
 use crate::events::Events;
 use crate::metrics::Metrics;
-use crate::observe::{Ended, Eyes, Key, Look, Triggers};
-use crate::plan::drill::Standing;
-use crate::plan::{self, Ms, Observed, Plan, Told, Wanted};
+use crate::observe::{Freshness, Key, Observer, ShuttingDown, Triggers};
+use crate::plan::drill::HealthSummary;
+use crate::plan::{self, Deferral, Desired, Ms, Observed, Plan};
 use crate::refusals::Refusals;
 use crate::render::MANAGER;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
-use kube::core::{DeserializeGuard, NamespaceResourceScope};
+use kube::core::DeserializeGuard;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::events::{Event, EventType};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::{BTreeSet, HashMap};
-use std::fmt::Debug;
-use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Reconcile interval for a cluster that is ready, paused or invalid.
@@ -38,30 +36,29 @@ const BUSY: Duration = Duration::from_secs(2);
 /// Delay before the next reconcile after actions were executed.
 const SOON: Duration = Duration::from_millis(500);
 /// Delay before retrying after an error.
-const RETRY: Duration = Duration::from_secs(5);
+pub const RETRY: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent reconciles.
 const CONCURRENCY: u16 = 4;
 /// Time window in which watch events are merged into one reconcile.
 pub const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Log hint for a failed watch, in case the CRDs are not installed.
-pub const KINDS: &str = "if they are not known, apply `sarsen-operator manifests --only crds`";
+pub const CRD_HINT: &str = "if the CRDs are missing, apply `sarsen-operator manifests --only crds`";
 /// Maximum number of characters in an Event's note. The API server's limit is 1024 bytes.
 const NOTE_CHARS_MAX: usize = 1000;
 
 /// State shared by all reconciles.
 pub struct Context {
     pub client: Client,
-    /// The observer of Kubernetes objects and databases.
-    pub eyes: Eyes,
+    pub observer: Observer,
     pub metrics: Arc<Metrics>,
     pub events: Events,
     /// Each cluster's deferrals from the previous reconcile, so that a deferral produces only one Event.
-    pub put_off: Mutex<HashMap<Key, BTreeSet<(String, &'static str)>>>,
+    pub deferred: Mutex<HashMap<Key, BTreeSet<(String, &'static str)>>>,
     /// Retry state of rejected actions.
     pub refusals: Arc<Refusals>,
     /// The latest health summary of each database, for the drill controller.
-    pub standings: Mutex<HashMap<Key, Standing>>,
+    pub summaries: Mutex<HashMap<Key, HealthSummary>>,
 }
 
 /// A `SarsenCluster` that may have failed to deserialize.
@@ -74,7 +71,7 @@ pub enum Error {
     Kube(#[from] kube::Error),
     /// The watches have stopped because the process is shutting down.
     #[error(transparent)]
-    Ended(#[from] Ended),
+    ShuttingDown(#[from] ShuttingDown),
 }
 
 /// Runs the controller until `stop` completes.
@@ -92,16 +89,16 @@ pub async fn run(
         .reconcile_all_on(stream::select_all(triggers.any))
         .graceful_shutdown_on(stop)
         .run(reconcile, failed, context.clone())
-        .for_each(|looked| {
+        .for_each(|result| {
             use kube::runtime::controller::Error::{ObjectNotFound, QueueError};
-            match looked {
+            match result {
                 // An owned object triggered a reconcile, but its cluster has been deleted.
                 Err(ObjectNotFound(gone)) => {
                     let namespace = gone.namespace.unwrap_or_default();
                     context.forget(&Key { namespace, name: gone.name });
                 }
                 Err(QueueError(error)) => {
-                    tracing::warn!(%error, "SarsenClusters cannot be watched, trying again; {KINDS}");
+                    tracing::warn!(%error, "cannot watch SarsenClusters, retrying; {CRD_HINT}");
                 }
                 // Other errors are logged where they are handled.
                 _ => {}
@@ -114,19 +111,19 @@ pub async fn run(
 impl Context {
     /// Drops all in-memory state and gauges of a deleted cluster.
     fn forget(&self, key: &Key) {
-        self.eyes.forget(key);
-        self.put_off.lock().expect("BUG: a holder panicked").remove(key);
+        self.observer.forget(key);
+        self.deferred.lock().remove(key);
         self.refusals.forget(key);
-        self.standings.lock().expect("BUG: a holder panicked").remove(key);
+        self.summaries.lock().remove(key);
         self.metrics.forget(&key.namespace, &key.name);
     }
 
     /// Stores a database's health summary. Keeps the previous summary if the database did not respond.
-    fn stands(&self, key: &Key, standing: Option<Standing>) {
-        let Some(standing) = standing else { return };
-        let mut standings = self.standings.lock().expect("BUG: a holder panicked");
-        let standing = standing.after(standings.get(key));
-        standings.insert(key.clone(), standing);
+    fn store_health(&self, key: &Key, health: Option<HealthSummary>) {
+        let Some(health) = health else { return };
+        let mut summaries = self.summaries.lock();
+        let health = health.after(summaries.get(key));
+        summaries.insert(key.clone(), health);
     }
 
     /// Publishes an Event about `object`. `part` names an instance or another part of it, and may be empty. Events with
@@ -146,22 +143,22 @@ impl Context {
             }),
         };
         if let Err(error) = self.events.publish(&event, object).await {
-            tracing::debug!(%error, reason, "an Event could not be written");
+            tracing::debug!(%error, reason, "failed to publish an Event");
         }
     }
 }
 
 fn failed(cluster: Arc<Guarded>, error: &Error, context: Arc<Context>) -> Action {
-    tracing::warn!(cluster = cluster.name_any(), %error, "could not look after the cluster; trying again");
+    tracing::warn!(cluster = cluster.name_any(), %error, "reconcile failed; retrying");
     context.metrics.failed("look");
     Action::requeue(RETRY)
 }
 
 async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Action, Error> {
     let started = Instant::now();
-    let key = Key { namespace: guarded.namespace().unwrap_or_default(), name: guarded.name_any() };
-    let is_going = guarded.meta().deletion_timestamp.is_some();
-    if is_going && !guarded.finalizers().iter().any(|finalizer| finalizer == names::FINALIZER) {
+    let key = Key::of(&*guarded, &guarded.name_any());
+    let is_deleting = guarded.meta().deletion_timestamp.is_some();
+    if is_deleting && !guarded.finalizers().iter().any(|finalizer| finalizer == names::FINALIZER) {
         // The cluster is being deleted and needs no cleanup.
         context.forget(&key);
         return Ok(Action::await_change());
@@ -169,46 +166,45 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let cluster = match &guarded.0 {
         Ok(cluster) => cluster,
         // The delete policy cannot be read, so keep the PVCs.
-        Err(_) if is_going => {
+        Err(_) if is_deleting => {
             set_finalizer(&context.client, &*guarded, names::FINALIZER, false).await?;
             return Ok(Action::requeue(SOON));
         }
         Err(invalid) => {
-            let why =
-                format!("the specification cannot be read: {}; correct it with kubectl edit", invalid.error);
-            unreadable(&context, &guarded, why).await?;
+            let why = format!("cannot parse the spec: {}; correct it with kubectl edit", invalid.error);
+            report_unparsable(&context, &guarded, why).await?;
             return Ok(Action::requeue(IDLE));
         }
     };
     // An unsynced cache would make all objects appear to be missing.
-    context.eyes.caches.filled().await?;
-    let look = async |look| {
-        let observed = context.eyes.observe(cluster, look).await?;
+    context.observer.caches.filled().await?;
+    let observe = async |freshness| {
+        let observed = context.observer.observe(cluster, freshness).await?;
         Ok::<_, Error>(Observed { refusals: context.refusals.of(&key), ..observed })
     };
-    let mut observed = look(Look::Cached).await?;
+    let mut observed = observe(Freshness::Cached).await?;
     let mut plan = plan::plan(&observed);
-    if plan.needs_certainty() {
+    if plan.needs_fresh_read() {
         // Destructive actions must be planned from a fresh read, because the caches may be stale.
-        observed = look(Look::Anew).await?;
+        observed = observe(Freshness::Fresh).await?;
         plan = plan::plan(&observed);
     }
     let (outcome, done) = act(&context, &key, cluster, &observed, &plan).await;
-    tell(&context, &key, cluster, &plan, &done).await;
-    context.stands(&key, plan.standing.take());
+    publish_events(&context, &key, cluster, &plan, &done).await;
+    context.store_health(&key, plan.health.take());
     // A request that got no response may have succeeded, so its instance name stays reserved.
     if outcome != Outcome::Failed {
-        plan.take_names_back(&done);
+        plan.release_unused_names(&done);
     }
-    if is_going && plan.actions.contains(&plan::Action::RemoveFinalizer) {
+    if is_deleting && plan.actions.contains(&plan::Action::RemoveFinalizer) {
         // Skip the status update, because the object may already be gone.
         return Ok(Action::requeue(if outcome == Outcome::Failed { RETRY } else { SOON }));
     }
     if cluster.status.as_ref() != Some(&plan.status) {
         write_status::<SarsenCluster>(&context.client, &key.namespace, &key.name, &plan.status).await?;
     }
-    context.metrics.look(&key.namespace, &key.name, &plan, started.elapsed());
-    Ok(Action::requeue(again(&plan, observed.now, outcome)))
+    context.metrics.reconciled(&key.namespace, &key.name, &plan, started.elapsed());
+    Ok(Action::requeue(next_delay(&plan, observed.now, outcome)))
 }
 
 /// The result of executing a plan, ordered from best to worst.
@@ -233,42 +229,43 @@ async fn act(
     observed: &Observed,
     plan: &Plan,
 ) -> (Outcome, BTreeSet<usize>) {
-    let hands = Hands { client: &context.client, database: &context.eyes.nodes(key), cluster, observed };
+    let executor =
+        Executor { client: &context.client, database: &context.observer.nodes(key), cluster, observed };
     let (mut worst, mut done) = (Outcome::Nothing, BTreeSet::new());
     let mut refused = BTreeSet::new();
     for (place, action) in plan.actions.iter().enumerate() {
         if refused.contains(&action.subject()) {
             continue;
         }
-        match hands.act(action).await {
+        match executor.act(action).await {
             Ok(()) => {
-                tracing::info!(cluster = observed.name, %action, "done");
+                tracing::info!(cluster = observed.name, %action, "action succeeded");
                 context.metrics.acted(action);
                 done.insert(place);
                 worst = worst.max(Outcome::Done);
             }
             // Only the user can resolve a name conflict. Report it until then, and continue with the other actions.
-            Err(doing::Error::Taken { what, whose }) => {
-                let why = doing::taken(&what, &whose);
-                if context.eyes.is_taken(key, &what, &why) {
-                    tracing::warn!(cluster = observed.name, %action, why, "not done");
+            Err(ref error @ act::Error::NameTaken { ref object, .. }) => {
+                let why = error.to_string();
+                if context.observer.record_conflict(key, object, &why) {
+                    tracing::warn!(cluster = observed.name, %action, why, "action skipped because of a name conflict");
                     context.event(&cluster.object_ref(&()), "", true, "NameTaken", &why).await;
                 }
                 worst = Outcome::Failed;
             }
             Err(error) if error.is_outdated() => {
-                tracing::info!(cluster = observed.name, %action, %error, "not done: what it was decided on has changed");
+                tracing::info!(cluster = observed.name, %action, %error, "action skipped: the state changed after it was planned");
                 return (Outcome::Outdated, done);
             }
             Err(error) => {
                 context.metrics.failed("action");
                 let Some(why) = error.refusal() else {
-                    tracing::warn!(cluster = observed.name, %action, %error, "not done; trying again");
+                    tracing::warn!(cluster = observed.name, %action, %error, "action failed; retrying");
                     return (Outcome::Failed, done);
                 };
                 let asked = (observed.generation, observed.now);
-                if context.refusals.add(key, action, asked, &why, error.lasts()) {
-                    tracing::warn!(cluster = observed.name, %action, why, "refused; trying again later");
+                if context.refusals.add(key, action, asked, &why, error.is_permanent()) {
+                    tracing::warn!(cluster = observed.name, %action, why, "action rejected; retrying with backoff");
                 }
                 refused.insert(action.subject());
                 worst = worst.max(Outcome::Done);
@@ -281,7 +278,7 @@ async fn act(
 }
 
 /// Returns the delay before the next reconcile.
-fn again(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
+fn next_delay(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
     let usual = match outcome {
         Outcome::Failed => RETRY,
         Outcome::Done | Outcome::Outdated => SOON,
@@ -293,15 +290,12 @@ fn again(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
 }
 
 /// Writes an object's status. Succeeds if the object no longer exists.
-pub async fn write_status<K>(
+pub async fn write_status<K: Kind>(
     client: &Client,
     namespace: &str,
     name: &str,
     status: &impl Serialize,
-) -> Result<(), Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
-{
+) -> Result<(), Error> {
     let api = Api::<K>::namespaced(client.clone(), namespace);
     let patch = json!({ "apiVersion": K::api_version(&()), "kind": K::kind(&()), "status": status });
     match api.patch_status(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await {
@@ -311,7 +305,7 @@ where
 }
 
 /// Reports an unparsable spec in the cluster's status. Running pods are left alone.
-async fn unreadable(context: &Context, guarded: &Guarded, why: String) -> Result<(), Error> {
+async fn report_unparsable(context: &Context, guarded: &Guarded, why: String) -> Result<(), Error> {
     let (namespace, name) = (guarded.namespace().unwrap_or_default(), guarded.name_any());
     // Preserve the previous status if it can be parsed.
     let kind = ApiResource::erase::<SarsenCluster>(&());
@@ -325,7 +319,7 @@ async fn unreadable(context: &Context, guarded: &Guarded, why: String) -> Result
         name,
         status: known.clone().unwrap_or_default(),
         generation: guarded.meta().generation.unwrap_or(0),
-        wanted: Wanted { problems: vec![why], ..Wanted::default() },
+        wanted: Desired { problems: vec![why], ..Desired::default() },
         ..Observed::default()
     };
     let status = plan::plan(&observed).status;
@@ -336,27 +330,24 @@ async fn unreadable(context: &Context, guarded: &Guarded, why: String) -> Result
 }
 
 /// Publishes the plan's Events, and an Event for each new deferral.
-async fn tell(context: &Context, key: &Key, cluster: &SarsenCluster, plan: &Plan, done: &BTreeSet<usize>) {
-    let now: BTreeSet<(String, &'static str)> =
-        plan.deferrals.iter().map(|deferral| (deferral.instance.clone(), deferral.reason.word())).collect();
-    let before =
-        context.put_off.lock().expect("BUG: a holder panicked").insert(key.clone(), now).unwrap_or_default();
-    let put_off = plan
-        .deferrals
-        .iter()
-        .filter(|deferral| !before.contains(&(deferral.instance.clone(), deferral.reason.word())));
-    let put_off = put_off.map(|deferral| {
-        let about =
-            if deferral.instance.is_empty() { String::new() } else { format!("{}: ", deferral.instance) };
-        let message = format!("{about}{}", deferral.message);
-        (deferral.instance.as_str(), !deferral.reason.is_usual(), deferral.reason.word(), message)
-    });
-    let is_so = |told: &&Told| told.action.is_none_or(|action| done.contains(&action));
-    let told = plan.told.iter().filter(is_so);
-    let told = told.map(|told| (told.about.as_str(), told.warning, told.reason, told.message.clone()));
-    let reference = cluster.object_ref(&());
-    for (part, warning, reason, message) in told.chain(put_off) {
-        context.event(&reference, part, warning, reason, &message).await;
+async fn publish_events(
+    context: &Context,
+    key: &Key,
+    cluster: &SarsenCluster,
+    plan: &Plan,
+    done: &BTreeSet<usize>,
+) {
+    let id = |deferral: &Deferral| (deferral.instance.clone(), deferral.reason.word());
+    let now = plan.deferrals.iter().map(id).collect();
+    let before = context.deferred.lock().insert(key.clone(), now).unwrap_or_default();
+    let object = cluster.object_ref(&());
+    for event in plan.events.iter().filter(|event| event.action.is_none_or(|action| done.contains(&action))) {
+        context.event(&object, &event.about, event.warning, event.reason, &event.message).await;
+    }
+    for deferral in plan.deferrals.iter().filter(|deferral| !before.contains(&id(deferral))) {
+        let Deferral { instance, reason, message } = deferral;
+        let message = if instance.is_empty() { message.clone() } else { format!("{instance}: {message}") };
+        context.event(&object, instance, !reason.is_usual(), reason.word(), &message).await;
     }
 }
 
@@ -365,13 +356,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_soon_it_looks_again_depends_on_what_came_of_it() {
+    fn the_requeue_delay_depends_on_the_outcome() {
         let plan = |phase: &str, again: Option<Ms>| {
             let mut plan = Plan { again, ..Plan::default() };
             plan.status.phase = phase.into();
             plan
         };
-        let at = |phase: &str, again, outcome| super::again(&plan(phase, again), 1_000_000, outcome);
+        let at = |phase: &str, again, outcome| super::next_delay(&plan(phase, again), 1_000_000, outcome);
         assert_eq!(at("Ready", None, Outcome::Nothing), IDLE);
         assert_eq!(at("Paused", None, Outcome::Nothing), IDLE);
         assert_eq!(at("Invalid", None, Outcome::Nothing), IDLE);
@@ -387,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_of_what_came_of_several_actions_counts() {
+    fn outcomes_are_ordered_from_best_to_worst() {
         use Outcome::{Done, Failed, Nothing, Outdated};
         assert!(Nothing < Done && Done < Outdated && Outdated < Failed);
     }

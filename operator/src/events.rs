@@ -6,8 +6,8 @@
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, Recorder, Reporter};
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::Mutex;
 
 /// Maximum number of cached topics. When the cache is cleared, a repeated message creates a new Event.
 const TOPICS_MAX: usize = 10_000;
@@ -32,7 +32,7 @@ impl Events {
         let part = event.secondary.as_ref().and_then(|part| part.name.clone());
         let topic = (about.uid.clone(), part, event.reason.clone());
         let recorder = {
-            let mut last = self.last.lock().expect("BUG: a holder panicked");
+            let mut last = self.last.lock();
             if last.len() >= TOPICS_MAX {
                 last.clear();
             }

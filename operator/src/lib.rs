@@ -22,4 +22,5 @@ pub mod plugin;
 pub mod refusals;
 pub mod render;
 pub mod run;
+mod secondary;
 mod secrets;

@@ -3,8 +3,9 @@
 use anyhow::{Context, Result};
 use clap::Parser;
 use operator::args::{Cli, Command, ManifestsArgs, RunArgs};
-use operator::manifests::{self, Choices};
-use std::io::{self, Write};
+use operator::manifests::{self, Options};
+use operator::plugin::print;
+use std::io;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -25,7 +26,7 @@ fn main() -> ExitCode {
 fn run(args: RunArgs) -> Result<()> {
     let level = args.log_level.parse::<tracing::Level>();
     let level = level.with_context(|| {
-        format!("--log-level {:?}; it is error, warn, info, debug or trace", args.log_level)
+        format!("invalid --log-level {:?}; expected error, warn, info, debug or trace", args.log_level)
     })?;
     tracing_subscriber::fmt().with_max_level(level).with_ansi(false).with_writer(io::stderr).init();
     // The operator mostly waits for I/O, so two threads are enough.
@@ -34,23 +35,15 @@ fn run(args: RunArgs) -> Result<()> {
 }
 
 fn print_manifests(args: &ManifestsArgs) -> Result<()> {
-    let choices = Choices::new(&args.namespace, args.image.as_deref());
+    let options = Options::new(&args.namespace, args.image.as_deref());
     let Some(folder) = &args.write else {
-        return print(&manifests::yaml(&manifests::objects(&choices, args.only, args.cluster_scoped)));
+        return print(&manifests::yaml(&manifests::objects(&options, args.only, args.cluster_scoped)));
     };
-    for (path, text) in manifests::files(&choices) {
+    for (path, text) in manifests::files(&options) {
         let path = folder.join(path);
-        let parent = path.parent().context("a file has a folder")?;
-        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
+        let parent = path.parent().context("BUG: a path without a parent")?;
+        std::fs::create_dir_all(parent).with_context(|| format!("creating {}", parent.display()))?;
         std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
     }
     Ok(())
-}
-
-fn print(text: &str) -> Result<()> {
-    match io::stdout().lock().write_all(text.as_bytes()) {
-        // A closed pipe, as with `| head`, is not an error.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        other => other.context("writing to standard output"),
-    }
 }

@@ -39,11 +39,11 @@ fn missing(words: &[String]) -> Vec<&String> {
 fn every_reason_is_on_the_page() {
     let of_waiting = found("src/plan", r#"Reason::\w+ => "(\w+)""#);
     let of_evidence = found("src/plan", r#"Kind::\w+ => "(\w+)""#);
-    let of_events = found("src/plan", r#"\.tell(?:_of_it)?\([^;]*?,\s*"(\w+)""#);
-    let of_conditions = found("src/plan", r#"say\(\s*"\w+",\s*(?:Some\(\w+\)|None),\s*"(\w+)""#);
+    let of_events = found("src/plan", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#);
+    let of_conditions = found("src/plan", r#"\b(?:yes|no|unknown)\(\s*"\w+",\s*"(\w+)""#);
     let of_namespaces = found("src/namespace", r#"reason: "(\w+)""#);
     let of_drills = [
-        found("src/plan/drill", r#"\.tell(?:_of_it)?\([^;]*?,\s*"(\w+)""#),
+        found("src/plan/drill", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#),
         found("src/plan/drill", r#"DrillResult::\w+,\s*"(\w+)""#),
         found("src/plan/drill", r#"DrillResult::\w+ => \(\w+, "(\w+)""#),
         found("src/plan/drill", r#"Some\(\(\s*"(\w+)""#),
@@ -75,7 +75,7 @@ fn every_metric_is_on_the_page() {
         .replacements
         .push(ReplacementStatus { step: "Placing".into(), ..ReplacementStatus::default() });
     plan.deferrals.push(Deferral { instance: "a-1".into(), reason: Reason::Grace, message: String::new() });
-    metrics.look("db", "metrics", &plan, Duration::from_millis(1));
+    metrics.reconciled("db", "metrics", &plan, Duration::from_millis(1));
     metrics.acted(&Action::AddFinalizer);
     metrics.failed("look");
     metrics.drilled("db", "metrics", "weekly", Some(true));

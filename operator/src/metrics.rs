@@ -7,16 +7,17 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
-use std::collections::{BTreeMap, BTreeSet};
+use prometheus_client::registry::{Metric, Registry};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
@@ -27,140 +28,119 @@ struct Kind {
 
 /// Labels of a per-cluster metric. Depending on the metric, `what` is a reason, phase, step, group or drill.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Of {
+struct Labels {
     namespace: String,
     cluster: String,
     what: String,
 }
 
+impl Labels {
+    fn new(namespace: &str, cluster: &str, what: &str) -> Labels {
+        Labels { namespace: namespace.into(), cluster: cluster.into(), what: what.into() }
+    }
+}
+
+/// The gauges that are derived from a cluster's status. Indexes `Metrics::status`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StatusGauge {
+    Phase,
+    Replacements,
+    Initializing,
+}
+
+/// One cluster's gauge values, by gauge and `what` label.
+type Values = BTreeMap<(StatusGauge, String), i64>;
+
 pub struct Metrics {
     registry: Registry,
-    looks: Counter,
+    reconciles: Counter,
     errors: Family<Kind, Counter>,
     seconds: Histogram,
     actions: Family<Kind, Counter>,
-    deferred: Family<Of, Counter>,
-    phases: Family<Of, Gauge>,
-    steps: Family<Of, Gauge>,
-    initializing: Family<Of, Gauge>,
-    drills: Family<Of, Gauge>,
-    /// The gauge series last exported for each cluster, used to remove stale series.
-    said: Mutex<BTreeMap<(String, String), BTreeSet<String>>>,
-    /// Whether this process is the elected leader.
-    pub leads: AtomicBool,
+    deferred: Family<Labels, Counter>,
+    status: [Family<Labels, Gauge>; 3],
+    drills: Family<Labels, Gauge>,
+    /// The values last exported, by namespace and cluster. Used to remove stale series.
+    exported: Mutex<BTreeMap<(String, String), Values>>,
+    pub is_leader: AtomicBool,
+}
+
+/// Registers a new metric and returns its handle.
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
 }
 
 impl Default for Metrics {
     fn default() -> Metrics {
         let mut registry = Registry::with_prefix("sarsen_operator");
-        let metrics = Metrics {
-            looks: Counter::default(),
-            errors: Family::default(),
-            seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
-            actions: Family::default(),
-            deferred: Family::default(),
-            phases: Family::default(),
-            steps: Family::default(),
-            initializing: Family::default(),
-            drills: Family::default(),
-            said: Mutex::default(),
-            leads: AtomicBool::new(false),
-            registry: Registry::default(),
-        };
-        registry.register("reconcile", "Looks at a cluster", metrics.looks.clone());
-        registry.register(
-            "reconcile_errors",
-            "Looks and actions that failed, by what failed",
-            metrics.errors.clone(),
-        );
-        registry.register(
-            "reconcile_duration_seconds",
-            "Time of a look with what was done",
-            metrics.seconds.clone(),
-        );
-        registry.register("actions", "What was done, by kind", metrics.actions.clone());
-        registry.register(
-            "gate_deferred",
-            "What was put off, by the gate that was closed",
-            metrics.deferred.clone(),
-        );
-        registry.register("cluster_phase", "1 for the phase that a cluster is in", metrics.phases.clone());
-        registry.register(
-            "replacements",
-            "Instances that are being replaced, by step",
-            metrics.steps.clone(),
-        );
-        registry.register(
-            "shards_initializing",
-            "Copies that are being made, by group",
-            metrics.initializing.clone(),
-        );
-        registry.register(
-            "drill_failed",
-            "1 for a drill whose latest run that was not cut short has failed, 0 for one that has passed",
-            metrics.drills.clone(),
-        );
-        Metrics { registry, ..metrics }
+        let seconds = Histogram::new(exponential_buckets(0.001, 4.0, 8));
+        registry.register("reconcile_duration_seconds", "Reconcile time, including actions", seconds.clone());
+        Metrics {
+            seconds,
+            reconciles: register(&mut registry, "reconcile", "Completed cluster reconciles"),
+            errors: register(&mut registry, "reconcile_errors", "Failed reconciles and actions, by kind"),
+            actions: register(&mut registry, "actions", "Successful actions, by kind"),
+            deferred: register(&mut registry, "gate_deferred", "Reconciles that deferred work, by reason"),
+            status: [
+                register(&mut registry, "cluster_phase", "1 for the current phase of a cluster"),
+                register(&mut registry, "replacements", "Instances that are being replaced, by step"),
+                register(&mut registry, "shards_initializing", "Shard copies being filled, by group"),
+            ],
+            drills: register(&mut registry, "drill_failed", "Whether a drill's last completed run failed"),
+            exported: Mutex::default(),
+            is_leader: AtomicBool::new(false),
+            registry,
+        }
     }
 }
 
 impl Metrics {
     /// Records a reconcile and updates the cluster's gauges from its plan.
-    pub fn look(&self, namespace: &str, cluster: &str, plan: &Plan, took: Duration) {
-        self.looks.inc();
+    pub fn reconciled(&self, namespace: &str, cluster: &str, plan: &Plan, took: Duration) {
+        self.reconciles.inc();
         self.seconds.observe(took.as_secs_f64());
-        let of = |what: &str| Of { namespace: namespace.into(), cluster: cluster.into(), what: what.into() };
         for deferral in &plan.deferrals {
-            self.deferred.get_or_create(&of(deferral.reason.word())).inc();
+            self.deferred.get_or_create(&Labels::new(namespace, cluster, deferral.reason.word())).inc();
         }
-        let status = &plan.status;
-        let mut steps: BTreeMap<&str, i64> = BTreeMap::new();
-        for replacement in &status.replacements {
-            *steps.entry(&replacement.step).or_default() += 1;
+        let mut values = Values::from([((StatusGauge::Phase, plan.status.phase.clone()), 1)]);
+        for replacement in &plan.status.replacements {
+            *values.entry((StatusGauge::Replacements, replacement.step.clone())).or_default() += 1;
         }
-        let mut now = BTreeSet::new();
-        now.insert(format!("phase {}", status.phase));
-        self.phases.get_or_create(&of(&status.phase)).set(1);
-        for (step, count) in &steps {
-            now.insert(format!("step {step}"));
-            self.steps.get_or_create(&of(step)).set(*count);
+        for group in &plan.status.groups {
+            values.insert((StatusGauge::Initializing, group.name.clone()), group.initializing_shards.into());
         }
-        for group in &status.groups {
-            now.insert(format!("group {}", group.name));
-            self.initializing.get_or_create(&of(&group.name)).set(i64::from(group.initializing_shards));
-        }
-        let key = (namespace.to_owned(), cluster.to_owned());
-        let before =
-            self.said.lock().expect("BUG: a holder panicked").insert(key, now.clone()).unwrap_or_default();
-        self.take_back(before.difference(&now), &of);
+        self.export(namespace, cluster, values);
     }
 
     /// Removes the gauges of a deleted cluster.
     pub fn forget(&self, namespace: &str, cluster: &str) {
-        let of = |what: &str| Of { namespace: namespace.into(), cluster: cluster.into(), what: what.into() };
-        let key = (namespace.to_owned(), cluster.to_owned());
-        let before = self.said.lock().expect("BUG: a holder panicked").remove(&key).unwrap_or_default();
-        self.take_back(before.iter(), &of);
+        self.export(namespace, cluster, Values::new());
     }
 
-    fn take_back<'a>(&self, said: impl Iterator<Item = &'a String>, of: &dyn Fn(&str) -> Of) {
-        for said in said {
-            match said.split_once(' ') {
-                Some(("phase", phase)) => drop(self.phases.remove(&of(phase))),
-                Some(("step", step)) => drop(self.steps.remove(&of(step))),
-                Some((_, group)) => drop(self.initializing.remove(&of(group))),
-                None => {}
-            }
+    /// Sets a cluster's gauges, and removes its series that are not in `values`.
+    fn export(&self, namespace: &str, cluster: &str, values: Values) {
+        let (mut exported, key) = (self.exported.lock(), (namespace.to_owned(), cluster.to_owned()));
+        for ((gauge, what), value) in &values {
+            self.status[*gauge as usize].get_or_create(&Labels::new(namespace, cluster, what)).set(*value);
+        }
+        let before = exported.remove(&key).unwrap_or_default();
+        for (gauge, what) in before.into_keys().filter(|series| !values.contains_key(series)) {
+            self.status[gauge as usize].remove(&Labels::new(namespace, cluster, &what));
+        }
+        if !values.is_empty() {
+            exported.insert(key, values);
         }
     }
 
     /// Records whether a drill's latest completed run failed. `None` removes the series, for a drill that is deleted or
     /// has no completed run.
     pub fn drilled(&self, namespace: &str, cluster: &str, drill: &str, failed: Option<bool>) {
-        let of = Of { namespace: namespace.into(), cluster: cluster.into(), what: drill.into() };
+        let labels = Labels::new(namespace, cluster, drill);
         match failed {
-            Some(failed) => drop(self.drills.get_or_create(&of).set(failed.into())),
-            None => drop(self.drills.remove(&of)),
+            Some(failed) => drop(self.drills.get_or_create(&labels).set(failed.into())),
+            None => drop(self.drills.remove(&labels)),
         }
     }
 
@@ -177,7 +157,7 @@ impl Metrics {
     /// Encodes all metrics in the OpenMetrics text format.
     pub fn text(&self) -> String {
         let mut out = String::new();
-        text::encode(&mut out, &self.registry).expect("BUG: a string takes everything");
+        text::encode(&mut out, &self.registry).expect("BUG: writing to a String failed");
         out
     }
 }
@@ -197,16 +177,18 @@ pub async fn serve(listener: TcpListener, metrics: Arc<Metrics>) {
                     "/metrics" => (StatusCode::OK, metrics.text()),
                     "/healthz" => (StatusCode::OK, "ok\n".into()),
                     // A standby process is also ready, because it can take over at any time.
-                    "/readyz" if metrics.leads.load(Ordering::Relaxed) => (StatusCode::OK, "leads\n".into()),
+                    "/readyz" if metrics.is_leader.load(Ordering::Relaxed) => {
+                        (StatusCode::OK, "leads\n".into())
+                    }
                     "/readyz" => (StatusCode::OK, "stands by\n".into()),
-                    _ => (StatusCode::NOT_FOUND, "/metrics, /healthz and /readyz are here\n".into()),
+                    _ => (StatusCode::NOT_FOUND, "not found; try /metrics, /healthz or /readyz\n".into()),
                 };
                 let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
                 let response = Response::builder()
                     .status(status)
                     .header(header::CONTENT_TYPE, if body.ends_with("# EOF\n") { kind } else { "text/plain" })
                     .body(Full::new(Bytes::from(body)));
-                async move { Ok::<_, Infallible>(response.expect("BUG: a valid response")) }
+                async move { Ok::<_, Infallible>(response.expect("BUG: invalid response")) }
             });
             let connection = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())

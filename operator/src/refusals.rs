@@ -5,15 +5,15 @@
 
 use crate::observe::Key;
 use crate::plan::{Action, Ms, Refusal, Subject};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard};
 
 /// Initial retry delay in milliseconds. It doubles after each rejection.
 const FIRST: Ms = 1_000;
 /// Maximum retry delay in milliseconds.
 const LONGEST: Ms = 300_000;
 /// Number of consecutive rejections before a transient error is reported to the user.
-const TRIES_TOLD: u32 = 3;
+const TRIES_BEFORE_REPORT: u32 = 3;
 
 /// Rejected actions by cluster.
 #[derive(Default)]
@@ -25,13 +25,9 @@ struct Tried {
 }
 
 impl Refusals {
-    fn all(&self) -> MutexGuard<'_, HashMap<Key, BTreeMap<Subject, Tried>>> {
-        self.0.lock().expect("BUG: a holder panicked")
-    }
-
     /// Returns the cluster's rejected actions.
     pub fn of(&self, key: &Key) -> BTreeMap<Subject, Refusal> {
-        let all = self.all();
+        let all = self.0.lock();
         let known = all.get(key).into_iter().flatten();
         known.map(|(subject, tried)| (subject.clone(), tried.refusal.clone())).collect()
     }
@@ -44,9 +40,9 @@ impl Refusals {
         action: &Action,
         (generation, now): (i64, Ms),
         why: &str,
-        lasts: bool,
+        is_permanent: bool,
     ) -> bool {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let known = all.entry(key.clone()).or_default();
         let tries = known
             .get(&action.subject())
@@ -57,7 +53,7 @@ impl Refusals {
             generation,
             message: format!("{action}: {why}"),
             again: now + wait,
-            lasts: lasts || tries >= TRIES_TOLD,
+            is_permanent: is_permanent || tries >= TRIES_BEFORE_REPORT,
         };
         known.insert(action.subject(), Tried { refusal, tries });
         tries == 1
@@ -65,7 +61,7 @@ impl Refusals {
 
     /// Drops the rejections whose subject is not in `wanted`, because the action succeeded or is no longer planned.
     pub fn keep(&self, key: &Key, wanted: &BTreeSet<Subject>) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         if let Some(known) = all.get_mut(key) {
             known.retain(|subject, _| wanted.contains(subject));
             if known.is_empty() {
@@ -76,7 +72,7 @@ impl Refusals {
 
     /// Drops all rejections of a deleted cluster.
     pub fn forget(&self, key: &Key) {
-        self.all().remove(key);
+        self.0.lock().remove(key);
     }
 }
 
@@ -85,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_refusal_waits_longer_on_its_own_and_another_specification_begins_anew() {
+    fn backoff_grows_per_subject_and_resets_with_a_new_spec() {
         let (refusals, key) = (Refusals::default(), Key { namespace: "db".into(), name: "metrics".into() });
         let claim = |instance: &str| Action::CreateClaim {
             instance: instance.into(),
@@ -102,10 +98,10 @@ mod tests {
         assert_eq!(one.last(), Some(&LONGEST));
         let pod = Action::CreatePod { instance: "metrics-a-1".into(), group: "a".into() };
         assert_eq!((waits(&pod, 1), waits(&claim("metrics-a-1"), 2)), (1_000, 1_000));
-        assert!(!refusals.of(&key)[&pod.subject()].lasts, "it may pass");
+        assert!(!refusals.of(&key)[&pod.subject()].is_permanent, "it may pass");
         refusals.keep(&key, &[pod.subject()].into());
         assert_eq!(refusals.of(&key).into_keys().collect::<Vec<_>>(), [pod.subject()]);
         refusals.keep(&key, &BTreeSet::new());
-        assert!(refusals.of(&key).is_empty() && refusals.all().is_empty());
+        assert!(refusals.of(&key).is_empty() && refusals.0.lock().is_empty());
     }
 }

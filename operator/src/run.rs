@@ -5,9 +5,10 @@ use crate::controller::{self, Context};
 use crate::database::Client as Database;
 use crate::drill;
 use crate::events::Events;
+use crate::manifests::LEASE;
 use crate::metrics::{self, Metrics};
 use crate::namespace;
-use crate::observe::{Caches, Eyes, Sight};
+use crate::observe::{Caches, Capabilities, Observer};
 use crate::refusals::Refusals;
 use crate::render::MANAGER;
 use anyhow::{Context as _, bail};
@@ -23,8 +24,6 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Name of the Lease for leader election.
-const LEASE: &str = "sarsen-operator";
 /// Duration of the Lease, and how long before expiry it is renewed, in seconds.
 const LEASE_SECONDS: (u64, u64) = (15, 5);
 /// Delay before retrying when the API server is unreachable.
@@ -41,14 +40,14 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
     tokio::spawn(metrics::serve(listener, metrics.clone()));
     let mut config = Config::infer()
         .await
-        .context("no Kubernetes: neither a service account nor a KUBECONFIG was found")?;
+        .context("cannot connect to Kubernetes: found neither a service account nor a kubeconfig")?;
     config
         .headers
         .push((USER_AGENT, HeaderValue::from_static(concat!("sarsen-operator/", env!("CARGO_PKG_VERSION")))));
     // A failed request is not retried as is. The next reconcile plans again from the current state.
     config.default_retry = false;
-    let client = Client::try_from(config).context("making a client for Kubernetes")?;
-    let mut stopped = told_to_end()?;
+    let client = Client::try_from(config).context("creating the Kubernetes client")?;
+    let mut stopped = termination_signal()?;
 
     let lease = LeaseManagerBuilder::new(client.clone(), LEASE)
         .with_namespace(&args.namespace)
@@ -57,40 +56,32 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
         .with_grace(LEASE_SECONDS.1)
         .build()
         .await
-        .context("preparing the lease of the operator")?;
+        .context("setting up leader election")?;
     let (mut leads, leasing) = lease.watch().await;
     tracing::info!(namespace = args.namespace, identity = args.identity, "waiting for the lease");
     tokio::select! {
-        led = leads.wait_for(|leads| *leads) => drop(led.context("the lease of the operator cannot be had")?),
+        led = leads.wait_for(|leads| *leads) => drop(led.context("cannot acquire the operator's lease")?),
         _ = stopped.wait_for(|stopped| *stopped) => return Ok(()),
     }
-    metrics.leads.store(true, Ordering::Relaxed);
-    tracing::info!("this process acts");
+    metrics.is_leader.store(true, Ordering::Relaxed);
+    tracing::info!("acquired the lease; starting the controllers");
 
-    let lost = {
-        let mut leads = leads.clone();
-        async move { drop(leads.wait_for(|leads| !*leads).await) }
-    };
-    let end = {
-        let mut stopped = stopped.clone();
-        async move { drop(stopped.wait_for(|stopped| *stopped).await) }
-    };
     let (begin_end, ended) = watch::channel(false);
     let acting = tokio::spawn(act(client, args, metrics, ended));
-    let was_told = tokio::select! {
-        () = end => true,
-        () = lost => false,
+    let was_signaled = tokio::select! {
+        () = wait(stopped) => true,
+        _ = leads.wait_for(|leads| !*leads) => false,
     };
     begin_end.send_replace(true);
     // Let running reconciles finish. A timeout is as safe as a crash: correctness does not rely on a single leader.
     let _ = tokio::time::timeout(STOP, acting).await;
     drop(leads);
-    if was_told {
+    if was_signaled {
         // Release the Lease, so that the next leader need not wait for it to expire.
         let _ = tokio::time::timeout(STOP, leasing).await;
         return Ok(());
     }
-    bail!("another process has the lease of the operator; this one ends, to be started again")
+    bail!("lost the operator's lease to another process; exiting to be restarted")
 }
 
 async fn wait(mut watched: watch::Receiver<bool>) {
@@ -98,7 +89,7 @@ async fn wait(mut watched: watch::Receiver<bool>) {
 }
 
 /// Returns a channel that becomes true on SIGTERM or SIGINT.
-fn told_to_end() -> anyhow::Result<watch::Receiver<bool>> {
+fn termination_signal() -> anyhow::Result<watch::Receiver<bool>> {
     let (sender, receiver) = watch::channel(false);
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tokio::spawn(async move {
@@ -116,40 +107,40 @@ fn told_to_end() -> anyhow::Result<watch::Receiver<bool>> {
 async fn act(client: Client, args: RunArgs, metrics: Arc<Metrics>, ended: watch::Receiver<bool>) {
     let refusals = Arc::new(Refusals::default());
     while !*ended.borrow() {
-        let sight = match Sight::look(&client).await {
-            Ok(sight) => sight,
+        let capabilities = match Capabilities::probe(&client).await {
+            Ok(capabilities) => capabilities,
             Err(error) => {
-                tracing::warn!(error = format!("{error:#}"), "Kubernetes does not answer, trying again");
+                tracing::warn!(error = format!("{error:#}"), "cannot reach the API server; retrying");
                 let _ = tokio::time::timeout(AGAIN, wait(ended.clone())).await;
                 continue;
             }
         };
-        sight.tell();
-        let (caches, triggers) = Caches::watch(&client, &args.namespace, sight);
+        capabilities.warn_if_limited();
+        let (caches, triggers) = Caches::watch(&client, &args.namespace, capabilities);
         let database = Database::new(kube::Api::namespaced(client.clone(), &args.namespace));
         let reporter = Reporter { controller: MANAGER.into(), instance: Some(args.identity.clone()) };
         let context = Arc::new(Context {
             client: client.clone(),
-            eyes: Eyes {
+            observer: Observer {
                 client: client.clone(),
                 caches,
                 database,
                 me: format!("{MANAGER}/{}", args.namespace),
-                has_monitors: sight.monitors,
+                has_monitors: capabilities.monitors,
                 memory: HashMap::new().into(),
             },
             metrics: metrics.clone(),
             events: Events::new(client.clone(), reporter),
-            put_off: HashMap::new().into(),
+            deferred: HashMap::new().into(),
             refusals: refusals.clone(),
-            standings: HashMap::new().into(),
+            summaries: HashMap::new().into(),
         });
         let (end, over) = watch::channel(false);
         let until = async {
             tokio::select! {
                 () = wait(ended.clone()) => {}
-                () = sight.changed(&client) => {
-                    tracing::info!("what the operator may see has changed; it looks at everything anew");
+                () = capabilities.changed(&client) => {
+                    tracing::info!("permissions or installed CRDs changed; restarting the controllers");
                 }
             }
             end.send_replace(true);

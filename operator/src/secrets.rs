@@ -13,7 +13,7 @@ const DAYS: u64 = 3650;
 
 fn random() -> String {
     let mut bytes = [0; 24];
-    getrandom::fill(&mut bytes).expect("the operating system has no randomness");
+    getrandom::fill(&mut bytes).expect("the operating system's random number generator failed");
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -46,89 +46,89 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Loses a node or a zone of a Sarsen database on purpose, once or on a schedule,
-          and reports how the database took it.
+          Simulates the loss of a node or a zone of a Sarsen database, once or on a
+          schedule, and reports how the database recovered.
         properties:
           spec:
-            description: >-
-              Loses a node or a zone of a database on purpose, and reports how the database
-              took it.
+            description: The failure to simulate, and its schedule.
             properties:
               check:
                 default:
                   age: 3h
                   span: 1h
-                description: The samples that are compared before and after.
+                description: The time range whose samples are compared before and after a run.
                 properties:
                   age:
                     default: 3h
                     description: >-
-                      How long before the run the range ends. Samples that arrive later than that
-                      fail the check.
+                      Age of the end of the range when the run starts. Samples written into the range
+                      during the run fail the check.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   span:
                     default: 1h
-                    description: How long the range is. Every node reads all of it.
+                    description: Length of the range. Every node reads all samples in it.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                 type: object
               cluster:
-                description: The `SarsenCluster` in the same Kubernetes namespace.
+                description: Name of the target SarsenCluster, in the same namespace. Immutable.
                 maxLength: 40
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: "cluster cannot be changed: make another SarsenDrill"
+                - message: "cluster cannot be changed: create another SarsenDrill"
                   rule: self == oldSelf
               deadline:
                 default: 2h
                 description: >-
-                  A run has failed if shards lack copies for so long, counted from the loss of a
-                  node or the return of a zone.
+                  Time allowed to restore all copies, counted from the loss of a node or the
+                  return of a zone.
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                 type: string
               duration:
-                description: How long a zone is away.
+                description: Duration of a zone outage.
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                 type: string
               group:
-                description: The group that it is lost in. Another one each time if it is left out.
+                description: The group to disrupt. By default, each run uses the next group.
                 maxLength: 15
                 minLength: 1
                 type: string
               lose:
-                description: "What is lost: `Node`, one instance with its volume, or `Zone`, all instances of a group for a while."
+                description: "`Node` permanently loses one instance and its volume. `Zone` temporarily stops all instances of a group."
                 enum:
                 - Node
                 - Zone
                 type: string
               schedule:
-                description: "When, in the five fields of cron, in UTC: `0 10 * * TUE`. Once if it is left out, as soon as everything is well."
+                description: >-
+                  Cron schedule with five fields, in UTC, such as `0 10 * * TUE`. Without it, the
+                  drill runs once when the cluster is healthy.
                 maxLength: 100
                 pattern: ^[0-9A-Za-z*/,-]{1,40}( [0-9A-Za-z*/,-]{1,40}){4}$
                 type: string
               suspend:
                 default: false
-                description: No run begins while this is true.
+                description: Prevents new runs from starting.
                 type: boolean
             required:
             - cluster
             - lose
             type: object
             x-kubernetes-validations:
-            - message: "duration is for a zone: a node that is lost does not come back"
+            - message: "duration applies only to lose: Zone, because a lost node is replaced and does not return"
               rule: self.lose == 'Zone' || !has(self.duration)
           status:
-            description: How the database took it.
+            description: The results of the drill.
             properties:
               conditions:
                 default: []
-                description: "`Passed`."
+                description: The `Passed` condition, which reports the result of the latest run.
                 items:
                   properties:
                     lastTransitionTime:
@@ -163,83 +163,84 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               next:
-                description: When the next run is due (RFC 3339).
+                description: Time of the next scheduled run (RFC 3339).
                 type: string
               observedGeneration:
                 default: 0
-                description: The specification that this is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 type: integer
               runs:
                 default: []
-                description: The latest runs, the last one first.
+                description: The most recent runs, newest first.
                 items:
-                  description: One run.
                   properties:
                     back:
-                      description: When a zone comes back.
+                      description: Time at which the zone outage ends (RFC 3339).
                       type: string
                     began:
                       default: ""
-                      description: When it began (RFC 3339).
+                      description: Start time (RFC 3339).
                       type: string
                     copiesMin:
-                      description: The smallest number of live copies that a shard had meanwhile.
+                      description: Lowest number of live copies of any shard during the run.
                       minimum: 0.0
                       type: integer
                     data:
-                      description: The data check.
+                      description: Digests of the samples in the checked range. All copies agreed on each digest.
                       properties:
                         after:
-                          description: The digest after it.
+                          description: Digest after recovery.
                           type: string
                         before:
                           default: ""
-                          description: The digest before the loss.
+                          description: Digest before the failure.
                           type: string
                         from:
                           default: ""
-                          description: Where the range begins (RFC 3339).
+                          description: Start of the range (RFC 3339).
                           type: string
                         to:
                           default: ""
-                          description: Where it ends.
+                          description: End of the range (RFC 3339).
                           type: string
                       type: object
                     ended:
-                      description: When it ended.
+                      description: End time (RFC 3339).
                       type: string
                     group:
-                      description: The group that it was lost in.
+                      description: The group that was disrupted.
                       type: string
                     hadMajority:
                       description: >-
-                        Every shard had a majority of its copies all the time, so that writes and reads
-                        worked.
+                        Whether every shard kept a majority of its copies, so that writes and reads
+                        kept working.
                       type: boolean
                     instances:
-                      description: The instances that were lost.
+                      description: The instances that were taken down.
                       items:
                         type: string
                       type: array
                     lose:
                       default: Node
-                      description: What was lost.
+                      description: The kind of failure that was simulated.
                       enum:
                       - Node
                       - Zone
                       type: string
                     message:
                       default: ""
-                      description: Why, in a sentence.
+                      description: Human-readable explanation of the result.
                       type: string
                     reason:
                       default: ""
-                      description: Why, in a word.
+                      description: Machine-readable reason for the result.
                       type: string
                     result:
                       default: Running
-                      description: What became of it.
+                      description: >-
+                        Outcome of the run. Interrupted means that an unrelated failure or a user ended
+                        it, and Skipped that it never started.
                       enum:
                       - Running
                       - Passed
@@ -248,7 +249,7 @@ spec:
                       - Skipped
                       type: string
                     secondsToSafety:
-                      description: Seconds from its beginning until every shard had all its copies again.
+                      description: Seconds from the start until every shard was fully replicated again.
                       minimum: 0.0
                       type: integer
                   type: object

@@ -31,46 +31,44 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          The settings of a namespace of a Sarsen database. Removing it changes no data
-          unless its deletion policy says so.
+          The settings of a namespace of a Sarsen database. Deleting this object keeps
+          the data, unless deletionPolicy is Delete.
         properties:
           spec:
-            description: >-
-              The settings of a namespace of a database. Removing it changes no data unless
-              `deletionPolicy` says so.
+            description: The desired settings. Omitted settings keep their current values.
             properties:
               cluster:
-                description: The `SarsenCluster` in the same Kubernetes namespace.
+                description: Name of the SarsenCluster, in the same Kubernetes namespace. Immutable.
                 maxLength: 40
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: "cluster cannot be changed: make another SarsenNamespace"
+                - message: "cluster cannot be changed: create another SarsenNamespace"
                   rule: self == oldSelf
               deletionPolicy:
                 default: Retain
-                description: Whether the namespace is deleted from the database together with this object.
+                description: Whether to Retain or Delete the database namespace when this object is deleted.
                 enum:
                 - Retain
                 - Delete
                 type: string
               durability:
-                description: "When a write is acknowledged: `fsync` or `interval`."
+                description: "`fsync` acknowledges a write once it is on disk. `interval` acknowledges it earlier, and syncs periodically."
                 enum:
                 - fsync
                 - interval
                 type: string
               name:
                 default: default
-                description: The name of the namespace in the database.
+                description: Name of the namespace in the database. Immutable.
                 maxLength: 63
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: "name cannot be changed: make another SarsenNamespace"
+                - message: "name cannot be changed: create another SarsenNamespace"
                   rule: self == oldSelf
               readConsistency:
-                description: "How many copies a query asks: `majority`, `all` or `one`."
+                description: "Number of copies that a query reads: `majority`, `all` or `one`."
                 enum:
                 - majority
                 - all
@@ -82,7 +80,7 @@ spec:
                 pattern: ^(forever|([0-9]{1,9}(ms|s|m|h|d|w|y))+)$
                 type: string
               writeConsistency:
-                description: "How many copies a write waits for: `majority`, `all` or `one`."
+                description: "Number of copies that must acknowledge a write: `majority`, `all` or `one`."
                 enum:
                 - majority
                 - all
@@ -92,11 +90,11 @@ spec:
             - cluster
             type: object
           status:
-            description: What became of the settings.
+            description: The result of applying the settings.
             properties:
               conditions:
                 default: []
-                description: "`Applied`."
+                description: The `Applied` condition, which reports whether the settings are in effect.
                 items:
                   properties:
                     lastTransitionTime:
@@ -132,7 +130,7 @@ spec:
                 x-kubernetes-list-type: map
               observedGeneration:
                 default: 0
-                description: The specification that this is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 type: integer
             type: object

@@ -3,6 +3,7 @@
 use super::{ClusterStatus, Grace, Security, Span, schema};
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::api::ObjectMeta;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastS
 == (has(o.storage) ? (has(o.storage.storageClassName) ? o.storage.storageClassName : '-') \
 : (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '-'))))";
 
-/// A Sarsen database: nodes in groups, one group for each failure domain, and what happens when one of them is lost.
+/// The desired state of a Sarsen database.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "sarsen.dev",
@@ -51,55 +52,55 @@ oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastS
     namespaced,
     status = "ClusterStatus",
     derive = "PartialEq",
-    doc = "A Sarsen database: nodes in groups, one group for each failure domain, and what happens when one of them is lost.",
-    validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name has at most 40 characters: pods and services are named after it; choose a shorter metadata.name"),
-    validation = Rule::new("!self.metadata.name.contains('.') && self.metadata.name >= 'a'").message("a cluster's name begins with a letter and has no dots: services are named after it; choose another metadata.name"),
+    doc = "A replicated Sarsen database, with one group of nodes in each failure domain.",
+    validation = Rule::new("size(self.metadata.name) <= 40").message("metadata.name must have at most 40 characters, because pod and service names are derived from it"),
+    validation = Rule::new("!self.metadata.name.contains('.') && self.metadata.name >= 'a'").message("metadata.name must be a valid service name, which begins with a letter and has no dots"),
     validation = Rule::new(EMPTY_IF_REMOVED).message("a group that has nodes cannot be removed: set its nodes to 0 first, and remove it when they are gone").field_path(".spec.groups"),
     validation = Rule::new(SAME_CLASS).message("the storage class of a group cannot be changed: add a group with the new class, and set the nodes of this one to 0").field_path(".spec.groups"),
-    validation = Rule::new(SAME_TOPOLOGY).message("the topology of a group cannot be changed: add a group with the new one, and set the nodes of this one to 0").field_path(".spec.groups"),
-    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase", description = "What goes on, in a word"),
-    printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready", description = "Instances that are ready, of those wanted"),
-    printcolumn(name = "Shards", type_ = "string", json_path = ".status.shards", description = "Shards that have all their copies, of all"),
-    printcolumn(name = "Replacing", type_ = "string", json_path = ".status.replacing", description = "Instances that take the place of others now"),
+    validation = Rule::new(SAME_TOPOLOGY).message("the topology of a group cannot be changed: add a group with the new topology, and set the nodes of this one to 0").field_path(".spec.groups"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase", description = "Summary of the state"),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready", description = "Ready and desired instances"),
+    printcolumn(name = "Shards", type_ = "string", json_path = ".status.shards", description = "Fully replicated and total shards"),
+    printcolumn(name = "Replacing", type_ = "string", json_path = ".status.replacing", description = "Number of replacements in progress"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1)
 )]
 #[x_kube(
-    validation = Rule::new("self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor || self.paused").message("there are fewer groups with nodes than copies: every copy of a shard needs a group of its own; add groups or nodes to them"),
+    validation = Rule::new("self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor || self.paused").message("there are fewer groups with nodes than replicationFactor, and each copy of a shard needs its own group: add groups, or add nodes to empty groups"),
     validation = Rule::new(NO_SMALLER_SIZE).message("storage cannot shrink: a volume that is too small for its data would lose it; add a group with smaller volumes, and set the nodes of the old one to 0"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterSpec {
-    /// The container image of the database. Changing it changes one pod after the other, group by group.
+    /// Container image of the database. Changing it starts a rolling update.
     #[schemars(length(min = 1, max = 512))]
     pub image: String,
 
-    /// When the image is pulled: Always, IfNotPresent or Never.
+    /// Image pull policy: Always, IfNotPresent or Never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::pull_policy")]
     pub image_pull_policy: Option<String>,
 
-    /// Secrets for the registry of the image.
+    /// Secrets for pulling the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// Copies of every shard, each in another group. It cannot be changed here.
+    /// Number of copies of each shard, each in a different group. Must be odd. Immutable.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(
-        validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd: a majority of an even number of copies needs one more and survives no more losses"),
-        validation = Rule::new("self == oldSelf").message("replicationFactor cannot be changed here; use `sarsen cluster replication-factor` and make a cluster object anew around the same claims")
+        validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"),
+        validation = Rule::new("self == oldSelf").message("replicationFactor cannot be changed here; use `sarsen cluster replication-factor` and recreate the SarsenCluster, keeping its claims")
     )]
     pub replication_factor: u8,
 
-    /// Groups of nodes. A group is a failure domain, mostly a zone: it holds at most one copy of a shard.
+    /// Groups of nodes. A group is a failure domain, usually a zone, and holds at most one copy of each shard.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub groups: Vec<Group>,
 
-    /// The volume of each node.
+    /// Persistent volume of each node.
     pub storage: Storage,
 
     /// Compute resources of each node.
@@ -107,24 +108,24 @@ pub struct ClusterSpec {
     #[schemars(schema_with = "schema::resources")]
     pub resources: Option<ResourceRequirements>,
 
-    /// Settings of the database, as in its configuration file. Changing them changes one pod after the other, group by group.
+    /// Database settings, as in its configuration file. Changing them starts a rolling update.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schema::settings")]
     pub config: BTreeMap<String, serde_json::Value>,
 
-    /// Additions to the pods.
+    /// Customizations of the database pods.
     #[serde(default)]
     pub pod_template: PodTemplate,
 
-    /// When a node counts as lost, and what is done then.
+    /// When an instance counts as lost, and how it is replaced.
     #[serde(default)]
     pub failure_policy: FailurePolicy,
 
-    /// How pods are changed when the image or the configuration changes.
+    /// Settings for rolling updates.
     #[serde(default)]
     pub rollout: Rollout,
 
-    /// Whether voluntary disruptions, such as draining a machine, are held back while copies are missing.
+    /// Protection against voluntary disruptions, such as draining a machine.
     #[serde(default)]
     pub disruption_budget: DisruptionBudget,
 
@@ -132,13 +133,20 @@ pub struct ClusterSpec {
     #[serde(default)]
     pub security: Security,
 
-    /// How the database is watched.
+    /// Scraping of the database's own metrics.
     #[serde(default)]
     pub monitoring: Monitoring,
 
-    /// The operator does nothing while this is true.
+    /// Stops the operator from making any changes to this cluster.
     #[serde(default)]
     pub paused: bool,
+}
+
+impl SarsenCluster {
+    /// Returns whether `object` has an owner reference to this cluster. Its label proves nothing: users may set it too.
+    pub fn owns(&self, object: &ObjectMeta) -> bool {
+        object.owner_references.iter().flatten().any(|owner| Some(&owner.uid) == self.metadata.uid.as_ref())
+    }
 }
 
 impl ClusterSpec {
@@ -153,137 +161,127 @@ impl ClusterSpec {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
-    /// Its name, which is the failure domain that the database knows.
+    /// Name of the group. The database uses it as the zone of the group's nodes.
     #[schemars(length(min = 1, max = 15), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
 
-    /// Where its nodes stand: only on machines whose label has one of these values.
+    /// Restricts the group's pods to machines with a matching label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Topology>,
 
-    /// How many nodes.
+    /// Number of database nodes in the group.
     #[schemars(range(min = 0, max = 100))]
     pub nodes: u32,
 
-    /// The volume of each node, if another one than the cluster's.
+    /// Overrides `spec.storage` for this group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
 
-    /// Compute resources of each node, if others than the cluster's.
+    /// Overrides `spec.resources` for this group.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "schema::amounts")]
     #[schemars(schema_with = "schema::resources")]
     pub resources: Option<ResourceRequirements>,
 }
 
-/// A label of machines and the values that count.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Topology {
-    /// The label.
+    /// Key of a Kubernetes Node label.
     #[serde(default = "default_topology_key")]
     #[schemars(length(min = 1, max = 317))]
     pub key: String,
-    /// Any of these values.
+    /// Accepted values of the label.
     #[schemars(length(min = 1, max = 32), inner(length(max = 63)))]
     pub values: Vec<String>,
 }
 
-/// The volume of a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// How large. It may grow: in place if the storage class can, else one node after the other is replaced by one with a larger volume.
+    /// Volume size. It can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time.
     #[schemars(schema_with = "schema::quantity")]
     pub size: Quantity,
 
-    /// Of which storage class; the default one if it is left out.
+    /// Name of the StorageClass. Defaults to the default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,
 
-    /// What becomes of the claims of nodes that are taken away, and of all of them when the cluster object is deleted.
+    /// Whether to Retain or Delete the claims of removed nodes, and all claims when the SarsenCluster is deleted.
     #[serde(default)]
     pub delete_policy: DeletePolicy,
 }
 
-/// What becomes of claims that are not needed any more.
+/// Whether data is deleted once its Kubernetes object is no longer needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletePolicy {
-    /// They stay until a person deletes them.
     #[default]
     Retain,
-    /// They are deleted, with the data.
     Delete,
 }
 
-/// Additions to the pods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// More labels.
+    /// Additional pod labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub labels: BTreeMap<String, String>,
-    /// More annotations.
+    /// Additional pod annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
-    /// Labels that the machines must have.
+    /// Labels that a machine must have to run the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub node_selector: BTreeMap<String, String>,
-    /// Taints that the pods stand.
+    /// Tolerations of the pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::tolerations")]
     pub tolerations: Vec<Toleration>,
-    /// More environment variables of the database.
+    /// Additional environment variables of the database container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::variables")]
-    #[x_kube(validation = Rule::new("self.all(v, !v.name.startsWith('SARSEN_') && v.name != 'POD_NAME' && v.name != 'POD_IP')").message("variables that begin with SARSEN_ are settings: write them into spec.config; POD_NAME and POD_IP are set by the operator"))]
+    #[x_kube(validation = Rule::new("self.all(v, !v.name.startsWith('SARSEN_') && v.name != 'POD_NAME' && v.name != 'POD_IP')").message("variables that begin with SARSEN_ are database settings: write them into spec.config; POD_NAME and POD_IP are set by the operator"))]
     pub env: Vec<EnvVar>,
-    /// The priority class.
+    /// Name of the pods' PriorityClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
-    /// The service account.
+    /// Name of the pods' ServiceAccount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
 }
 
-/// Whether the operator replaces instances by itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FailureMode {
-    /// It does, after the graces.
     #[default]
     Automatic,
-    /// Only those that a person has marked with the annotation `sarsen.dev/replace`.
     Manual,
-    /// Never.
     Off,
 }
 
-/// When a node counts as lost, and what is done then.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FailurePolicy {
-    /// Whether the operator replaces instances by itself.
+    /// Automatic replaces lost instances after a grace period, Manual only those whose claim has the annotation `sarsen.dev/replace`, and Off none.
     pub mode: FailureMode,
-    /// After the Node object is gone, or is another machine's, or the volume is lost.
+    /// Grace period after an instance's volume is lost, or its Node object is deleted or taken over by another machine.
     pub node_gone_grace: Span,
-    /// After the node is not ready and the other nodes of the database do not hear the instance.
+    /// Grace period while a machine is not ready and the other database nodes cannot reach its instance.
     pub node_not_ready_grace: Span,
-    /// After the pod cannot be scheduled since its volume is on a machine that does not exist.
+    /// Grace period while a pod is unschedulable because its volume is on a machine that does not exist.
     pub pending_volume_grace: Span,
-    /// After a whole group is away, its copies are made inside of the others; `Never` waits for it.
+    /// How long a whole group may be unavailable before its copies are rebuilt in the other groups, or `Never`.
     pub zone_loss_grace: Grace,
-    /// How many instances of one group may be replaced at a time. Never those of two groups.
+    /// Maximum number of concurrent replacements in a group. Only one group is repaired at a time.
     #[schemars(range(min = 1, max = 10))]
     pub max_concurrent_replacements: u32,
-    /// If more machines than this share are away, it is the infrastructure, and nothing is replaced.
+    /// Percentage of unavailable machines above which the operator assumes a network failure and replaces nothing.
     #[schemars(range(min = 1, max = 100))]
     pub max_affected_nodes_percent: u32,
-    /// How long the claim of a lost instance is kept if its machine may come back.
+    /// How long to keep the claim of a replaced instance whose machine may still come back.
     pub retain_lost_volumes: Span,
 }
 
@@ -302,19 +300,18 @@ impl Default for FailurePolicy {
     }
 }
 
-/// How pods are changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rollout {
-    /// How many pods of one group may be away at a time. Never those of two groups.
+    /// Maximum number of unavailable pods in a group during an update. Only one group is updated at a time.
     #[schemars(range(min = 1, max = 10))]
     pub max_unavailable_in_group: u32,
-    /// How long a changed pod must be ready before the next one is changed.
+    /// Seconds that an updated pod must be ready before the next pod is updated.
     #[schemars(range(min = 0, max = 86400))]
     pub min_ready_seconds: u32,
-    /// If a changed pod is not ready after so long, no more are changed.
+    /// The rollout stops if an updated pod is not ready within this time.
     pub progress_deadline: Span,
-    /// No pods are changed while this is true; losses are repaired all the same.
+    /// Pauses rolling updates. Lost instances are still replaced.
     pub paused: bool,
 }
 
@@ -329,11 +326,10 @@ impl Default for Rollout {
     }
 }
 
-/// Whether voluntary disruptions are held back.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DisruptionBudget {
-    /// Whether there is a PodDisruptionBudget that lets one pod go at a time, and none while copies are missing.
+    /// Creates a PodDisruptionBudget that allows one eviction at a time, and none while shards are under-replicated.
     pub enabled: bool,
 }
 
@@ -343,17 +339,16 @@ impl Default for DisruptionBudget {
     }
 }
 
-/// How the database is watched.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Monitoring {
-    /// Whether there is a ServiceMonitor, if the cluster knows that kind.
+    /// Creates a ServiceMonitor, if that CRD is installed.
     pub service_monitor: bool,
-    /// More labels of the ServiceMonitor, by which a Prometheus selects it.
+    /// Additional ServiceMonitor labels, for Prometheus to select it by.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub labels: BTreeMap<String, String>,
-    /// How often it is scraped.
+    /// Scrape interval.
     pub interval: Span,
 }
 

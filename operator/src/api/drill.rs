@@ -7,12 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Maximum number of runs kept in the status.
 pub const RUNS_MAX: usize = 10;
 
-/// Loses a node or a zone of a database on purpose, and reports how the database took it.
+/// The failure to simulate, and its schedule.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "sarsen.dev",
@@ -22,7 +21,7 @@ pub const RUNS_MAX: usize = 10;
     namespaced,
     status = "DrillStatus",
     derive = "PartialEq",
-    doc = "Loses a node or a zone of a Sarsen database on purpose, once or on a schedule, and reports how the database took it.",
+    doc = "Simulates the loss of a node or a zone of a Sarsen database, once or on a schedule, and reports how the database recovered.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(name = "Lose", type_ = "string", json_path = ".spec.lose"),
     printcolumn(name = "Schedule", type_ = "string", json_path = ".spec.schedule"),
@@ -52,71 +51,58 @@ pub const RUNS_MAX: usize = 10;
     )
 )]
 #[x_kube(
-    validation = Rule::new("self.lose == 'Zone' || !has(self.duration)").message("duration is for a zone: a node that is lost does not come back"),
+    validation = Rule::new("self.lose == 'Zone' || !has(self.duration)").message("duration applies only to lose: Zone, because a lost node is replaced and does not return"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct DrillSpec {
-    /// The `SarsenCluster` in the same Kubernetes namespace.
-    #[x_kube(validation = Rule::new("self == oldSelf").message("cluster cannot be changed: make another SarsenDrill"))]
+    /// Name of the target SarsenCluster, in the same namespace. Immutable.
+    #[x_kube(validation = Rule::new("self == oldSelf").message("cluster cannot be changed: create another SarsenDrill"))]
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
 
-    /// What is lost: `Node`, one instance with its volume, or `Zone`, all instances of a group for a while.
+    /// `Node` permanently loses one instance and its volume. `Zone` temporarily stops all instances of a group.
     pub lose: Lose,
 
-    /// The group that it is lost in. Another one each time if it is left out.
+    /// The group to disrupt. By default, each run uses the next group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
     pub group: Option<String>,
 
-    /// When, in the five fields of cron, in UTC: `0 10 * * TUE`. Once if it is left out, as soon as everything is well.
+    /// Cron schedule with five fields, in UTC, such as `0 10 * * TUE`. Without it, the drill runs once when the cluster is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100), regex(pattern = r"^[0-9A-Za-z*/,-]{1,40}( [0-9A-Za-z*/,-]{1,40}){4}$"))]
     pub schedule: Option<String>,
 
-    /// No run begins while this is true.
+    /// Prevents new runs from starting.
     #[serde(default)]
     pub suspend: bool,
 
-    /// How long a zone is away.
+    /// Duration of a zone outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Span>,
 
-    /// A run has failed if shards lack copies for so long, counted from the loss of a node or the return of a zone.
+    /// Time allowed to restore all copies, counted from the loss of a node or the return of a zone.
     #[serde(default = "default_deadline")]
     pub deadline: Span,
 
-    /// The samples that are compared before and after.
+    /// The time range whose samples are compared before and after a run.
     #[serde(default)]
     pub check: Check,
 }
 
-/// What is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Lose {
-    /// One instance, for ever, with its volume.
     #[default]
     Node,
-    /// All instances of a group, for a while. They keep their volumes.
     Zone,
 }
 
-impl fmt::Display for Lose {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Lose::Node => "Node",
-            Lose::Zone => "Zone",
-        })
-    }
-}
-
-/// A range of the past to which nothing is written any more.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Check {
-    /// How long before the run the range ends. Samples that arrive later than that fail the check.
+    /// Age of the end of the range when the run starts. Samples written into the range during the run fail the check.
     pub age: Span,
-    /// How long the range is. Every node reads all of it.
+    /// Length of the range. Every node reads all samples in it.
     pub span: Span,
 }
 
@@ -126,89 +112,87 @@ impl Default for Check {
     }
 }
 
-/// How the database took it.
+/// The results of the drill.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrillStatus {
-    /// The specification that this is about.
+    /// The `metadata.generation` that this status describes.
     pub observed_generation: i64,
-    /// When the next run is due (RFC 3339).
+    /// Time of the next scheduled run (RFC 3339).
     #[serde(skip_serializing_if = "String::is_empty")]
     pub next: String,
-    /// The latest runs, the last one first.
+    /// The most recent runs, newest first.
     pub runs: Vec<DrillRun>,
-    /// `Passed`.
+    /// The `Passed` condition, which reports the result of the latest run.
     #[schemars(schema_with = "super::status::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// One run.
+impl DrillStatus {
+    pub fn is_running(&self) -> bool {
+        self.runs.first().is_some_and(|run| run.result == DrillResult::Running)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrillRun {
-    /// What became of it.
+    /// Outcome of the run. Interrupted means that an unrelated failure or a user ended it, and Skipped that it never started.
     pub result: DrillResult,
-    /// Why, in a word.
+    /// Machine-readable reason for the result.
     pub reason: String,
-    /// Why, in a sentence.
+    /// Human-readable explanation of the result.
     pub message: String,
-    /// What was lost.
+    /// The kind of failure that was simulated.
     pub lose: Lose,
-    /// The group that it was lost in.
+    /// The group that was disrupted.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
-    /// The instances that were lost.
+    /// The instances that were taken down.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<String>,
-    /// When it began (RFC 3339).
+    /// Start time (RFC 3339).
     pub began: String,
-    /// When a zone comes back.
+    /// Time at which the zone outage ends (RFC 3339).
     #[serde(skip_serializing_if = "String::is_empty")]
     pub back: String,
-    /// When it ended.
+    /// End time (RFC 3339).
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ended: String,
-    /// Seconds from its beginning until every shard had all its copies again.
+    /// Seconds from the start until every shard was fully replicated again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_to_safety: Option<u64>,
-    /// The smallest number of live copies that a shard had meanwhile.
+    /// Lowest number of live copies of any shard during the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies_min: Option<u32>,
-    /// Every shard had a majority of its copies all the time, so that writes and reads worked.
+    /// Whether every shard kept a majority of its copies, so that writes and reads kept working.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub had_majority: Option<bool>,
-    /// The data check.
+    /// Digests of the samples in the checked range. All copies agreed on each digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<DataCheck>,
 }
 
-/// What became of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DrillResult {
-    /// It is at work.
     #[default]
     Running,
-    /// The database healed in time, had a majority all the time, and lost nothing.
     Passed,
-    /// It did not.
     Failed,
-    /// Something else went wrong meanwhile, and what was taken was given back.
     Interrupted,
-    /// It did not begin.
     Skipped,
 }
 
-/// A digest of all samples of a range, which all copies had in common.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataCheck {
-    /// Where the range begins (RFC 3339).
+    /// Start of the range (RFC 3339).
     pub from: String,
-    /// Where it ends.
+    /// End of the range (RFC 3339).
     pub to: String,
-    /// The digest before the loss.
+    /// Digest before the failure.
     pub before: String,
-    /// The digest after it.
+    /// Digest after recovery.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub after: String,
 }

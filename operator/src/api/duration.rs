@@ -10,7 +10,8 @@ use std::str::FromStr;
 const PATTERN: &str = "^(0|([0-9]{1,9}(ms|s|m|h|d))+)$";
 /// Maximum length of a duration string. It is short enough that the sum of the parts cannot overflow.
 const LENGTH_MAX: usize = 32;
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const DAY: u64 = 86_400_000;
+const UNITS: [(&str, u64); 5] = [("d", DAY), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 /// A duration in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,30 +29,32 @@ impl Span {
     pub const fn hours(hours: u64) -> Span {
         Span::minutes(60 * hours)
     }
+
+    /// Parses a namespace's retention, which may also use weeks and years.
+    pub fn retention(text: &str) -> Option<Span> {
+        Span::parse(text, &[("w", 7 * DAY), ("y", 365 * DAY)])
+    }
+
+    fn parse(text: &str, extra_units: &[(&str, u64)]) -> Option<Span> {
+        let (mut rest, mut total) = (text, 0u64);
+        while !rest.is_empty() {
+            let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+            let (unit, after) =
+                after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+            let unit = UNITS.iter().chain(extra_units).find(|(name, _)| *name == unit)?.1;
+            total = total.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)?;
+            rest = after;
+        }
+        (!text.is_empty()).then_some(Span(total))
+    }
 }
 
 impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Span, String> {
-        let wrong = || format!("{text:?} is not a duration such as 90s, 15m or 1h30m");
-        if text == "0" {
-            return Ok(Span(0));
-        }
-        let (mut rest, mut total) = (text, 0u64);
-        if rest.is_empty() {
-            return Err(wrong());
-        }
-        while !rest.is_empty() {
-            let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-            let number: u64 = rest[..digits].parse().map_err(|_| wrong())?;
-            rest = &rest[digits..];
-            let letters = rest.bytes().take_while(u8::is_ascii_lowercase).count();
-            let unit = UNITS.iter().find(|(name, _)| *name == &rest[..letters]).ok_or_else(wrong)?.1;
-            rest = &rest[letters..];
-            total = number.checked_mul(unit).and_then(|more| total.checked_add(more)).ok_or_else(wrong)?;
-        }
-        Ok(Span(total))
+        let span = if text == "0" { Some(Span(0)) } else { Span::parse(text, &[]) };
+        span.ok_or_else(|| format!("{text:?} is not a duration such as 90s, 15m or 1h30m"))
     }
 }
 
@@ -94,29 +97,12 @@ impl JsonSchema for Span {
 }
 
 /// A grace period: a duration, or `Never`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grace {
-    After(Span),
     /// The operator never acts automatically.
     Never,
-}
-
-impl Serialize for Grace {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Grace::After(span) => span.serialize(serializer),
-            Grace::Never => serializer.serialize_str("Never"),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Grace {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Grace, D::Error> {
-        match &*Cow::<str>::deserialize(deserializer)? {
-            "Never" => Ok(Grace::Never),
-            text => text.parse().map(Grace::After).map_err(D::Error::custom),
-        }
-    }
+    #[serde(untagged)]
+    After(Span),
 }
 
 impl JsonSchema for Grace {
@@ -134,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_read_back() {
+    fn durations_round_trip() {
         for (text, ms, printed) in [
             ("90s", 90_000, "1m30s"),
             ("15m", 900_000, "15m"),

@@ -8,7 +8,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The settings of a namespace of a database. Removing it changes no data unless `deletionPolicy` says so.
+/// The desired settings. Omitted settings keep their current values.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "sarsen.dev",
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
     namespaced,
     status = "NamespaceStatus",
     derive = "PartialEq",
-    doc = "The settings of a namespace of a Sarsen database. Removing it changes no data unless its deletion policy says so.",
+    doc = "The settings of a namespace of a Sarsen database. Deleting this object keeps the data, unless deletionPolicy is Delete.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(name = "Namespace", type_ = "string", json_path = ".spec.name"),
     printcolumn(name = "Retention", type_ = "string", json_path = ".spec.retention"),
@@ -31,14 +31,14 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct NamespaceSpec {
-    /// The `SarsenCluster` in the same Kubernetes namespace.
-    #[x_kube(validation = Rule::new("self == oldSelf").message("cluster cannot be changed: make another SarsenNamespace"))]
+    /// Name of the SarsenCluster, in the same Kubernetes namespace. Immutable.
+    #[x_kube(validation = Rule::new("self == oldSelf").message("cluster cannot be changed: create another SarsenNamespace"))]
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
 
-    /// The name of the namespace in the database.
+    /// Name of the namespace in the database. Immutable.
     #[serde(default = "default_name")]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("name cannot be changed: make another SarsenNamespace"))]
+    #[x_kube(validation = Rule::new("self == oldSelf").message("name cannot be changed: create another SarsenNamespace"))]
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
 
@@ -47,33 +47,33 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 32), regex(pattern = r"^(forever|([0-9]{1,9}(ms|s|m|h|d|w|y))+)$"))]
     pub retention: Option<String>,
 
-    /// When a write is acknowledged: `fsync` or `interval`.
+    /// `fsync` acknowledges a write once it is on disk. `interval` acknowledges it earlier, and syncs periodically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["fsync", "interval"]))]
     pub durability: Option<String>,
 
-    /// How many copies a query asks: `majority`, `all` or `one`.
+    /// Number of copies that a query reads: `majority`, `all` or `one`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["majority", "all", "one"]))]
     pub read_consistency: Option<String>,
 
-    /// How many copies a write waits for: `majority`, `all` or `one`.
+    /// Number of copies that must acknowledge a write: `majority`, `all` or `one`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["majority", "all", "one"]))]
     pub write_consistency: Option<String>,
 
-    /// Whether the namespace is deleted from the database together with this object.
+    /// Whether to Retain or Delete the database namespace when this object is deleted.
     #[serde(default)]
     pub deletion_policy: DeletePolicy,
 }
 
-/// What became of the settings.
+/// The result of applying the settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NamespaceStatus {
-    /// The specification that this is about.
+    /// The `metadata.generation` that this status describes.
     pub observed_generation: i64,
-    /// `Applied`.
+    /// The `Applied` condition, which reports whether the settings are in effect.
     #[schemars(schema_with = "super::status::conditions")]
     pub conditions: Vec<Condition>,
 }

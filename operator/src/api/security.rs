@@ -5,117 +5,109 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How the database is protected. Connections between its nodes are encrypted without any of this.
+/// Traffic between database nodes is always encrypted, regardless of these settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Security {
-    /// Clients need a token of the Secret NAME-credentials, which the operator makes if it is missing.
+    /// Requires clients to send a token from the Secret NAME-credentials. The operator creates the Secret if it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Authentication>,
 
-    /// The HTTP API speaks TLS. Without `secretName` and `issuerRef` the operator makes a certificate.
+    /// Enables TLS for the HTTP API. Without `secretName` or `issuerRef`, the operator generates a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
-    /// A NetworkPolicy lets only the database's pods reach the port between nodes.
+    /// Creates a NetworkPolicy that restricts the cluster port to the database's own pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicy>,
 
-    /// Another join token than the one that the operator has made.
+    /// Replaces the join token that the operator generates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<JoinToken>,
 }
 
-/// Authentication of clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Authentication {
-    /// What a client without a token may do.
+    /// Roles granted to clients without a token.
     #[serde(default)]
     #[schemars(length(max = 2))]
     pub anonymous_roles: Vec<AnonymousRole>,
 }
 
-/// A role that needs no token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AnonymousRole {
-    /// Query.
     Read,
-    /// Send samples.
     Write,
 }
 
-/// The certificate of the HTTP API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(self.secretName) || !has(self.issuerRef)").message("a certificate comes from secretName or from issuerRef; remove one"))]
+#[x_kube(validation = Rule::new("!has(self.secretName) || !has(self.issuerRef)").message("secretName and issuerRef are mutually exclusive; remove one"))]
 pub struct Tls {
-    /// A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must have the name NAME.NAMESPACE.svc.
+    /// Name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must be valid for NAME.NAMESPACE.svc.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
 
-    /// An issuer of cert-manager, which then makes and renews the certificate.
+    /// The cert-manager issuer that issues and renews the certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
 
-    /// Clients without TLS are served too, while they move to it.
+    /// Also accepts plain HTTP, so that clients can migrate to TLS.
     #[serde(default)]
     pub allow_plain_http: bool,
 }
 
-/// An issuer of cert-manager.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct IssuerRef {
-    /// Its name.
+    /// Name of the issuer.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 
-    /// Its kind, if that is not Issuer.
+    /// Kind of the issuer. Defaults to Issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub kind: Option<String>,
 
-    /// Its API group, if that is not cert-manager.io.
+    /// API group of the issuer. Defaults to cert-manager.io.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub group: Option<String>,
 }
 
-/// Which pods reach the database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NetworkPolicy {
-    /// The pods that reach the HTTP API, besides the operator. Without any, all do.
+    /// Pods that may reach the HTTP API, in addition to the operator. If empty, all pods may.
     #[serde(default)]
     #[schemars(length(max = 64))]
     pub clients: Vec<Clients>,
 }
 
-/// Pods that reach the HTTP API.
+/// A selector for client pods.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Clients {
-    /// Their namespace, if it is not that of the database.
+    /// Namespace of the client pods. Defaults to the database's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub namespace: Option<String>,
 
-    /// Labels that they have. Without any: all pods of the namespace.
+    /// Labels that the client pods must have. If empty, all pods in the namespace match.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub pod_labels: BTreeMap<String, String>,
 }
 
-/// Secrets with a join token under the key `token`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinToken {
-    /// The token in force.
+    /// Name of the Secret with the current join token, under the key `token`.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
 
-    /// The token before it. Needed until every pod has the new one.
+    /// Name of the Secret with the previous join token. Required until every pod has the current token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub previous_secret_name: Option<String>,

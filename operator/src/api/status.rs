@@ -5,40 +5,40 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the operator says of a cluster.
+/// The observed state of the database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterStatus {
-    /// The specification that this is about.
+    /// The `metadata.generation` that this status describes.
     pub observed_generation: i64,
-    /// What goes on, in a word, for people.
+    /// One-word summary of the state, for display.
     pub phase: String,
-    /// The same in a sentence.
+    /// Human-readable explanation of the phase.
     pub message: String,
-    /// Instances that are ready, of those wanted: `6/6`.
+    /// Ready and desired instances, such as `6/6`.
     pub ready: String,
-    /// Shards that have all their copies, of all: `64/64`.
+    /// Fully replicated and total shards, such as `64/64`.
     pub shards: String,
-    /// Instances that take the place of others now.
+    /// Number of replacements in progress.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub replacing: String,
-    /// The version that all nodes run; while it changes, both.
+    /// Software version of the nodes. Lists all versions during an upgrade.
     pub version: String,
-    /// The database's own id.
+    /// The database's cluster ID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster_id: String,
-    /// The epoch of the placement.
+    /// Version of the shard placement. It increases with every change.
     pub placement_epoch: u64,
-    /// Group by group.
+    /// Instance counts of each group.
     #[schemars(length(max = 64))]
     pub groups: Vec<GroupStatus>,
-    /// Instances that take the place of others.
+    /// Replacements in progress, and instances that may need one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replacements: Vec<ReplacementStatus>,
-    /// What the operator would do, and waits with.
+    /// Work that the operator has deferred.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<Waiting>,
-    /// What is so, and why.
+    /// Standard Kubernetes conditions, such as `Ready` and `Available`.
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
 }
@@ -46,70 +46,68 @@ pub struct ClusterStatus {
 impl ClusterStatus {
     /// Returns the highest instance serial number recorded for `group`, or 0 if there is none.
     pub fn last_serial(&self, group: &str) -> u64 {
-        self.groups.iter().find(|said| said.name == group).map_or(0, |said| said.last_serial)
+        self.groups.iter().find(|reported| reported.name == group).map_or(0, |reported| reported.last_serial)
     }
 }
 
-/// One group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupStatus {
-    /// Its name.
+    /// Name of the group.
     #[schemars(length(max = 63))]
     pub name: String,
-    /// Nodes wanted.
+    /// Desired number of instances.
     pub desired: u32,
-    /// Instances that exist and are to stay.
+    /// Number of existing instances, excluding those that are being removed.
     pub instances: u32,
-    /// Instances that are to go and have not gone yet.
+    /// Number of instances that are being removed.
     pub leaving: u32,
-    /// Pods that are ready.
+    /// Number of ready pods.
     pub ready: u32,
-    /// Pods as the specification says.
+    /// Number of pods that match the current spec.
     pub updated: u32,
-    /// Copies that are being made on it.
+    /// Number of shard copies that the group is still receiving.
     pub initializing_shards: u32,
-    /// The highest number that an instance of it was ever named with.
+    /// Highest serial number ever used in an instance name of this group.
     pub last_serial: u64,
 }
 
-/// One instance that takes the place of another.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplacementStatus {
-    /// Who goes.
+    /// Name of the instance being replaced.
     pub old: String,
-    /// Who comes; empty before it is made.
+    /// Name of the new instance. Empty until it is created.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub new: String,
-    /// Why.
+    /// Machine-readable reason for the replacement.
     pub reason: String,
-    /// How far it is.
+    /// Current step: Suspect, Placing, Starting, Committing, Bootstrapping or Verifying.
     pub step: String,
-    /// Since when (RFC 3339).
+    /// Start time (RFC 3339).
     pub started_at: String,
-    /// Copied so far.
+    /// Bytes copied so far.
     pub bytes_done: u64,
-    /// Of so many.
+    /// Total bytes to copy.
     pub bytes_total: u64,
-    /// How long it will take, if that is known.
+    /// Estimated seconds remaining, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<u64>,
-    /// What it waits for.
+    /// The reason for a delay, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Something that the operator would do, and waits with.
+/// Deferred work, with the reason.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Waiting {
-    /// The instance, the group or the object that it is about; empty: the cluster.
+    /// Name of the affected instance, group or object. Empty for the whole cluster.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub about: String,
-    /// Why, in a word that never changes.
+    /// Stable, machine-readable reason.
     pub reason: String,
-    /// Why, and what would help.
+    /// Human-readable explanation, with a suggested fix if there is one.
     pub message: String,
 }
 

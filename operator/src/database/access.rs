@@ -12,34 +12,35 @@ use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, ResourceExt};
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Minimum interval between reloads of a Secret. Secrets are not watched; they are reloaded when a request fails.
-const READ_AGAIN: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Names of the credentials and TLS Secrets that a pod mounts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Protection {
+pub(super) struct SecretNames {
     /// The host name in the node's certificate.
     host: String,
     credentials: Option<String>,
     pub tls: Option<String>,
 }
 
-impl Protection {
+impl SecretNames {
     /// Returns `None` if the pod mounts neither Secret.
-    pub fn of(pod: &Pod) -> Option<Protection> {
+    pub fn of(pod: &Pod) -> Option<SecretNames> {
         let volumes = pod.spec.as_ref()?.volumes.as_ref()?;
         let secret =
             |name| volumes.iter().find(|volume| volume.name == name)?.secret.as_ref()?.secret_name.clone();
         let (credentials, tls) = (secret(CREDENTIALS_VOLUME), secret(TLS_VOLUME));
         credentials.as_ref().or(tls.as_ref())?;
-        Some(Protection {
+        Some(SecretNames {
             host: names::host(pod.labels().get(api::names::CLUSTER)?, &pod.namespace()?),
             credentials,
             tls,
@@ -74,11 +75,11 @@ impl Session {
     }
 }
 
-/// A cache with one session per [`Protection`].
+/// A cache with one session per [`SecretNames`].
 pub(super) struct Sessions {
     secrets: Api<Secret>,
     unprotected: Arc<Session>,
-    protected: Mutex<HashMap<Protection, Arc<Session>>>,
+    protected: Mutex<HashMap<SecretNames, Arc<Session>>>,
 }
 
 impl Sessions {
@@ -87,9 +88,9 @@ impl Sessions {
         Sessions { secrets, unprotected, protected: Mutex::default() }
     }
 
-    pub async fn get(&self, protection: Option<&Protection>) -> anyhow::Result<Arc<Session>> {
+    pub async fn get(&self, protection: Option<&SecretNames>) -> anyhow::Result<Arc<Session>> {
         let Some(protection) = protection else { return Ok(self.unprotected.clone()) };
-        if let Some(session) = self.protected().get(protection) {
+        if let Some(session) = self.protected.lock().get(protection) {
             return Ok(session.clone());
         }
         let mut roots = RootCertStore::empty();
@@ -105,24 +106,20 @@ impl Sessions {
             None => None,
         };
         let session = Session::new(roots, protection.host.clone().try_into()?, token);
-        self.protected().insert(protection.clone(), session.clone());
+        self.protected.lock().insert(protection.clone(), session.clone());
         Ok(session)
     }
 
     /// Drops the session after a failed request, in case a Secret has changed. Keeps a session younger than
-    /// `READ_AGAIN`. Returns whether the session was dropped.
-    pub fn doubt(&self, protection: &Protection) -> bool {
-        let mut all = self.protected();
-        let is_old = all.get(protection).is_some_and(|session| session.made.elapsed() > READ_AGAIN);
+    /// `RELOAD_INTERVAL`. Returns whether the session was dropped.
+    pub fn invalidate(&self, protection: &SecretNames) -> bool {
+        let mut all = self.protected.lock();
+        let is_old = all.get(protection).is_some_and(|session| session.made.elapsed() > RELOAD_INTERVAL);
         is_old && all.remove(protection).is_some()
     }
 
     async fn read(&self, name: &str, key: &str) -> anyhow::Result<Vec<u8>> {
         let value = self.secrets.get(name).await?.data.unwrap_or_default().remove(key);
         Ok(value.with_context(|| format!("the Secret {name} lacks the key {key}"))?.0)
-    }
-
-    fn protected(&self) -> MutexGuard<'_, HashMap<Protection, Arc<Session>>> {
-        self.protected.lock().expect("BUG: a holder panicked")
     }
 }

@@ -1,6 +1,6 @@
 //! A client for the database's admin API. Each request goes to one pod's IP address and has a timeout.
 
-use super::access::{Protection, Sessions};
+use super::access::{SecretNames, Sessions};
 use crate::render::HTTP_PORT;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -14,14 +14,14 @@ use std::time::Duration;
 /// Default request timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes. It is large enough for the placement of 65,536 shards.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The reason that a request to the database failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No complete response was received.
     #[error("{url}: {source}")]
-    Silent { url: String, source: Box<dyn std::error::Error + Send + Sync> },
+    Unreachable { url: String, source: Box<dyn std::error::Error + Send + Sync> },
     /// The node responded with an error status.
     #[error("{url}: {status}: {message}")]
     Refused {
@@ -31,26 +31,26 @@ pub enum Error {
         message: String,
     },
     /// There is no ready node to send the request to.
-    #[error("no node of the database answers: its pods do not run, or are not ready")]
-    Nobody,
+    #[error("no database node is reachable: its pods are not running or not ready")]
+    NoReadyNode,
     /// The response cannot be parsed.
-    #[error("{url}: an answer that makes no sense: {what}")]
-    Nonsense { url: String, what: String },
+    #[error("{url}: invalid response: {what}")]
+    InvalidResponse { url: String, what: String },
 }
 
 /// The `data` field of a response, or an error.
-pub type Said = Result<Value, Error>;
+pub type ApiResult = Result<Value, Error>;
 
 impl Error {
     /// Returns whether the request may succeed on another node. This node is unreachable, cannot commit changes, or has
     /// not loaded a new token yet.
-    fn is_its_own(&self) -> bool {
+    fn is_node_specific(&self) -> bool {
         match self {
-            Error::Silent { .. } => true,
+            Error::Unreachable { .. } => true,
             Error::Refused { status, .. } => {
                 matches!(*status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::UNAUTHORIZED)
             }
-            Error::Nobody | Error::Nonsense { .. } => false,
+            Error::NoReadyNode | Error::InvalidResponse { .. } => false,
         }
     }
 }
@@ -60,7 +60,7 @@ impl Error {
 pub struct Client {
     sessions: Arc<Sessions>,
     /// The Secrets that each pod mounts, by IP address.
-    protections: BTreeMap<String, Protection>,
+    secret_names: BTreeMap<String, SecretNames>,
     port: u16,
     timeout: Duration,
 }
@@ -70,7 +70,7 @@ impl Client {
     pub fn new(secrets: kube::Api<Secret>) -> Client {
         Client {
             sessions: Sessions::new(secrets).into(),
-            protections: BTreeMap::new(),
+            secret_names: BTreeMap::new(),
             port: HTTP_PORT,
             timeout: TIMEOUT,
         }
@@ -78,12 +78,12 @@ impl Client {
 
     /// Returns a clone that uses the credentials and TLS settings of `pods`.
     pub fn of(&self, pods: &[Arc<Pod>]) -> Client {
-        let protected = |pod: &Arc<Pod>| Some((pod.status.as_ref()?.pod_ip.clone()?, Protection::of(pod)?));
-        Client { protections: pods.iter().filter_map(protected).collect(), ..self.clone() }
+        let protected = |pod: &Arc<Pod>| Some((pod.status.as_ref()?.pod_ip.clone()?, SecretNames::of(pod)?));
+        Client { secret_names: pods.iter().filter_map(protected).collect(), ..self.clone() }
     }
 
     /// Sets the request timeout.
-    pub fn within(self, timeout: Duration) -> Client {
+    pub fn with_timeout(self, timeout: Duration) -> Client {
         Client { timeout, ..self }
     }
 
@@ -95,49 +95,52 @@ impl Client {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Said {
+    ) -> ApiResult {
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
-        let mut last = Error::Nobody;
+        let mut last = Error::NoReadyNode;
         for ip in ips {
             match self.send(method.clone(), ip, path, body.clone()).await {
-                Err(error) if error.is_its_own() => last = error,
-                said => return said,
+                Err(error) if error.is_node_specific() => last = error,
+                response => return response,
             }
         }
         Err(last)
     }
 
-    pub async fn get(&self, ip: &str, path: &str) -> Said {
+    pub async fn get(&self, ip: &str, path: &str) -> ApiResult {
         self.send(Method::GET, ip, path, Bytes::new()).await
     }
 
     /// Sends a `POST` request with a JSON body.
-    pub async fn post(&self, ip: &str, path: &str, body: &Value) -> Said {
+    pub async fn post(&self, ip: &str, path: &str, body: &Value) -> ApiResult {
         self.send(Method::POST, ip, path, body.to_string().into()).await
     }
 
-    async fn send(&self, method: Method, ip: &str, path: &str, body: Bytes) -> Said {
-        let said = self.exchange(method, ip, path, body).await;
-        if let Err(error @ (Error::Silent { .. } | Error::Refused { status: StatusCode::UNAUTHORIZED, .. })) =
-            &said
-            && self.protections.get(ip).is_some_and(|protection| self.sessions.doubt(protection))
+    async fn send(&self, method: Method, ip: &str, path: &str, body: Bytes) -> ApiResult {
+        let response = self.exchange(method, ip, path, body).await;
+        if let Err(
+            error @ (Error::Unreachable { .. } | Error::Refused { status: StatusCode::UNAUTHORIZED, .. }),
+        ) = &response
+            && self.secret_names.get(ip).is_some_and(|protection| self.sessions.invalidate(protection))
         {
-            tracing::info!(%error, "a request to a node failed; its Secrets are read again");
+            tracing::info!(%error, "a request to a node failed; reloading its Secrets");
         }
-        said
+        response
     }
 
-    async fn exchange(&self, method: Method, ip: &str, path: &str, body: Bytes) -> Said {
-        let protection = self.protections.get(ip);
+    async fn exchange(&self, method: Method, ip: &str, path: &str, body: Bytes) -> ApiResult {
+        let protection = self.secret_names.get(ip);
         let scheme =
             if protection.is_some_and(|protection| protection.tls.is_some()) { "https" } else { "http" };
         let host = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
         let url = format!("{scheme}://{host}:{}{path}", self.port);
-        let silent =
-            |source: Box<dyn std::error::Error + Send + Sync>| Error::Silent { url: url.clone(), source };
+        let unreachable = |source: Box<dyn std::error::Error + Send + Sync>| Error::Unreachable {
+            url: url.clone(),
+            source,
+        };
         let session = self.sessions.get(protection).await.map_err(|error| {
-            tracing::warn!(%error, "the operator has no access to a node");
-            silent(error.into())
+            tracing::warn!(%error, "cannot load the credentials for a node");
+            unreachable(error.into())
         })?;
         let mut request = Request::builder();
         if let Some(token) = &session.token {
@@ -149,21 +152,23 @@ impl Client {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, concat!("sarsen-operator/", env!("CARGO_PKG_VERSION")))
             .body(Full::new(body))
-            .map_err(|error| silent(error.into()))?;
+            .map_err(|error| unreachable(error.into()))?;
         let exchange = async {
             let response = session.http.request(request).await;
             // Include the error's sources, which explain certificate problems.
             let response =
-                response.map_err(|error| silent(format!("{:#}", anyhow::Error::new(error)).into()))?;
+                response.map_err(|error| unreachable(format!("{:#}", anyhow::Error::new(error)).into()))?;
             let status = response.status();
-            let body =
-                Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(silent)?;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(unreachable)?;
             Ok((status, body.to_bytes()))
         };
         let answer = tokio::time::timeout(self.timeout, exchange).await;
         let (status, body) =
-            answer.map_err(|_| silent(format!("no answer within {:?}", self.timeout).into()))??;
-        super::answer::understand(&url, status, &body)
+            answer.map_err(|_| unreachable(format!("no response within {:?}", self.timeout).into()))??;
+        super::response::parse_response(&url, status, &body)
     }
 }
 
@@ -227,23 +232,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_one_that_says_nothing() {
+    async fn a_request_to_an_unresponsive_node_times_out() {
         // The kernel completes the connection even though the listener never accepts it.
-        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = silent.local_addr().unwrap().port();
+        let unreachable = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = unreachable.local_addr().unwrap().port();
         let error = client(port, Duration::from_millis(50)).get("127.0.0.1", "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Silent { .. }), "{error}");
-        assert!(error.to_string().contains("no answer within 50ms"), "{error}");
-        drop(silent);
+        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+        assert!(error.to_string().contains("no response within 50ms"), "{error}");
+        drop(unreachable);
         let error = client(port, LONG).get("127.0.0.1", "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Silent { .. }), "{error}");
+        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
     }
 
     #[tokio::test]
     async fn an_answer_without_end_is_cut_off() {
-        let (port, ip, _) = node(1, 0, 200, vec![b' '; ANSWER_BYTES_MAX + 1]).await;
+        let (port, ip, _) = node(1, 0, 200, vec![b' '; RESPONSE_BYTES_MAX + 1]).await;
         let error = client(port, LONG).get(&ip, "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Silent { .. }), "{error}");
+        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
     }
 
     #[tokio::test]
@@ -261,6 +266,6 @@ mod tests {
         assert_eq!(fine_asked.load(Ordering::Relaxed), 1);
         // The error comes from the last node tried.
         assert!(ask(&[&busy]).await.unwrap_err().to_string().contains("no leader"));
-        assert!(matches!(ask(&[]).await, Err(Error::Nobody)));
+        assert!(matches!(ask(&[]).await, Err(Error::NoReadyNode)));
     }
 }

@@ -1,8 +1,8 @@
 //! Access to the database through the HTTP API of its nodes.
 
 mod access;
-mod answer;
 mod client;
+mod response;
 
-pub use answer::{Placement, Settings, database, failed_disk, namespaces, reply};
-pub use client::{Client, Error, Said};
+pub use client::{ApiResult, Client, Error};
+pub use response::{Placement, Settings, database, failed_disk, namespaces, reply};

@@ -1,24 +1,19 @@
 //! The `SarsenDrill` controller. Each reconcile executes at most one step.
 
 use super::copies::agree;
-use crate::act::set_finalizer;
 use crate::api::{DrillResult, DrillStatus, SarsenCluster, SarsenDrill, names};
 use crate::controller::{self, Error, write_status};
-use crate::observe::{Key, ready_ips, seen};
-use crate::plan::Pod;
-use crate::plan::drill::{Seen, Standing, Step, begin, decide, is_held, news, verify};
-use futures_util::StreamExt;
+use crate::observe::{Key, convert};
+use crate::plan::drill::{HealthSummary, Input, Step, begin, decide, event_for, has_finalizer, verify};
+use crate::secondary;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::core::DeserializeGuard;
-use kube::runtime::controller::{Action, Config, Controller};
-use kube::runtime::reflector::Store;
-use kube::runtime::watcher;
+use kube::runtime::controller::Action;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,14 +25,7 @@ const BUSY: Duration = Duration::from_secs(1);
 /// its zone. Nodes cache digests, so a retry is faster.
 const COMPARE: Duration = Duration::from_secs(30);
 
-/// A `SarsenDrill` that may have failed to deserialize.
-type Guarded = DeserializeGuard<SarsenDrill>;
-
-struct Context {
-    shared: Arc<controller::Context>,
-    /// All `SarsenDrill` objects in the Kubernetes namespace.
-    all: Store<Guarded>,
-}
+type Context = secondary::Context<SarsenDrill>;
 
 /// Runs the controller until `stop` completes. The cluster controller supplies the health of each database.
 pub async fn run(
@@ -45,48 +33,32 @@ pub async fn run(
     namespace: &str,
     stop: impl Future<Output = ()> + Send + Sync + 'static,
 ) {
-    let objects = Api::<Guarded>::namespaced(shared.client.clone(), namespace);
-    let controller = Controller::new(objects, watcher::Config::default());
-    let context = Context { all: controller.store(), shared };
-    controller
-        // Reconcile one drill at a time, so that each sees whether another has started.
-        .with_config(Config::default().concurrency(1).debounce(controller::DEBOUNCE))
-        .graceful_shutdown_on(stop)
-        .run(reconcile, failed, Arc::new(context))
-        .for_each(|looked| {
-            if let Err(kube::runtime::controller::Error::QueueError(error)) = looked {
-                tracing::warn!(%error, "SarsenDrills cannot be watched, trying again; {}", controller::KINDS);
-            }
-            std::future::ready(())
-        })
-        .await;
+    // Reconcile one drill at a time, so that each sees whether another has started.
+    secondary::run(shared, namespace, "drill", 1, reconcile, stop).await;
 }
 
-fn failed(object: Arc<Guarded>, error: &Error, context: Arc<Context>) -> Action {
-    tracing::warn!(drill = object.name_any(), %error, "could not look after the SarsenDrill; trying again");
-    context.shared.metrics.failed("drill");
-    Action::requeue(IDLE)
-}
-
-async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Action, Error> {
+async fn reconcile(
+    guarded: Arc<DeserializeGuard<SarsenDrill>>,
+    context: Arc<Context>,
+) -> Result<Action, Error> {
     let drill = match &guarded.0 {
         Ok(drill) => drill,
         Err(invalid) => {
-            tracing::warn!(drill = guarded.name_any(), error = %invalid.error, "the SarsenDrill cannot be read; correct it with kubectl edit");
+            tracing::warn!(drill = guarded.name_any(), error = %invalid.error, "cannot parse the SarsenDrill; correct it with kubectl edit");
             return Ok(Action::requeue(IDLE));
         }
     };
-    context.shared.eyes.caches.filled().await?;
-    let key = Key { namespace: drill.namespace().unwrap_or_default(), name: drill.spec.cluster.clone() };
-    let standing = context.shared.standings.lock().expect("BUG: a holder panicked").get(&key).cloned();
-    let is_missing = standing.is_none() && !context.has_cluster(&key).await?;
+    context.shared.observer.caches.filled().await?;
+    let key = Key::of(drill, &drill.spec.cluster);
+    let health = context.shared.summaries.lock().get(&key).cloned();
+    let is_missing = health.is_none() && !context.has_cluster(&key).await?;
     let other = context.other(drill);
     let now = Timestamp::now().as_millisecond();
-    let seen = Seen { now, drill, standing: standing.as_ref(), is_missing, other: other.as_deref() };
-    let (mut status, step) = decide(&seen);
+    let input = Input { now, drill, health: health.as_ref(), is_missing, other: other.as_deref() };
+    let (mut status, step) = decide(&input);
     if drill.status.as_ref() == Some(&status) && step == Step::Nothing {
         context.count(drill, &status);
-        return Ok(Action::requeue(if is_held(drill) { BUSY } else { IDLE }));
+        return Ok(Action::requeue(if has_finalizer(drill) { BUSY } else { IDLE }));
     }
     // A stale cache could cause a PVC to be marked for a run that has already ended.
     if !context.is_current(drill).await? {
@@ -94,34 +66,33 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     }
     match &step {
         Step::Begin(run) => {
-            let copies = context.compare(&key, run.data.as_ref(), standing.as_ref()).await;
-            status = begin(&seen, (**run).clone(), copies);
+            let copies = context.compare(&key, run.data.as_ref(), health.as_ref()).await;
+            status = begin(&input, (**run).clone(), copies);
         }
         Step::Verify => {
-            context.say(drill, &status).await?;
+            context.report(drill, &status).await?;
             let mut drill = drill.clone();
             let data = status.runs.first().and_then(|run| run.data.clone());
             drill.status = Some(status);
-            let copies = context.compare(&key, data.as_ref(), standing.as_ref()).await;
+            let copies = context.compare(&key, data.as_ref(), health.as_ref()).await;
             let now = Timestamp::now().as_millisecond();
-            status = verify(&Seen { now, drill: &drill, ..seen }, copies);
+            status = verify(&Input { now, drill: &drill, ..input }, copies);
         }
         _ => {}
     }
     // Write the status before executing the step, so that another operator process can resume the run.
-    context.say(drill, &status).await?;
+    context.report(drill, &status).await?;
     match step {
         Step::Nothing | Step::Begin(_) | Step::Verify => {}
-        Step::Hold => context.hold(drill, true).await?,
+        Step::Hold => context.set_finalizer(drill, names::DRILL_FINALIZER, true).await?,
         Step::Mark(instances) => context.mark(drill, &key, Some(&instances)).await?,
-        Step::GiveBack => context.mark(drill, &key, None).await?,
+        Step::Restore => context.mark(drill, &key, None).await?,
         Step::Release => {
             context.mark(drill, &key, None).await?;
-            context.hold(drill, false).await?;
+            context.set_finalizer(drill, names::DRILL_FINALIZER, false).await?;
         }
     }
-    let is_running = status.runs.first().is_some_and(|run| run.result == DrillResult::Running);
-    Ok(Action::requeue(if is_running || is_held(drill) { BUSY } else { IDLE }))
+    Ok(Action::requeue(if status.is_running() || has_finalizer(drill) { BUSY } else { IDLE }))
 }
 
 impl Context {
@@ -139,22 +110,11 @@ impl Context {
         Ok(found.is_some_and(|found| found.resource_version() == drill.resource_version()))
     }
 
-    /// Adds or removes the finalizer.
-    async fn hold(&self, drill: &SarsenDrill, on: bool) -> Result<(), Error> {
-        match set_finalizer(&self.shared.client, drill, names::DRILL_FINALIZER, on).await {
-            // The change or deletion triggers another reconcile.
-            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
-            other => Ok(other?),
-        }
-    }
-
     /// Returns the name of another drill on the same cluster that has marked PVCs or is about to.
     fn other(&self, drill: &SarsenDrill) -> Option<String> {
         let all = self.all.state();
         let is_running = |other: &&SarsenDrill| {
-            let status = other.status.as_ref();
-            let run = status.and_then(|status| status.runs.first());
-            is_held(other) || run.is_some_and(|run| run.result == DrillResult::Running)
+            has_finalizer(other) || other.status.as_ref().is_some_and(DrillStatus::is_running)
         };
         let others = all.iter().filter_map(|other| other.0.as_ref().ok());
         let others =
@@ -167,18 +127,17 @@ impl Context {
         &self,
         key: &Key,
         data: Option<&crate::api::DataCheck>,
-        standing: Option<&Standing>,
+        health: Option<&HealthSummary>,
     ) -> Result<String, String> {
-        let (Some(data), Some(standing)) = (data, standing) else {
-            return Err("the database does not answer".into());
+        let (Some(data), Some(health)) = (data, health) else {
+            return Err("the database is unreachable".into());
         };
-        let pods = self.shared.eyes.caches.pods_of(key);
-        let pods: Vec<Pod> = pods.iter().filter_map(|pod| Some(seen::pod(pod)?.1)).collect();
+        let ips = self.shared.observer.ready_ips(key);
         let path = format!("/api/v1/status/digests?start={}&end={}", data.from, data.to);
-        let nodes = self.shared.eyes.nodes(key).within(COMPARE);
-        let asked = ready_ips(&pods).into_iter().map(|ip| nodes.get(ip, &path));
+        let nodes = self.shared.observer.nodes(key).with_timeout(COMPARE);
+        let asked = ips.iter().map(|ip| nodes.get(ip, &path));
         let answers: Result<Vec<_>, _> = join_all(asked).await.into_iter().collect();
-        agree(&answers.map_err(|error| error.to_string())?, standing.shards, standing.factor)
+        agree(&answers.map_err(|error| error.to_string())?, health.shards, health.factor)
     }
 
     /// Updates the metric that reports whether the latest completed run failed.
@@ -189,12 +148,12 @@ impl Context {
             DrillResult::Failed => Some(true),
             _ => None,
         });
-        let is_going = drill.metadata.deletion_timestamp.is_some();
-        self.shared.metrics.drilled(&namespace, &drill.spec.cluster, &name, ended.filter(|_| !is_going));
+        let is_deleting = drill.metadata.deletion_timestamp.is_some();
+        self.shared.metrics.drilled(&namespace, &drill.spec.cluster, &name, ended.filter(|_| !is_deleting));
     }
 
     /// Updates the drill's metric. If the status changed, writes it and publishes any resulting Event.
-    async fn say(&self, drill: &SarsenDrill, status: &DrillStatus) -> Result<(), Error> {
+    async fn report(&self, drill: &SarsenDrill, status: &DrillStatus) -> Result<(), Error> {
         let (namespace, name) = (drill.namespace().unwrap_or_default(), drill.name_any());
         self.count(drill, status);
         let before = drill.status.clone().unwrap_or_default();
@@ -202,7 +161,7 @@ impl Context {
             return Ok(());
         }
         write_status::<SarsenDrill>(&self.shared.client, &namespace, &name, status).await?;
-        if let Some(event) = news(&before, status) {
+        if let Some(event) = event_for(&before, status) {
             tracing::info!(drill = name, event.message, "{}", event.reason);
             self.shared.event(&drill.object_ref(&()), "", event.warning, event.reason, &event.message).await;
         }
@@ -216,10 +175,9 @@ impl Context {
         let ours = ListParams::default().labels(&format!("{}={}", names::CLUSTER, key.name));
         let name = drill.name_any();
         for object in api.list(&ours).await?.items {
-            let Some((instance, claim)) = seen::claim(&object) else { continue };
+            let Some((instance, claim)) = convert::claim(&object) else { continue };
             let is_mine = claim.drill.as_ref().is_some_and(|taken| taken.by == name);
-            let lose =
-                drill.status.iter().flat_map(|status| &status.runs).next().map(|run| run.lose.to_string());
+            let lose = drill.status.iter().flat_map(|status| &status.runs).next().map(|run| run.lose);
             let notes = match instances {
                 Some(instances) if claim.drill.is_none() && instances.contains(&instance) => {
                     json!({ names::DRILL: name, names::DRILL_LOSES: lose })

@@ -9,7 +9,7 @@ pub fn agree(answers: &[Value], shards: usize, factor: usize) -> Result<String, 
     let mut copies: BTreeMap<&str, Vec<u128>> = BTreeMap::new();
     for (shard, digest) in answers.iter().filter_map(Value::as_object).flatten() {
         let digest = digest.as_str().and_then(|digest| u128::from_str_radix(digest, 16).ok());
-        let digest = digest.ok_or("a node gives a digest that this version does not know")?;
+        let digest = digest.ok_or("a node returned a digest in an unknown format")?;
         copies.entry(shard).or_default().push(digest);
     }
     let is_sound = |copies: &&Vec<u128>| {
@@ -46,7 +46,7 @@ mod tests {
             (vec![node.clone(), node.clone(), json!({ "0": one, "1": one })], "1 of 2 shards"),
             (vec![node.clone(), node.clone(), json!({ "0": one })], "1 of 2 shards"),
             (vec![], "2 of 2 shards"),
-            (vec![json!({ "0": 7 })], "does not know"),
+            (vec![json!({ "0": 7 })], "unknown format"),
         ] {
             let error = agree(&answers, 2, 3).unwrap_err();
             assert!(error.contains(expected), "{error}");

@@ -1,7 +1,7 @@
 //! Runs `SarsenDrill` objects, which cause deliberate failures and record how the database recovered.
 //!
 //! ```text
-//! SarsenDrill, Standing ─► plan::drill (pure) ─► status ─► one step, such as marking PVCs or comparing replicas
+//! SarsenDrill, health ─► plan::drill (pure) ─► status ─► one step, such as marking PVCs or comparing replicas
 //! ```
 //!
 //! This controller only marks PVCs. The cluster's plan decides whether to delete the marked pods.

@@ -9,7 +9,7 @@
 //! {{- end }}
 //! ```
 
-use super::{Choices, Component, objects, rbac, yaml};
+use super::{Component, Options, objects, rbac, yaml};
 use serde_json::Value;
 
 /// An optional chart value and its position in a manifest.
@@ -74,14 +74,14 @@ const MARK: &str = "BLOCK-";
 /// Returns the file name and contents of each template.
 pub fn templates() -> [(&'static str, String); 3] {
     let value = |name: &str| format!("{{{{ .Values.{name} }}}}");
-    let choices = Choices {
+    let options = Options {
         namespace: "{{ .Release.Namespace }}".into(),
         image: value("image"),
         pull_policy: value("imagePullPolicy"),
         log_level: value("logLevel"),
     };
-    let part = |part| template(objects(&choices, Some(part), false));
-    let cluster_role = template(rbac::cluster_scoped(&choices.namespace));
+    let part = |part| template(objects(&options, Some(part), false));
+    let cluster_role = template(rbac::cluster_scoped(&options.namespace));
     [
         ("rbac.yaml", part(Component::Rbac)),
         ("cluster-role.yaml", format!("{{{{- if .Values.clusterRole }}}}\n{cluster_role}{{{{- end }}}}\n")),
@@ -96,14 +96,14 @@ fn template(mut objects: Vec<Value>) -> String {
         }
     }
     let printed = yaml(&objects);
-    let lines = printed.lines().map(|line| unfold(line).unwrap_or_else(|| line.to_owned()) + "\n");
+    let lines = printed.lines().map(|line| expand_marker(line).unwrap_or_else(|| line.to_owned()) + "\n");
     lines.collect()
 }
 
 /// Inserts a marker at the block's field.
 fn mark(object: &mut Value, block: &Block, mark: String) {
     let (parent, field) = block.field.rsplit_once('/').expect("BUG: a block without a field");
-    let parent = object.pointer_mut(parent).expect("BUG: a block in an object that is not there");
+    let parent = object.pointer_mut(parent).expect("BUG: the parent of a block's field does not exist");
     match &mut parent[field] {
         Value::Array(list) if block.shape == Shape::Entries => list.push(mark.into()),
         Value::Object(map) if block.shape == Shape::Entries => drop(map.insert(mark, Value::Null)),
@@ -112,7 +112,7 @@ fn mark(object: &mut Value, block: &Block, mark: String) {
 }
 
 /// Expands a YAML line that contains a marker into its template block.
-fn unfold(line: &str) -> Option<String> {
+fn expand_marker(line: &str) -> Option<String> {
     let (before, number) = line.split_once(MARK)?;
     let number: usize = number.trim_end_matches(": null").parse().expect("BUG: a mark without a number");
     let block = &BLOCKS[number];

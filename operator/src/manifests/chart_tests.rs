@@ -1,6 +1,6 @@
 //! Tests the Helm chart's values schema and rendered output with `helm template`.
 
-use super::{Choices, Component, NAME, objects};
+use super::{Component, NAME, Options, objects};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -108,9 +108,9 @@ fn the_chart_installs_what_the_command_prints() {
         objects
     };
     let printed = |cluster_scoped| {
-        let choices = Choices::new("db", None);
+        let options = Options::new("db", None);
         let parts = [Component::Rbac, Component::Deployment];
-        parts.iter().flat_map(|&part| objects(&choices, Some(part), cluster_scoped)).collect::<Vec<_>>()
+        parts.iter().flat_map(|&part| objects(&options, Some(part), cluster_scoped)).collect::<Vec<_>>()
     };
     assert_eq!(sorted(install("")), sorted(printed(true)));
     assert_eq!(sorted(install("clusterRole=false")), sorted(printed(false)));

@@ -1,20 +1,20 @@
 //! The operator's Deployment.
 
-use super::{Choices, NAME, PORT, metadata};
+use super::{NAME, Options, PORT, metadata};
 use serde_json::{Value, json};
 
 /// Returns a Deployment with one replica. Extra replicas would wait for the Lease, and save only a few seconds when the
 /// leader's machine fails.
-pub fn deployment(choices: &Choices) -> Value {
+pub fn deployment(options: &Options) -> Value {
     let labels = json!({ "app.kubernetes.io/name": NAME, "app.kubernetes.io/component": "operator" });
     let field =
         |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
     let probe = |path: &str, period: u32| json!({ "httpGet": { "path": path, "port": "http" }, "periodSeconds": period, "timeoutSeconds": 5 });
     let container = json!({
         "name": "operator",
-        "image": choices.image,
-        "imagePullPolicy": choices.pull_policy,
-        "args": ["run", "--listen", format!("0.0.0.0:{PORT}"), "--log-level", choices.log_level],
+        "image": options.image,
+        "imagePullPolicy": options.pull_policy,
+        "args": ["run", "--listen", format!("0.0.0.0:{PORT}"), "--log-level", options.log_level],
         "env": [field("POD_NAMESPACE", "metadata.namespace"), field("POD_NAME", "metadata.name")],
         "ports": [{ "name": "http", "containerPort": PORT, "protocol": "TCP" }],
         "livenessProbe": probe("/healthz", 10),
@@ -33,7 +33,7 @@ pub fn deployment(choices: &Choices) -> Value {
     json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
-        "metadata": metadata(Some(&choices.namespace), NAME),
+        "metadata": metadata(Some(&options.namespace), NAME),
         "spec": {
             "replicas": 1,
             "selector": { "matchLabels": labels },

@@ -1,18 +1,18 @@
 //! The generated files in `operator/deploy`: the kustomize base and the Helm chart.
 
-use super::{Choices, Component, chart, namespace, objects, rbac, yaml};
+use super::{Component, Options, chart, namespace, objects, rbac, yaml};
 use crate::api;
 use std::path::PathBuf;
 
 const NOTE: &str = "# Printed by `cargo xtask manifests`.\n";
 
 /// Returns the relative path and contents of each generated file.
-pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
+pub fn files(options: &Options) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(String, String)> = vec![
-        ("namespace.yaml".into(), yaml(&[namespace(&choices.namespace)])),
-        ("rbac.yaml".into(), part(choices, Component::Rbac)),
-        ("cluster-role.yaml".into(), yaml(&rbac::cluster_scoped(&choices.namespace))),
-        ("deployment.yaml".into(), part(choices, Component::Deployment)),
+        ("namespace.yaml".into(), yaml(&[namespace(&options.namespace)])),
+        ("rbac.yaml".into(), part(options, Component::Rbac)),
+        ("cluster-role.yaml".into(), yaml(&rbac::cluster_scoped(&options.namespace))),
+        ("deployment.yaml".into(), part(options, Component::Deployment)),
     ];
     let templates = chart::templates().into_iter();
     files.extend(templates.map(|(name, text)| (format!("helm/sarsen-operator/templates/{name}"), text)));
@@ -25,8 +25,8 @@ pub fn files(choices: &Choices) -> Vec<(PathBuf, String)> {
     files.into_iter().map(|(path, text)| (path.into(), format!("{NOTE}{text}"))).collect()
 }
 
-fn part(choices: &Choices, part: Component) -> String {
-    yaml(&objects(choices, Some(part), false))
+fn part(options: &Options, part: Component) -> String {
+    yaml(&objects(options, Some(part), false))
 }
 
 #[cfg(test)]
@@ -50,8 +50,8 @@ mod tests {
     }
 
     #[test]
-    fn the_files_are_those_that_would_be_printed_now() {
-        let files = files(&Choices::new("sarsen", None));
+    fn the_generated_files_are_current() {
+        let files = files(&Options::new("sarsen", None));
         for (path, text) in &files {
             assert!(read(path) == *text, "{} is old: run `cargo xtask manifests`", path.display());
         }
@@ -71,7 +71,7 @@ mod tests {
         let mut named: Vec<&str> =
             base["resources"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
         named.sort_unstable();
-        let files = files(&Choices::new("sarsen", None));
+        let files = files(&Options::new("sarsen", None));
         let mut there: Vec<&str> = files
             .iter()
             .filter_map(|(path, _)| path.to_str())

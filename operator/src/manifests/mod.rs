@@ -28,20 +28,19 @@ pub const LEASE: &str = "sarsen-operator";
 /// Port of /metrics, /healthz and /readyz.
 pub const PORT: u16 = 8080;
 
-/// A part of what has to be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Component {
-    /// The kinds.
+    /// The CustomResourceDefinitions.
     Crds,
-    /// Who the operator is, and what it may do.
+    /// The ServiceAccount, roles and bindings.
     Rbac,
-    /// The operator.
+    /// The operator's Deployment.
     Deployment,
 }
 
 /// Installation options. All fields are strings, so that they can hold template placeholders.
 #[derive(Clone, Debug)]
-pub struct Choices {
+pub struct Options {
     /// Namespace of the operator and its databases.
     pub namespace: String,
     pub image: String,
@@ -49,11 +48,11 @@ pub struct Choices {
     pub log_level: String,
 }
 
-impl Choices {
+impl Options {
     /// Returns the default options for `namespace`. The image defaults to this version of the operator.
-    pub fn new(namespace: &str, image: Option<&str>) -> Choices {
+    pub fn new(namespace: &str, image: Option<&str>) -> Options {
         let own = || format!("{NAME}:{}", env!("CARGO_PKG_VERSION"));
-        Choices {
+        Options {
             namespace: namespace.into(),
             image: image.map_or_else(own, Into::into),
             pull_policy: "IfNotPresent".into(),
@@ -63,23 +62,23 @@ impl Choices {
 }
 
 /// Returns the objects of one component, or of all components and the Namespace if `only` is `None`.
-pub fn objects(choices: &Choices, only: Option<Component>, cluster_scoped: bool) -> Vec<Value> {
+pub fn objects(options: &Options, only: Option<Component>, cluster_scoped: bool) -> Vec<Value> {
     let is_wanted = |part| only.is_none_or(|only| only == part);
     let mut objects = vec![];
     if only.is_none() {
-        objects.push(namespace(&choices.namespace));
+        objects.push(namespace(&options.namespace));
     }
     if is_wanted(Component::Crds) {
         objects.extend(api::crds().iter().map(value));
     }
     if is_wanted(Component::Rbac) {
-        objects.extend(rbac::namespaced(&choices.namespace));
+        objects.extend(rbac::namespaced(&options.namespace));
         if cluster_scoped {
-            objects.extend(rbac::cluster_scoped(&choices.namespace));
+            objects.extend(rbac::cluster_scoped(&options.namespace));
         }
     }
     if is_wanted(Component::Deployment) {
-        objects.push(deployment::deployment(choices));
+        objects.push(deployment::deployment(options));
     }
     objects
 }
@@ -88,7 +87,7 @@ pub fn objects(choices: &Choices, only: Option<Component>, cluster_scoped: bool)
 pub fn yaml(objects: &[Value]) -> String {
     let texts: Vec<String> = objects
         .iter()
-        .map(|object| serde_saphyr::to_string(object).expect("BUG: an object that is no YAML"))
+        .map(|object| serde_saphyr::to_string(object).expect("BUG: cannot serialize an object"))
         .collect();
     texts.join("---\n")
 }
@@ -112,7 +111,7 @@ fn metadata(namespace: Option<&str>, name: &str) -> Value {
 }
 
 fn value(object: &impl Serialize) -> Value {
-    serde_json::to_value(object).expect("BUG: an object that is no JSON")
+    serde_json::to_value(object).expect("BUG: cannot serialize an object")
 }
 
 #[cfg(test)]
@@ -131,7 +130,7 @@ mod tests {
 
     #[test]
     fn every_field_is_one_that_kubernetes_knows() {
-        for object in objects(&Choices::new("sarsen", None), None, true) {
+        for object in objects(&Options::new("sarsen", None), None, true) {
             let known = match object["kind"].as_str().unwrap() {
                 "Namespace" => known::<Namespace>(&object),
                 "CustomResourceDefinition" => known::<CustomResourceDefinition>(&object),
@@ -149,9 +148,9 @@ mod tests {
 
     #[test]
     fn parts_make_up_the_whole() {
-        let choices = Choices::new("db", Some("registry.example/operator:2"));
+        let options = Options::new("db", Some("registry.example/operator:2"));
         let kinds = |only, cluster_scoped| -> Vec<String> {
-            let objects = objects(&choices, only, cluster_scoped);
+            let objects = objects(&options, only, cluster_scoped);
             objects.iter().map(|object| object["kind"].as_str().unwrap().to_owned()).collect()
         };
         let parts = [Component::Crds, Component::Rbac, Component::Deployment];
@@ -161,13 +160,13 @@ mod tests {
             assert_eq!(kinds(None, cluster_scoped)[1..], joined);
             assert_eq!(joined.contains(&"ClusterRole".to_owned()), cluster_scoped);
         }
-        let text = yaml(&objects(&choices, None, true));
+        let text = yaml(&objects(&options, None, true));
         assert!(text.contains("image: registry.example/operator:2") && !text.contains("namespace: sarsen\n"));
     }
 
     #[test]
-    fn what_belongs_to_a_namespace_is_in_it() {
-        for object in objects(&Choices::new("db", None), None, true) {
+    fn namespaced_objects_are_in_the_chosen_namespace() {
+        for object in objects(&Options::new("db", None), None, true) {
             let is_global = ["Namespace", "CustomResourceDefinition", "ClusterRole", "ClusterRoleBinding"]
                 .contains(&object["kind"].as_str().unwrap());
             assert_eq!(object["metadata"]["namespace"].as_str(), (!is_global).then_some("db"), "{object}");
@@ -179,7 +178,7 @@ mod tests {
     fn pods_keep_the_restricted_standard() {
         let (cluster, group) = crate::render::sample::decorated();
         let database = value(&crate::render::pod(&cluster, &group, "metrics-c-1"));
-        let operator = deployment::deployment(&Choices::new("sarsen", None));
+        let operator = deployment::deployment(&Options::new("sarsen", None));
         assert_eq!(namespace("x")["metadata"]["labels"]["pod-security.kubernetes.io/enforce"], "restricted");
         for spec in [&database["spec"], &operator["spec"]["template"]["spec"]] {
             assert_eq!(spec["securityContext"]["runAsNonRoot"], true);

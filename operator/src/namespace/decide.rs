@@ -1,27 +1,16 @@
 //! The pure decision logic for a `SarsenNamespace`.
 
-use crate::api::{DeletePolicy, NamespaceSpec, SarsenNamespace, names};
+use crate::api::{DeletePolicy, NamespaceSpec, SarsenNamespace, Span, names};
 use crate::database::Settings;
 use kube::ResourceExt;
 use std::collections::BTreeMap;
 
 /// The default namespace, which cannot be deleted.
 const DEFAULT: &str = "default";
-const HOUR: u64 = 3_600_000;
-/// The retention units that the database accepts, in milliseconds.
-const UNITS: [(&str, u64); 7] = [
-    ("ms", 1),
-    ("s", 1000),
-    ("m", 60_000),
-    ("h", HOUR),
-    ("d", 24 * HOUR),
-    ("w", 168 * HOUR),
-    ("y", 8760 * HOUR),
-];
 
 /// The inputs to [`decide`].
 #[derive(Clone, Debug)]
-pub struct Seen<'a> {
+pub struct Input<'a> {
     pub object: &'a SarsenNamespace,
     /// All `SarsenNamespace` objects in the Kubernetes namespace. May include `object`.
     pub all: &'a [&'a SarsenNamespace],
@@ -36,9 +25,9 @@ pub enum Database {
     /// The cluster is paused.
     Paused,
     /// The request failed or its response was unusable.
-    Silent(String),
+    Unreachable(String),
     /// The settings of each namespace.
-    Says(BTreeMap<String, Settings>),
+    Namespaces(BTreeMap<String, Settings>),
 }
 
 /// The next step for the namespace controller.
@@ -66,7 +55,7 @@ pub struct Verdict {
 impl Verdict {
     /// Returns the verdict for settings that are in effect.
     pub fn applied() -> Verdict {
-        Verdict { applied: Some(true), reason: "Applied", message: "the database has these settings".into() }
+        Verdict { applied: Some(true), reason: "Applied", message: "the settings are applied".into() }
     }
 
     /// Returns the verdict for a request that the database rejected permanently.
@@ -75,21 +64,21 @@ impl Verdict {
     }
 
     /// Returns the verdict for an unavailable database.
-    pub fn silent(why: String) -> Verdict {
+    pub fn unreachable(why: String) -> Verdict {
         Verdict { applied: None, reason: "DatabaseSilent", message: why }
     }
 }
 
 /// Returns the next step, and the verdict to report if that step succeeds.
-pub fn decide(seen: &Seen) -> (Step, Verdict) {
-    let object = seen.object;
+pub fn decide(input: &Input) -> (Step, Verdict) {
+    let object = input.object;
     let has_finalizer = has_finalizer(object);
     let deletes = object.spec.deletion_policy == DeletePolicy::Delete;
     if object.metadata.deletion_timestamp.is_some() {
-        return if has_finalizer { leave(seen) } else { (Step::Nothing, Verdict::applied()) };
+        return if has_finalizer { leave(input) } else { (Step::Nothing, Verdict::applied()) };
     }
     let (spec, cluster) = (&object.spec, &object.spec.cluster);
-    let (step, verdict) = match (older(seen), &seen.database) {
+    let (step, verdict) = match (older(input), &input.database) {
         (Some(other), _) => {
             let message = format!(
                 "SarsenNamespace {other} is older and describes the same namespace {} of cluster {cluster}: delete one of the two",
@@ -98,16 +87,17 @@ pub fn decide(seen: &Seen) -> (Step, Verdict) {
             (Step::Nothing, Verdict { applied: Some(false), reason: "Conflict", message })
         }
         (None, Database::Missing) => {
-            let message =
-                format!("there is no SarsenCluster {cluster} here; the settings are applied when there is");
+            let message = format!(
+                "no SarsenCluster {cluster} in this namespace; the settings will be applied once it exists"
+            );
             (Step::Nothing, Verdict { applied: None, reason: "ClusterMissing", message })
         }
         (None, Database::Paused) => {
             let message = format!("cluster {cluster} is paused: nothing is applied");
             (Step::Nothing, Verdict { applied: None, reason: "Paused", message })
         }
-        (None, Database::Silent(why)) => (Step::Nothing, Verdict::silent(why.clone())),
-        (None, Database::Says(all)) => (apply(spec, all), Verdict::applied()),
+        (None, Database::Unreachable(why)) => (Step::Nothing, Verdict::unreachable(why.clone())),
+        (None, Database::Namespaces(all)) => (apply(spec, all), Verdict::applied()),
     };
     match (deletes, has_finalizer) {
         // Add the finalizer first, so that the object can never be deleted without its namespace.
@@ -135,26 +125,26 @@ fn apply(spec: &NamespaceSpec, all: &BTreeMap<String, Settings>) -> Step {
 }
 
 /// Decides whether to delete the database namespace of an object that is being deleted.
-fn leave(seen: &Seen) -> (Step, Verdict) {
-    let NamespaceSpec { name, cluster, deletion_policy, .. } = &seen.object.spec;
+fn leave(input: &Input) -> (Step, Verdict) {
+    let NamespaceSpec { name, cluster, deletion_policy, .. } = &input.object.spec;
     let kept = |message: String| {
         (Step::RemoveFinalizer, Verdict { applied: Some(false), reason: "NamespaceKept", message })
     };
     if *deletion_policy == DeletePolicy::Retain {
-        return kept(format!("namespace {name} stays in the database, as deletionPolicy says"));
+        return kept(format!("namespace {name} stays in the database, because deletionPolicy is Retain"));
     }
     if name == DEFAULT {
-        let way = "to let old samples go, give it a retention";
+        let way = "to remove old samples, give it a retention";
         return kept(format!("namespace {DEFAULT} cannot be deleted: every series belongs to it; {way}"));
     }
-    if let Some(other) = others(seen).next() {
+    if let Some(other) = others(input).next() {
         let other = other.name_any();
         return kept(format!(
             "namespace {name} stays in the database: SarsenNamespace {other} describes it, too"
         ));
     }
-    let waits = "set deletionPolicy to Retain to let the object go without that";
-    match &seen.database {
+    let waits = "set deletionPolicy to Retain to delete only the Kubernetes object";
+    match &input.database {
         Database::Missing => {
             kept(format!("there is no SarsenCluster {cluster} to delete namespace {name} from"))
         }
@@ -162,21 +152,22 @@ fn leave(seen: &Seen) -> (Step, Verdict) {
             let message = format!("cluster {cluster} is paused: namespace {name} is not deleted; {waits}");
             (Step::Nothing, Verdict { applied: None, reason: "Paused", message })
         }
-        Database::Silent(why) => {
-            (Step::Nothing, Verdict::silent(format!("namespace {name} waits to be deleted: {why}; {waits}")))
-        }
-        Database::Says(all) if all.contains_key(name) => {
-            let message = format!("namespace {name} is deleted from the database");
+        Database::Unreachable(why) => (
+            Step::Nothing,
+            Verdict::unreachable(format!("namespace {name} waits to be deleted: {why}; {waits}")),
+        ),
+        Database::Namespaces(all) if all.contains_key(name) => {
+            let message = format!("namespace {name} was deleted from the database");
             (Step::Delete, Verdict { applied: Some(false), reason: "NamespaceDeleted", message })
         }
-        Database::Says(_) => kept(format!("the database has no namespace {name}")),
+        Database::Namespaces(_) => kept(format!("the database has no namespace {name}")),
     }
 }
 
 /// Returns the other objects for the same database namespace, excluding objects that are being deleted.
-fn others<'a>(seen: &Seen<'a>) -> impl Iterator<Item = &'a SarsenNamespace> {
-    let object = seen.object;
-    seen.all.iter().copied().filter(move |other| {
+fn others<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a SarsenNamespace> {
+    let object = input.object;
+    input.all.iter().copied().filter(move |other| {
         other.uid() != object.uid()
             && (&other.spec.cluster, &other.spec.name) == (&object.spec.cluster, &object.spec.name)
             && other.metadata.deletion_timestamp.is_none()
@@ -184,9 +175,9 @@ fn others<'a>(seen: &Seen<'a>) -> impl Iterator<Item = &'a SarsenNamespace> {
 }
 
 /// Returns the name of an older object for the same database namespace, which takes precedence.
-fn older(seen: &Seen) -> Option<String> {
+fn older(input: &Input) -> Option<String> {
     let age = |object: &SarsenNamespace| (object.creation_timestamp(), object.name_any());
-    others(seen).filter(|other| age(other) < age(seen.object)).map(ResourceExt::name_any).min()
+    others(input).filter(|other| age(other) < age(input.object)).map(ResourceExt::name_any).min()
 }
 
 /// Returns the settings that the spec sets, under the database's names for them.
@@ -202,19 +193,7 @@ fn settings(spec: &NamespaceSpec) -> Settings {
 
 /// Returns whether two values are equal, or are the same duration in different units.
 fn is_same(one: &str, other: &str) -> bool {
-    one == other || span(one).is_some_and(|ms| span(other) == Some(ms))
-}
-
-fn span(text: &str) -> Option<u64> {
-    let (mut rest, mut total) = (text, 0u64);
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let unit = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-        total = number.parse::<u64>().ok()?.checked_mul(unit).and_then(|ms| total.checked_add(ms))?;
-        rest = after;
-    }
-    (!text.is_empty()).then_some(total)
+    one == other || Span::retention(one).is_some_and(|span| Span::retention(other) == Some(span))
 }
 
 #[cfg(test)]
@@ -251,11 +230,11 @@ mod tests {
             ("write_consistency", "majority"),
         ];
         let settings: Settings = settings.map(|(key, value)| (key.into(), value.into())).into();
-        Database::Says([(DEFAULT.to_owned(), settings)].into())
+        Database::Namespaces([(DEFAULT.to_owned(), settings)].into())
     }
 
     fn decided(object: &SarsenNamespace, database: Database) -> (Step, Verdict) {
-        decide(&Seen { object, all: &[object], database })
+        decide(&Input { object, all: &[object], database })
     }
 
     fn step(object: &SarsenNamespace, database: Database) -> Step {
@@ -263,15 +242,15 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_different_is_applied_and_then_nothing() {
+    fn only_changed_settings_are_applied() {
         let wanted =
             namespace(json!({ "retention": "90d", "durability": "fsync", "readConsistency": "one" }));
         let different = [("retention", "90d"), ("read_consistency", "one")];
         let different: Settings = different.map(|(key, value)| (key.into(), value.into())).into();
         assert_eq!(step(&wanted, says()), Step::Apply(different.clone()));
-        let Database::Says(mut all) = says() else { unreachable!() };
+        let Database::Namespaces(mut all) = says() else { unreachable!() };
         all.get_mut(DEFAULT).unwrap().extend(different);
-        assert_eq!(decided(&wanted, Database::Says(all)), (Step::Nothing, Verdict::applied()));
+        assert_eq!(decided(&wanted, Database::Namespaces(all)), (Step::Nothing, Verdict::applied()));
         assert_eq!(step(&namespace(json!({})), says()), Step::Nothing);
     }
 
@@ -295,12 +274,12 @@ mod tests {
     }
 
     #[test]
-    fn without_an_answer_it_is_unknown_and_says_what_it_waits_for() {
+    fn the_condition_is_unknown_while_the_database_is_unavailable() {
         let wanted = namespace(json!({ "retention": "90d" }));
         for (database, reason, word) in [
             (Database::Missing, "ClusterMissing", "no SarsenCluster metrics"),
             (Database::Paused, "Paused", "paused"),
-            (Database::Silent("no node answers".into()), "DatabaseSilent", "no node answers"),
+            (Database::Unreachable("no node answers".into()), "DatabaseSilent", "no node answers"),
         ] {
             let (step, verdict) = decided(&wanted, database);
             assert_eq!((step, verdict.applied, verdict.reason), (Step::Nothing, None, reason));
@@ -314,7 +293,7 @@ mod tests {
         let new = object("a", "2026-01-01T00:00:01Z", json!({ "retention": "30d" }));
         let elsewhere = object("b", "2025-01-01T00:00:00Z", json!({ "name": "other" }));
         let all = [&new, &old, &elsewhere];
-        let of = |object| decide(&Seen { object, all: &all, database: says() });
+        let of = |object| decide(&Input { object, all: &all, database: says() });
         assert!(matches!(of(&old).0, Step::Apply(_)));
         let (step, verdict) = of(&new);
         assert_eq!((step, verdict.applied, verdict.reason), (Step::Nothing, Some(false), "Conflict"));
@@ -322,12 +301,12 @@ mod tests {
         // An object that is being deleted causes no conflict.
         let mut left = old.clone();
         left.metadata.deletion_timestamp = old.metadata.creation_timestamp.clone();
-        let seen = Seen { object: &new, all: &[&left, &new], database: says() };
-        assert!(matches!(decide(&seen).0, Step::Apply(_)));
+        let input = Input { object: &new, all: &[&left, &new], database: says() };
+        assert!(matches!(decide(&input).0, Step::Apply(_)));
         // Of two objects created in the same second, exactly one wins.
         let twin = object("y", "2026-01-01T00:00:00Z", json!({}));
         let both = [&old, &twin];
-        let loses = |object| decide(&Seen { object, all: &both, database: says() }).1.reason == "Conflict";
+        let loses = |object| decide(&Input { object, all: &both, database: says() }).1.reason == "Conflict";
         assert_eq!((loses(&old), loses(&twin)), (true, false));
     }
 
@@ -347,9 +326,9 @@ mod tests {
     #[test]
     fn a_deleted_object_takes_its_namespace_with_it_if_that_can_be() {
         let other = json!({ "name": "other", "deletionPolicy": "Delete" });
-        let Database::Says(mut all) = says() else { unreachable!() };
+        let Database::Namespaces(mut all) = says() else { unreachable!() };
         all.insert("other".into(), Settings::new());
-        let has_it = Database::Says(all);
+        let has_it = Database::Namespaces(all);
         assert_eq!(step(&going(other.clone()), has_it.clone()), Step::Delete);
         for (object, database, word) in [
             (going(json!({ "name": "other", "deletionPolicy": "Retain" })), has_it.clone(), "stays"),
@@ -361,14 +340,14 @@ mod tests {
             assert_eq!(step, Step::RemoveFinalizer);
             assert!(verdict.message.contains(word), "{verdict:?}");
         }
-        for database in [Database::Paused, Database::Silent("nobody answers".into())] {
+        for database in [Database::Paused, Database::Unreachable("nobody answers".into())] {
             let (step, verdict) = decided(&going(other.clone()), database);
             assert_eq!((step, verdict.applied), (Step::Nothing, None));
             assert!(verdict.message.contains("set deletionPolicy to Retain"), "{verdict:?}");
         }
         let twin = object("two", "2026-02-01T00:00:00Z", json!({ "name": "other" }));
         let gone = going(other);
-        let (step, verdict) = decide(&Seen { object: &gone, all: &[&twin, &gone], database: has_it });
+        let (step, verdict) = decide(&Input { object: &gone, all: &[&twin, &gone], database: has_it });
         assert_eq!(step, Step::RemoveFinalizer);
         assert!(verdict.message.contains("SarsenNamespace two"), "{verdict:?}");
     }

@@ -1,8 +1,8 @@
 //! Watch caches, and the streams that trigger reconciles.
 
-use super::index::{self, Ended, Index, Object};
-use super::sight::Sight;
-use super::{seen, volumes};
+use super::capabilities::Capabilities;
+use super::index::{self, Index, Object, ShuttingDown};
+use super::{convert, volumes};
 use crate::api::names;
 use crate::plan::{Class, Machine};
 use futures_util::{StreamExt, stream, stream::BoxStream};
@@ -14,26 +14,22 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 /// The watch caches. A cluster-scoped cache is `None` if the operator may not read its kind.
 pub struct Caches {
-    pods: Index<Object<Pod>>,
-    claims: Index<Object<PersistentVolumeClaim>>,
-    configs: Index<Object<PartialObjectMeta<ConfigMap>>>,
-    services: Index<Object<PartialObjectMeta<Service>>>,
-    budgets: Index<Object<PodDisruptionBudget>>,
-    pub machines: Option<Wide<Machine>>,
-    pub volumes: Option<Wide<volumes::Known>>,
-    pub classes: Option<Wide<Class>>,
+    pub pods: Index<Object<Pod>>,
+    pub claims: Index<Object<PersistentVolumeClaim>>,
+    pub configs: Index<Object<PartialObjectMeta<ConfigMap>>>,
+    pub services: Index<Object<PartialObjectMeta<Service>>>,
+    pub budgets: Index<Object<PodDisruptionBudget>>,
+    pub machines: Option<Index<Machine>>,
+    pub volumes: Option<Index<volumes::ParsedVolume>>,
+    pub classes: Option<Index<Class>>,
     /// Names of the CSI drivers that do not attach their volumes.
-    pub attachless: Option<Wide<()>>,
+    pub attachless: Option<Index<()>>,
 }
-
-/// A cache of cluster-scoped objects, which can affect any `SarsenCluster`.
-pub struct Wide<V>(Index<V>);
 
 /// Identifies a `SarsenCluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -43,7 +39,7 @@ pub struct Key {
 }
 
 /// The key under which an [`Index`] stores cluster-scoped objects.
-const ANY: Key = Key { namespace: String::new(), name: String::new() };
+pub(super) const ANY: Key = Key { namespace: String::new(), name: String::new() };
 
 /// The change streams of all caches. The caches are updated only while these streams are polled.
 #[derive(Default)]
@@ -56,7 +52,7 @@ pub struct Triggers {
 
 impl Caches {
     /// Sets up watches for the namespace, and for the cluster-scoped kinds that `sight` permits.
-    pub fn watch(client: &Client, namespace: &str, sight: Sight) -> (Caches, Triggers) {
+    pub fn watch(client: &Client, namespace: &str, capabilities: Capabilities) -> (Caches, Triggers) {
         let mut triggers = Triggers::default();
         let caches = Caches {
             pods: triggers.keep(Api::namespaced(client.clone(), namespace)),
@@ -64,40 +60,22 @@ impl Caches {
             configs: triggers.keep(Api::namespaced(client.clone(), namespace)),
             services: triggers.keep(Api::namespaced(client.clone(), namespace)),
             budgets: triggers.keep(Api::namespaced(client.clone(), namespace)),
-            machines: sight.machines.then(|| triggers.keep_wide::<Node, _>(client, seen::machine)),
-            volumes: sight
+            machines: capabilities.machines.then(|| triggers.keep_wide::<Node, _>(client, convert::machine)),
+            volumes: capabilities
                 .machines
                 .then(|| triggers.keep_wide::<PersistentVolume, _>(client, volumes::volume)),
-            classes: sight.machines.then(|| triggers.keep_wide::<StorageClass, _>(client, volumes::class)),
-            attachless: sight
+            classes: capabilities
+                .machines
+                .then(|| triggers.keep_wide::<StorageClass, _>(client, volumes::class)),
+            attachless: capabilities
                 .drivers
                 .then(|| triggers.keep_wide::<CSIDriver, _>(client, volumes::attachless)),
         };
         (caches, triggers)
     }
 
-    pub fn pods_of(&self, key: &Key) -> Vec<Arc<Pod>> {
-        all_of(&self.pods, key)
-    }
-
-    pub fn claims_of(&self, key: &Key) -> Vec<Arc<PersistentVolumeClaim>> {
-        all_of(&self.claims, key)
-    }
-
-    pub fn configs_of(&self, key: &Key) -> Vec<Arc<PartialObjectMeta<ConfigMap>>> {
-        all_of(&self.configs, key)
-    }
-
-    pub fn services_of(&self, key: &Key) -> Vec<Arc<PartialObjectMeta<Service>>> {
-        all_of(&self.services, key)
-    }
-
-    pub fn budgets_of(&self, key: &Key) -> Vec<Arc<PodDisruptionBudget>> {
-        all_of(&self.budgets, key)
-    }
-
     /// Waits until every cache has completed its initial list.
-    pub async fn filled(&self) -> Result<(), Ended> {
+    pub async fn filled(&self) -> Result<(), ShuttingDown> {
         self.pods.filled().await?;
         self.claims.filled().await?;
         self.configs.filled().await?;
@@ -105,26 +83,15 @@ impl Caches {
         self.budgets.filled().await?;
         if let (Some(machines), Some(volumes), Some(classes)) = (&self.machines, &self.volumes, &self.classes)
         {
-            machines.0.filled().await?;
-            volumes.0.filled().await?;
-            classes.0.filled().await?;
+            machines.filled().await?;
+            volumes.filled().await?;
+            classes.filled().await?;
         }
         if let Some(attachless) = &self.attachless {
-            attachless.0.filled().await?;
+            attachless.filled().await?;
         }
         Ok(())
     }
-}
-
-impl<V> Wide<V> {
-    /// Returns all objects by name.
-    pub fn all(&self) -> Arc<BTreeMap<String, V>> {
-        self.0.of(&ANY)
-    }
-}
-
-fn all_of<K>(index: &Index<Object<K>>, key: &Key) -> Vec<Arc<K>> {
-    index.of(key).values().map(|object| object.0.clone()).collect()
 }
 
 impl Triggers {
@@ -147,7 +114,7 @@ impl Triggers {
 
     /// Watches a cluster-scoped kind. Only changes to the value extracted by `read` trigger reconciles. Otherwise each
     /// periodic Node status update would reconcile every cluster.
-    fn keep_wide<K, V>(&mut self, client: &Client, read: fn(&K) -> Option<(String, V)>) -> Wide<V>
+    fn keep_wide<K, V>(&mut self, client: &Client, read: fn(&K) -> Option<(String, V)>) -> Index<V>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
         V: Clone + PartialEq + Send + Sync + 'static,
@@ -155,7 +122,7 @@ impl Triggers {
         let read = move |object: K| read(&object).map(|(name, value)| (ANY, name, value));
         let (index, touched) = watch(Api::all(client.clone()), watcher::Config::default(), read);
         self.any.push(touched.map(drop).boxed());
-        Wide(index)
+        index
     }
 }
 
@@ -174,7 +141,7 @@ where
         let touched = match event {
             Ok(event) => writer.take(event, &read),
             Err(error) => {
-                tracing::warn!(%error, "a watch was cut off; it begins anew");
+                tracing::warn!(%error, "a watch failed; restarting it");
                 Vec::new()
             }
         };
@@ -184,6 +151,11 @@ where
 }
 
 impl Key {
+    /// Returns the key of the cluster `name` in the namespace of `object`.
+    pub fn of(object: &impl ResourceExt, name: &str) -> Key {
+        Key { namespace: object.namespace().unwrap_or_default(), name: name.into() }
+    }
+
     /// Converts the key to the reference type of kube's controller.
     pub fn object<K: Resource<DynamicType = ()>>(&self) -> ObjectRef<K> {
         ObjectRef::new(&self.name).within(&self.namespace)

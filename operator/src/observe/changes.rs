@@ -72,7 +72,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_differs_is_named_and_what_the_api_server_adds_is_not() {
+    fn changes_are_listed_without_server_side_defaults() {
         let mut cluster = sample::cluster();
         let there = pod(&cluster, &cluster.spec.groups[0], "metrics-a-1");
         let mut object = serde_json::to_value(&there).unwrap();

@@ -1,10 +1,11 @@
 //! A watch cache indexed by cluster, so that a reconcile never scans the objects of other clusters.
 
-use super::caches::Key;
+use super::caches::{ANY, Key};
 use kube::Resource;
 use kube::runtime::watcher::Event;
+use parking_lot::RwLock;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 type Clusters<V> = HashMap<Key, Arc<BTreeMap<String, V>>>;
@@ -18,7 +19,7 @@ pub struct Index<V> {
 /// The watch has stopped because the process is shutting down.
 #[derive(Debug, thiserror::Error)]
 #[error("the operator is shutting down")]
-pub struct Ended;
+pub struct ShuttingDown;
 
 /// Applies watch events to an [`Index`].
 pub struct Writer<V> {
@@ -53,12 +54,23 @@ pub fn index<V>() -> (Index<V>, Writer<V>) {
 impl<V> Index<V> {
     /// Returns the cluster's objects by name.
     pub fn of(&self, key: &Key) -> Arc<BTreeMap<String, V>> {
-        self.clusters.read().expect("BUG: a holder panicked").get(key).cloned().unwrap_or_default()
+        self.clusters.read().get(key).cloned().unwrap_or_default()
+    }
+
+    /// Returns all objects of a cluster-scoped kind by name.
+    pub fn all(&self) -> Arc<BTreeMap<String, V>> {
+        self.of(&ANY)
     }
 
     /// Waits until the initial list is complete.
-    pub async fn filled(&self) -> Result<(), Ended> {
-        self.is_filled.clone().wait_for(|is_filled| *is_filled).await.map(drop).map_err(|_| Ended)
+    pub async fn filled(&self) -> Result<(), ShuttingDown> {
+        self.is_filled.clone().wait_for(|is_filled| *is_filled).await.map(drop).map_err(|_| ShuttingDown)
+    }
+}
+
+impl<K> Index<Object<K>> {
+    pub fn list(&self, key: &Key) -> Vec<Arc<K>> {
+        self.of(key).values().map(|object| object.0.clone()).collect()
     }
 }
 
@@ -74,7 +86,7 @@ impl<V: Clone + PartialEq> Writer<V> {
             }
             Event::InitDone => {
                 let now = std::mem::take(&mut self.listed);
-                let before = std::mem::replace(&mut *write(&self.clusters), now.clone());
+                let before = std::mem::replace(&mut *self.clusters.write(), now.clone());
                 self.is_filled.send_replace(true);
                 let gone = before.keys().filter(|key| !now.contains_key(key));
                 let differ = now.iter().filter(|(key, objects)| before.get(key) != Some(objects));
@@ -82,13 +94,13 @@ impl<V: Clone + PartialEq> Writer<V> {
             }
             Event::Apply(object) => {
                 let Some((key, name, value)) = read(object) else { return Vec::new() };
-                if insert(&mut write(&self.clusters), &key, name, value) {
+                if insert(&mut self.clusters.write(), &key, name, value) {
                     return vec![key];
                 }
             }
             Event::Delete(object) => {
                 let Some((key, name, _)) = read(object) else { return Vec::new() };
-                let mut clusters = write(&self.clusters);
+                let mut clusters = self.clusters.write();
                 let Some(objects) = clusters.get_mut(&key) else { return Vec::new() };
                 let is_known = Arc::make_mut(objects).remove(&name).is_some();
                 if objects.is_empty() {
@@ -101,10 +113,6 @@ impl<V: Clone + PartialEq> Writer<V> {
         }
         Vec::new()
     }
-}
-
-fn write<V>(clusters: &RwLock<Clusters<V>>) -> RwLockWriteGuard<'_, Clusters<V>> {
-    clusters.write().expect("BUG: a holder panicked")
 }
 
 /// Inserts a value and returns whether that changed the index.

@@ -1,16 +1,16 @@
 //! Observes Kubernetes and the database. Uses watch caches normally, and fresh reads before destructive actions.
 
 mod caches;
+mod capabilities;
 mod changes;
+pub mod convert;
+mod desired;
 mod index;
-mod look;
 mod mounts;
-pub mod seen;
-mod sight;
+mod observer;
 mod volumes;
-mod wanted;
 
 pub use caches::{Caches, Key, Triggers};
-pub use index::Ended;
-pub use look::{Eyes, Look, ready_ips};
-pub use sight::Sight;
+pub use capabilities::Capabilities;
+pub use index::ShuttingDown;
+pub use observer::{Freshness, Observer, ready_ips};

@@ -1,6 +1,6 @@
 //! Detects volume mount failures, which Kubernetes reports only in Events.
 
-use super::seen;
+use super::convert;
 use crate::plan::{Claim, Ms, Pod, Trouble, TroubleKind};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
@@ -14,7 +14,7 @@ const FRESH: Ms = 180_000;
 
 /// Sets `trouble` from `FailedMount` Events for scheduled pods that are stuck for no known reason. Does nothing if the
 /// operator may not read Events.
-pub async fn ask(
+pub async fn detect(
     client: &Client,
     namespace: &str,
     now: Ms,
@@ -31,7 +31,8 @@ pub async fn ask(
         let about = format!("involvedObject.uid={},reason=FailedMount", pod.uid);
         let Ok(found) = events.list(&ListParams::default().fields(&about)).await else { return };
         let volume = claims.get(name).and_then(|claim| claim.volume.as_deref());
-        let last = found.items.iter().filter_map(|event| Some((said_at(event)?, event.message.as_deref()?)));
+        let last =
+            found.items.iter().filter_map(|event| Some((last_seen(event)?, event.message.as_deref()?)));
         let last = last.filter(|(at, _)| now - at < FRESH);
         // Skip the kubelet's generic timeout message, which does not give the cause.
         let reasons = last.filter(|(_, message)| !message.starts_with("Unable to attach or mount volumes"));
@@ -40,14 +41,14 @@ pub async fn ask(
     futures_util::future::join_all(ask).await;
 }
 
-fn said_at(event: &Event) -> Option<Ms> {
+fn last_seen(event: &Event) -> Option<Ms> {
     let series = event.series.as_ref().and_then(|series| series.last_observed_time.as_ref());
     let times = [
         series.map(|time| time.0.as_millisecond()),
         event.last_timestamp.as_ref().map(|time| time.0.as_millisecond()),
         event.event_time.as_ref().map(|time| time.0.as_millisecond()),
     ];
-    times.into_iter().flatten().max().or_else(|| seen::created(&event.metadata))
+    times.into_iter().flatten().max().or_else(|| convert::created(&event.metadata))
 }
 
 fn read(message: &str, volume: Option<&str>) -> Trouble {

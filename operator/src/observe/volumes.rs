@@ -11,12 +11,12 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
 /// A parsed PersistentVolume and its CSI driver, which also determines whether the volume is exclusive.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Known {
+pub struct ParsedVolume {
     volume: Volume,
     driver: Option<String>,
 }
 
-impl Known {
+impl ParsedVolume {
     /// Returns the volume, given the drivers that do not attach their volumes. If `attachless` is `None`, the drivers
     /// are unknown and no CSI volume counts as exclusive.
     pub fn volume(&self, attachless: Option<&BTreeMap<String, ()>>) -> Volume {
@@ -28,7 +28,7 @@ impl Known {
 }
 
 /// Returns the name and the parsed fields of a PersistentVolume.
-pub fn volume(object: &core::PersistentVolume) -> Option<(String, Known)> {
+pub fn volume(object: &core::PersistentVolume) -> Option<(String, ParsedVolume)> {
     let spec = object.spec.as_ref();
     let affinity = spec.and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());
@@ -39,7 +39,7 @@ pub fn volume(object: &core::PersistentVolume) -> Option<(String, Known)> {
         exclusive: spec.is_some_and(exclusive),
     };
     let driver = spec.and_then(|spec| spec.csi.as_ref()).map(|csi| csi.driver.clone());
-    Some((object.name_any(), Known { volume, driver }))
+    Some((object.name_any(), ParsedVolume { volume, driver }))
 }
 
 /// Returns whether Kubernetes attaches the volume to only one machine at a time.
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_says_nothing_does_not_expand_and_is_not_the_default() {
+    fn a_plain_storage_class_does_not_expand_and_is_not_the_default() {
         let read = |more: Value| {
             let mut object = json!({ "metadata": { "name": "local" }, "provisioner": "local" });
             object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

@@ -3,8 +3,8 @@
 use super::observed::{Leaving, Shared};
 use std::fmt;
 
-/// One step of a plan. Actions are idempotent. They carry the observed UID or epoch as a precondition, so an action
-/// based on stale state has no effect.
+/// One step of a plan. Actions are idempotent. They carry the observed epoch, or the `uid` of the PVC or pod, as a
+/// precondition, so an action based on stale state has no effect. `why` is a reason for logs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Adds the operator's finalizer to the `SarsenCluster`.
@@ -17,77 +17,40 @@ pub enum Action {
     Apply(Shared),
     /// Deletes a shared object that is no longer needed.
     DeleteShared(Shared),
-    /// Creates the PVC of a new instance.
-    CreateClaim {
-        instance: String,
-        group: String,
-        /// The instance that the new instance replaces, and the reason.
-        replaces: Option<(String, String)>,
-    },
+    /// Creates the PVC of a new instance. `replaces` holds the name of the instance that it replaces, and the reason.
+    CreateClaim { instance: String, group: String, replaces: Option<(String, String)> },
     /// Updates the annotations of an instance's PVC.
-    Note {
-        instance: String,
-        /// UID of the PVC.
-        uid: String,
-        note: Note,
-    },
+    Note { instance: String, uid: String, note: Note },
     /// Raises the storage request of a PVC to the size in the spec.
-    ExpandClaim {
-        instance: String,
-        /// UID of the PVC.
-        uid: String,
-    },
-    /// Deletes a PVC, which releases its volume.
-    DeleteClaim {
-        instance: String,
-        /// UID of the PVC.
-        uid: String,
-        /// Observed resource version of the PVC. A later annotation may be a reason to keep the PVC.
-        version: String,
-        /// Reason for the deletion, for logs.
-        why: String,
-    },
+    ExpandClaim { instance: String, uid: String },
+    /// Deletes a PVC if it still has the resource `version`. A later annotation may be a reason to keep it.
+    DeleteClaim { instance: String, uid: String, version: String, why: String },
     /// Creates the pod for an existing PVC.
     CreatePod { instance: String, group: String },
-    DeletePod {
-        instance: String,
-        /// UID of the pod.
-        uid: String,
-        end: End,
-        /// Reason for the deletion, for logs.
-        why: String,
-    },
+    /// Deletes an instance's pod, and keeps its PVC.
+    DeletePod { instance: String, uid: String, end: Deletion, why: String },
     /// Makes the `SarsenCluster` the owner of an orphaned pod.
-    Adopt {
-        instance: String,
-        /// UID of the pod.
-        uid: String,
-    },
+    Adopt { instance: String, uid: String },
     /// Sets the pod's readiness gate, which reports whether the instance has its shard replicas.
-    SetGate {
-        instance: String,
-        /// UID of the pod.
-        uid: String,
-        open: bool,
-    },
+    SetGate { instance: String, uid: String, open: bool },
     /// Sends a request to the database's admin API.
-    Ask(Request),
+    Admin(Request),
 }
 
 /// How a pod is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum Deletion {
     /// Graceful deletion.
-    Stop,
+    Graceful,
     /// Graceful deletion for a rollout. The pod is kept if the API server rejects a dry run of the updated pod.
-    Change,
+    Rollout,
     /// Force deletion, without waiting for the unreachable kubelet.
     Force,
     /// Deletion with a one-second grace period, to simulate a machine failure. The Pod object remains until its
     /// processes have exited, so the instance never runs twice.
-    Now,
+    Immediate,
     /// Removal of a pod that has already terminated.
-    Over,
+    Finished,
 }
 
 /// The key under which rejected actions are tracked. A retry has the same subject as the original action.
@@ -115,12 +78,12 @@ pub enum Note {
     /// Chooses the instance as the creator of the database.
     Create,
     /// Records the instance's node ID, cluster ID and machine.
-    Facts(Box<Facts>),
+    Identity(Box<Identity>),
 }
 
 /// Identifiers to record on an instance's PVC. A field that is `None` keeps its recorded value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct Identity {
     /// ID of the database node.
     pub node_id: Option<String>,
     pub cluster_id: Option<String>,
@@ -129,7 +92,7 @@ pub struct Facts {
 }
 
 /// A request to the database's admin API. Nodes are given by ID. The database rejects a request whose `epoch` is not
-/// the current placement epoch.
+/// the current placement epoch. `lost` means that the departing node is permanently unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Creates the cluster on an instance that is waiting to join.
@@ -137,20 +100,9 @@ pub enum Request {
     /// Assigns a node its share of the shards.
     Add { node: String },
     /// Moves the shards of `old` to `new` and removes `old`.
-    Replace {
-        old: String,
-        new: String,
-        /// Whether the old node is permanently unreachable.
-        lost: bool,
-        epoch: u64,
-    },
+    Replace { old: String, new: String, lost: bool, epoch: u64 },
     /// Removes a node permanently.
-    Remove {
-        node: String,
-        /// Whether the node is permanently unreachable.
-        lost: bool,
-        epoch: u64,
-    },
+    Remove { node: String, lost: bool, epoch: u64 },
     /// Cancels a job, so that the node it was draining accepts replicas again.
     Cancel { job: u64 },
     /// Rebuilds the replicas of an unreachable node on other nodes. The node may rejoin later.
@@ -162,9 +114,9 @@ impl Action {
     /// destructive action; the documentation of `plan` lists the exceptions.
     pub fn is_destructive(&self) -> bool {
         match self {
-            Action::DeletePod { end, .. } => *end != End::Over,
+            Action::DeletePod { end, .. } => *end != Deletion::Finished,
             Action::DeleteClaim { .. } | Action::DeleteShared(_) | Action::RemoveFinalizer => true,
-            Action::Ask(request) => !matches!(request, Request::Add { .. } | Request::Cancel { .. }),
+            Action::Admin(request) => !matches!(request, Request::Add { .. } | Request::Cancel { .. }),
             _ => false,
         }
     }
@@ -173,10 +125,10 @@ impl Action {
     ///
     /// Besides destructive actions, this covers new instances, whose names must never have been used, and the choice of
     /// the database's creator, because another instance may already have been chosen.
-    pub fn needs_certainty(&self) -> bool {
+    pub fn needs_fresh_read(&self) -> bool {
         let decides = |note: &Note| matches!(note, Note::Create | Note::Leave(_));
         match self {
-            Action::CreateClaim { .. } | Action::Ask(_) => true,
+            Action::CreateClaim { .. } | Action::Admin(_) => true,
             Action::Note { note, .. } => decides(note),
             _ => self.is_destructive(),
         }
@@ -196,14 +148,14 @@ impl Action {
             | Action::DeletePod { instance, .. }
             | Action::SetGate { instance, .. }
             | Action::Adopt { instance, .. }
-            | Action::Ask(Request::Create { instance }) => instance,
-            Action::Ask(
+            | Action::Admin(Request::Create { instance }) => instance,
+            Action::Admin(
                 Request::Add { node }
                 | Request::Replace { old: node, .. }
                 | Request::Remove { node, .. }
                 | Request::Heal { node, .. },
             ) => node,
-            Action::Ask(Request::Cancel { job }) => {
+            Action::Admin(Request::Cancel { job }) => {
                 return Subject { about: job.to_string(), kind: self.kind() };
             }
         };
@@ -225,12 +177,12 @@ impl Action {
             Action::DeletePod { .. } => "delete_pod",
             Action::SetGate { .. } => "set_gate",
             Action::Adopt { .. } => "adopt_pod",
-            Action::Ask(Request::Create { .. }) => "database_create",
-            Action::Ask(Request::Add { .. }) => "database_add",
-            Action::Ask(Request::Replace { .. }) => "database_replace",
-            Action::Ask(Request::Remove { .. }) => "database_remove",
-            Action::Ask(Request::Cancel { .. }) => "database_cancel",
-            Action::Ask(Request::Heal { .. }) => "database_heal",
+            Action::Admin(Request::Create { .. }) => "database_create",
+            Action::Admin(Request::Add { .. }) => "database_add",
+            Action::Admin(Request::Replace { .. }) => "database_replace",
+            Action::Admin(Request::Remove { .. }) => "database_remove",
+            Action::Admin(Request::Cancel { .. }) => "database_cancel",
+            Action::Admin(Request::Heal { .. }) => "database_heal",
         }
     }
 }
@@ -238,38 +190,30 @@ impl Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::AddFinalizer => f.write_str("put the finalizer on"),
-            Action::RemoveFinalizer => f.write_str("take the finalizer off"),
-            Action::CreateToken => f.write_str("make the secret of the nodes"),
+            Action::AddFinalizer => f.write_str("add the finalizer"),
+            Action::RemoveFinalizer => f.write_str("remove the finalizer"),
+            Action::CreateToken => f.write_str("create the join token"),
             Action::Apply(Shared { kind, name }) => write!(f, "apply {kind} {name}"),
-            Action::DeleteShared(Shared { kind, name }) => {
-                write!(f, "delete {kind} {name}: nothing needs it")
-            }
-            Action::CreateClaim { instance, replaces: None, .. } => write!(f, "make instance {instance}"),
+            Action::DeleteShared(Shared { kind, name }) => write!(f, "delete unused {kind} {name}"),
+            Action::CreateClaim { instance, replaces: None, .. } => write!(f, "create instance {instance}"),
             Action::CreateClaim { instance, replaces: Some((old, why)), .. } => {
-                write!(f, "make instance {instance} to take the place of {old} ({why})")
+                write!(f, "create instance {instance} to replace {old} ({why})")
             }
-            Action::Note { instance, note, .. } => write!(f, "note on {instance}: {note:?}"),
+            Action::Note { instance, note, .. } => write!(f, "annotate the claim of {instance}: {note:?}"),
             Action::ExpandClaim { instance, .. } => write!(f, "expand the claim of {instance}"),
             Action::DeleteClaim { instance, why, .. } => write!(f, "delete the claim of {instance}: {why}"),
-            Action::CreatePod { instance, .. } => write!(f, "make the pod {instance}"),
-            Action::DeletePod { instance, why, .. } => write!(f, "delete the pod {instance}: {why}"),
-            Action::SetGate { instance, open: true, .. } => {
-                write!(f, "{instance} has all copies that it is to have")
+            Action::CreatePod { instance, .. } => write!(f, "create pod {instance}"),
+            Action::DeletePod { instance, why, .. } => write!(f, "delete pod {instance}: {why}"),
+            Action::SetGate { instance, open, .. } => write!(f, "set readiness gate of {instance} to {open}"),
+            Action::Adopt { instance, .. } => write!(f, "adopt orphaned pod {instance}"),
+            Action::Admin(Request::Create { instance }) => write!(f, "create the cluster on {instance}"),
+            Action::Admin(Request::Add { node }) => write!(f, "add node {node} to the placement"),
+            Action::Admin(Request::Replace { old, new, lost, .. }) => {
+                write!(f, "replace {}node {old} with node {new}", if *lost { "lost " } else { "" })
             }
-            Action::SetGate { instance, open: false, .. } => write!(f, "{instance} lacks copies"),
-            Action::Adopt { instance, .. } => write!(f, "the pod {instance} is the cluster's again"),
-            Action::Ask(Request::Create { instance }) => write!(f, "create the cluster at {instance}"),
-            Action::Ask(Request::Add { node }) => write!(f, "node {node} takes its share"),
-            Action::Ask(Request::Replace { old, new, lost, .. }) => {
-                let lost = if *lost { ", which is lost" } else { "" };
-                write!(f, "node {new} takes the place of node {old}{lost}")
-            }
-            Action::Ask(Request::Remove { node, .. }) => write!(f, "node {node} goes for ever"),
-            Action::Ask(Request::Cancel { job }) => write!(f, "job {job} is given up"),
-            Action::Ask(Request::Heal { node, .. }) => {
-                write!(f, "the copies of node {node} are made elsewhere")
-            }
+            Action::Admin(Request::Remove { node, .. }) => write!(f, "remove node {node} permanently"),
+            Action::Admin(Request::Cancel { job }) => write!(f, "cancel job {job}"),
+            Action::Admin(Request::Heal { node, .. }) => write!(f, "rebuild the copies of node {node}"),
         }
     }
 }
@@ -363,7 +307,7 @@ impl Reason {
 
 /// A Kubernetes Event to publish once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct Event {
     /// The affected instance, or empty for the whole cluster.
     pub about: String,
     /// Index in the plan of the action that the Event reports. The Event is published only if that action succeeds.

@@ -33,7 +33,7 @@ pub fn budget(
     let is_needed = |(name, pod): (&String, &Pod)| {
         let heard = |database: &Database| {
             let mut nodes = database.nodes.iter().filter(|(_, node)| node.instance == *name);
-            nodes.any(|(id, _)| database.hears(id) && database.copies(id).next().is_some())
+            nodes.any(|(id, _)| database.is_up(id) && database.copies(id).next().is_some())
         };
         pod.ready.is_none() && database.is_some_and(heard)
     };
@@ -44,7 +44,7 @@ pub fn budget(
 fn is_whole(database: &Database) -> bool {
     database.shards.iter().all(|copies| {
         let settled = copies.iter().all(|copy| copy.state == CopyState::Available);
-        settled && copies.iter().filter(|copy| database.hears(&copy.node)).count() >= database.factor
+        settled && copies.iter().filter(|copy| database.is_up(&copy.node)).count() >= database.factor
     })
 }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_that_goes_is_not_counted_when_all_is_well_and_its_pod_is_when_it_is_not() {
+    fn a_retired_pod_counts_only_while_shards_are_under_replicated() {
         let (mut claims, pods, mut database) = cluster();
         claims.get_mut("c-2").unwrap().retired = Some(1);
         assert_eq!(budget(&claims, &pods, Some(&database)).ready, 2);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_not_ready_is_guarded_only_if_the_database_hears_it() {
+    fn an_unready_pod_is_protected_only_if_its_node_is_up() {
         let (claims, mut pods, mut database) = cluster();
         pods.get_mut("c-2").unwrap().ready = None;
         database.shards[1][2].state = CopyState::Initializing;

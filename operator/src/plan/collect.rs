@@ -1,6 +1,6 @@
 //! Removes departing instances from the database, then deletes their pods and, last, their PVCs.
 
-use super::action::{Action, End, Note, Reason, Request};
+use super::action::{Action, Deletion, Note, Reason, Request};
 use super::creation;
 use super::draft::Draft;
 use super::evidence::pinned;
@@ -17,18 +17,18 @@ pub fn advance(draft: &mut Draft) {
             Role::Leaving(why) => leave(draft, &instance, why),
             Role::Retired => retire(draft, &instance),
             // The user deleted the PVC before it held data. No other step would remove the node from the placement.
-            Role::Member if instance.claim.is_none() && (draft.is_void || !instance.has_part()) => {
+            Role::Member if instance.claim.is_none() && (draft.is_discardable || !instance.is_placed()) => {
                 leave(draft, &instance, Leaving::Abandoned);
             }
-            Role::Member | Role::Newcomer => {}
+            Role::Member | Role::Replacement => {}
         }
     }
 }
 
 fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     let observed = draft.observed;
-    if draft.is_void {
-        let it = "nobody was let write to it yet";
+    if draft.is_discardable {
+        let it = "no client has written to it yet";
         let goes = why == Leaving::Abandoned && pod_is_gone(draft, instance, it);
         if goes && creation::is_over(draft) && may_be_deleted(draft, instance) {
             delete_claim(draft, instance, it);
@@ -38,7 +38,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     let Some(database) = &observed.database else { return };
     let Some((id, node)) = instance.node else {
         match why {
-            Leaving::Abandoned => clear_away(draft, instance, "it never held anything"),
+            Leaving::Abandoned => discard(draft, instance, "it never held data"),
             // The node never joined, or has left the placement without a record.
             Leaving::ScaleIn => depart(draft, instance),
         }
@@ -52,23 +52,19 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     }
     // The node may return soon with its replicas. If it does not, it is treated like any other lost node.
     if silent
-        && instance.has_part()
+        && instance.is_placed()
         && why == Leaving::ScaleIn
         && super::replace::lost(draft, instance).is_none()
     {
-        draft.defer(
-            instance.name,
-            Reason::Starting,
-            format!("{} does not answer; it is emptied when it does", instance.name),
-        );
-        return;
+        let message = format!("{} is unreachable; it will be drained when it returns", instance.name);
+        return draft.defer(instance.name, Reason::Starting, message);
     }
     // Removing a node while another is down would leave even fewer nodes to vote and hold replicas.
     let quorum =
-        if silent { gates::quorum(database, &BTreeSet::from([id])) } else { gates::whole(database, id) };
+        if silent { gates::quorum(database, &BTreeSet::from([id])) } else { gates::others_up(database, id) };
     let gates = [gates::database(observed).map(drop), quorum];
     if draft.may(instance.name, gates) {
-        draft.act(Action::Ask(Request::Remove { node: id.into(), lost: silent, epoch: database.epoch }));
+        draft.act(Action::Admin(Request::Remove { node: id.into(), lost: silent, epoch: database.epoch }));
     }
 }
 
@@ -78,7 +74,7 @@ fn retire(draft: &mut Draft, instance: &Instance) {
     if let Some(Claim { leaving: Some(why), .. }) = claim {
         match why {
             Leaving::Abandoned => {
-                clear_away(draft, instance, "it is gone from the placement and never held anything")
+                discard(draft, instance, "it was removed from the placement and never held data")
             }
             Leaving::ScaleIn => depart(draft, instance),
         }
@@ -87,7 +83,7 @@ fn retire(draft: &mut Draft, instance: &Instance) {
     if claim.is_some_and(|claim| claim.retired.is_none()) {
         draft.note(instance, Note::Retire);
     }
-    if !pod_is_gone(draft, instance, "another instance has taken its place") {
+    if !pod_is_gone(draft, instance, "it was replaced") {
         return;
     }
     let Some(claim) = claim else { return };
@@ -97,28 +93,28 @@ fn retire(draft: &mut Draft, instance: &Instance) {
         return;
     }
     if !may_come_back(draft, instance)
-        || draft.has_lasted(since, draft.spec.failure_policy.retain_lost_volumes)
+        || draft.has_elapsed(since, draft.spec.failure_policy.retain_lost_volumes)
     {
-        delete_claim(draft, instance, "another instance has taken its place and has everything");
+        delete_claim(draft, instance, "its replacement has all the data");
     }
 }
 
 /// Cleans up a scaled-in instance after it has left the placement.
 fn depart(draft: &mut Draft, instance: &Instance) {
     let Some(claim) = instance.claim else {
-        pod_is_gone(draft, instance, "its group has fewer nodes now");
+        pod_is_gone(draft, instance, "its group was scaled in");
         return;
     };
     if claim.retired.is_none() {
         draft.note(instance, Note::Retire);
     }
-    let gone = pod_is_gone(draft, instance, "its group has fewer nodes now");
+    let gone = pod_is_gone(draft, instance, "its group was scaled in");
     if gone && may_be_deleted(draft, instance) && policy(draft, instance) == DeletePolicy::Delete {
-        delete_claim(draft, instance, "its group has fewer nodes now, and storage.deletePolicy is Delete");
+        delete_claim(draft, instance, "its group was scaled in, and storage.deletePolicy is Delete");
     }
 }
 
-fn clear_away(draft: &mut Draft, instance: &Instance, why: &str) {
+fn discard(draft: &mut Draft, instance: &Instance, why: &str) {
     // An abandoned instance may still have held client data, so `may_be_deleted` is checked here too.
     if pod_is_gone(draft, instance, why) && may_be_deleted(draft, instance) {
         delete_claim(draft, instance, why);
@@ -140,25 +136,14 @@ fn pod_is_gone(draft: &mut Draft, instance: &Instance, why: &str) -> bool {
     // fenced: the other nodes reject its requests.
     let force = draft.instances.machine_is_away(instance);
     if !draft.is_disruptive() && (!pod.deleting || force) {
-        draft.act(Action::DeletePod {
-            instance: instance.name.into(),
-            uid: pod.uid.clone(),
-            end: if force { End::Force } else { End::Stop },
-            why: why.into(),
-        });
+        draft.delete_pod(instance, if force { Deletion::Force } else { Deletion::Graceful }, why);
     }
     false
 }
 
 fn delete_claim(draft: &mut Draft, instance: &Instance, why: &str) {
-    let Some(claim) = instance.claim else { return };
-    if !claim.deleting && !draft.is_disruptive() {
-        draft.act(Action::DeleteClaim {
-            instance: instance.name.into(),
-            uid: claim.uid.clone(),
-            version: claim.version.clone(),
-            why: why.into(),
-        });
+    if !draft.is_disruptive() {
+        draft.delete_claim(instance, why);
     }
 }
 

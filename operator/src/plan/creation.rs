@@ -16,7 +16,7 @@ use super::action::{Action, Note, Reason, Request};
 use super::draft::Draft;
 use super::gates;
 use super::instances::{Instance, Role};
-use super::observed::{Answer, Contents, Copy, CopyState, Database, Leaving};
+use super::observed::{Contents, Copy, CopyState, Database, Leaving, Membership};
 use super::replace;
 use crate::api::{Group, names::REPLACE};
 use crate::render::names::claim;
@@ -33,43 +33,37 @@ pub fn is_founded(draft: &Draft) -> bool {
     };
     let is_open = |instance: &Instance| instance.pod.is_some_and(|pod| pod.gate == Some(true));
     let instances = || draft.instances.all.values();
-    let is_well_begun = |database: &Database| {
+    let is_complete = |database: &Database| {
         database.has_leader
             && has_all_copies(database)
             && has_all_groups(draft)
-            && !instances().any(|instance| is_abandoned(instance) && instance.has_part())
+            && !instances().any(|instance| is_abandoned(instance) && instance.is_placed())
     };
     let database = draft.observed.database.as_ref();
     instances().any(|instance| is_noted(instance) || is_open(instance))
-        || database.is_some_and(|database| database.has_data || is_well_begun(database))
+        || database.is_some_and(|database| database.has_data || is_complete(database))
 }
 
 /// Returns whether at least `replication_factor` groups are in the placement. Until then clients must not write,
 /// because the data would be on too few disks.
 pub fn has_all_groups(draft: &Draft) -> bool {
     // Lost instances count too: other nodes have their replicas or will receive them.
-    let groups: BTreeSet<&str> = draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| instance.has_part())
-        .map(|instance| instance.group)
-        .collect();
+    let placed = draft.instances.all.values().filter(|instance| instance.is_placed());
+    let groups: BTreeSet<&str> = placed.map(|instance| instance.group).collect();
     groups.len() >= usize::from(draft.spec.replication_factor)
 }
 
 fn has_all_copies(database: &Database) -> bool {
     let all = |copies: &Vec<Copy>| {
-        let complete = || copies.iter().filter(|copy| copy.state != CopyState::Initializing);
-        let live = complete().filter(|copy| database.hears(&copy.node)).count();
-        complete().count() >= database.factor && live > database.factor / 2
+        let complete = copies.iter().filter(|copy| copy.state != CopyState::Initializing).count();
+        complete >= database.factor && database.live(copies).count() > database.factor / 2
     };
     database.shards.iter().all(all)
 }
 
 /// Returns whether the creation attempt can be discarded without losing data. This requires that no client could write
 /// yet, and that the database either has no leader or depends on a lost or abandoned instance.
-pub fn is_void(draft: &Draft) -> bool {
+pub fn is_discardable(draft: &Draft) -> bool {
     if draft.is_founded {
         return false;
     }
@@ -77,20 +71,20 @@ pub fn is_void(draft: &Draft) -> bool {
         return true;
     };
     let is_needed = |instance: &Instance| {
-        let id = instance.node.map(|(id, _)| id);
-        id.is_some_and(|id| gates::quorum(database, &[id].into()).is_err())
+        instance.node_id().is_some_and(|id| gates::quorum(database, &[id].into()).is_err())
     };
     draft.instances.all.values().any(|instance| {
-        let is_lost = draft.evidence.contains_key(instance.name) && !instance.is_heard();
+        let is_lost = draft.evidence.contains_key(instance.name) && !instance.is_up();
         // Abandoning an instance is final, because other instances may have been abandoned with it.
-        (is_lost && is_needed(instance)) || (is_abandoned(instance) && instance.has_part())
+        (is_lost && is_needed(instance)) || (is_abandoned(instance) && instance.is_placed())
     })
 }
 
 /// Returns whether instances of an abandoned attempt are still running. No instance is created meanwhile, because it
 /// would join that attempt.
 pub fn is_ending(draft: &Draft) -> bool {
-    draft.is_void && draft.instances.all.values().any(|instance| is_abandoned(instance) && answers(instance))
+    draft.is_discardable
+        && draft.instances.all.values().any(|instance| is_abandoned(instance) && answers(instance))
 }
 
 /// Returns whether the PVCs of abandoned instances may be deleted. Until then they mark the attempt as void, including
@@ -112,20 +106,20 @@ fn is_given_up(instance: &Instance) -> bool {
 }
 
 fn waits(instance: &Instance) -> bool {
-    instance.pod.is_some_and(|pod| pod.answer == Some(Answer::Waiting))
+    instance.pod.is_some_and(|pod| pod.answer == Some(Membership::Waiting))
 }
 
-fn says_that_it_belongs(instance: &Instance) -> bool {
-    instance.pod.is_some_and(|pod| matches!(pod.answer, Some(Answer::Belongs(_))))
+fn has_joined(instance: &Instance) -> bool {
+    instance.pod.is_some_and(|pod| matches!(pod.answer, Some(Membership::Joined(_))))
 }
 
 fn answers(instance: &Instance) -> bool {
-    says_that_it_belongs(instance) || instance.is_heard()
+    has_joined(instance) || instance.is_up()
 }
 
 /// Creates the database, or abandons a failed attempt so that creation can start over.
 pub fn advance(draft: &mut Draft) {
-    if !draft.is_void {
+    if !draft.is_discardable {
         return;
     }
     let instances = || draft.instances.all.values();
@@ -136,17 +130,17 @@ pub fn advance(draft: &mut Draft) {
             || instance.claim.is_some_and(|claim| claim.node_id.is_some())
     };
     let lost = instances().find(|instance| is_abandoned(instance) && was_in_it(instance));
-    let is_in_it = |instance: &&Instance| {
-        (says_that_it_belongs(instance) || instance.node.is_some()) && !is_given_up(instance)
-    };
+    let is_in_it =
+        |instance: &&Instance| (has_joined(instance) || instance.node.is_some()) && !is_given_up(instance);
     let members: Vec<Instance> = instances().filter(is_in_it).cloned().collect();
     if let Some(lost) = lost.map(|lost| lost.name) {
         for member in &members {
-            let why = format!("{lost} is lost, and nobody was let write yet: all begins anew");
+            let why =
+                format!("{lost} was lost before any client could write, so the database is being recreated");
             replace::abandon(draft, member, &why);
         }
     } else if let Some(member) = members.first() {
-        stands_still(draft, member);
+        report_no_leader(draft, member);
     }
     if !members.is_empty() || is_ending(draft) {
         return;
@@ -159,7 +153,7 @@ pub fn advance(draft: &mut Draft) {
     if let Some(chosen) = instances().find(|instance| creates(instance) && !is_given_up(instance)) {
         if can_create(&chosen) {
             let instance = chosen.name.into();
-            draft.act(Action::Ask(Request::Create { instance }));
+            draft.act(Action::Admin(Request::Create { instance }));
         }
         return;
     }
@@ -176,7 +170,7 @@ pub fn advance(draft: &mut Draft) {
 
 /// Reports a deferral if a new database has no leader. It may elect a leader soon, but if its voters are lost without
 /// any evidence, only the user can tell.
-fn stands_still(draft: &mut Draft, member: &Instance) {
+fn report_no_leader(draft: &mut Draft, member: &Instance) {
     if draft.observed.database.as_ref().is_some_and(|database| database.has_leader) {
         return;
     }
@@ -186,7 +180,7 @@ fn stands_still(draft: &mut Draft, member: &Instance) {
     };
     let Some(away) = draft.instances.all.values().find(is_away) else { return };
     let message = format!(
-        "{} belongs to a database in which nobody decides, and that nobody was let write to: bring back {}, or have it begun anew: \
+        "{} belongs to a new, empty database that has no leader: bring back {}, or recreate the database: \
          kubectl annotate pvc {} {REPLACE}=true",
         member.name,
         away.name,

@@ -3,10 +3,9 @@
 //! Pods are garbage-collected through their owner references. PVCs are kept unless the spec says to delete them. Only
 //! that case needs a finalizer, so other clusters can be deleted even after the operator is uninstalled.
 
-use super::action::{Action, End};
+use super::action::{Action, Deletion};
 use super::collect::policy;
 use super::draft::Draft;
-use super::instances::Instance;
 use crate::api::{ClusterSpec, DeletePolicy};
 
 /// Returns whether any PVCs must be deleted with the cluster.
@@ -20,38 +19,17 @@ pub fn advance(draft: &mut Draft) {
     if !draft.observed.has_finalizer {
         return;
     }
-    let to_delete: Vec<Instance> = draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| instance.claim.is_some() && policy(draft, instance) == DeletePolicy::Delete)
-        .cloned()
-        .collect();
+    let to_delete = draft.select(|it| it.claim.is_some() && policy(draft, it) == DeletePolicy::Delete);
     if to_delete.is_empty() {
         draft.act(Action::RemoveFinalizer);
         return;
     }
     for instance in to_delete {
-        let (Some(claim), name) = (instance.claim, instance.name.to_owned()) else { continue };
-        let why = "the cluster is deleted, and storage.deletePolicy is Delete";
+        let why = "the cluster is being deleted, and storage.deletePolicy is Delete";
         match instance.pod {
-            Some(pod) if !pod.deleting => {
-                draft.act(Action::DeletePod {
-                    instance: name,
-                    uid: pod.uid.clone(),
-                    end: End::Stop,
-                    why: why.into(),
-                });
-            }
-            None if !claim.deleting => {
-                draft.act(Action::DeleteClaim {
-                    instance: name,
-                    uid: claim.uid.clone(),
-                    version: claim.version.clone(),
-                    why: why.into(),
-                });
-            }
-            _ => {}
+            Some(pod) if pod.deleting => {}
+            Some(_) => drop(draft.delete_pod(&instance, Deletion::Graceful, why)),
+            None => draft.delete_claim(&instance, why),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! because rebuilding the data elsewhere would not fix them. [`trouble`] describes such problems to the user.
 
 use super::instances::{Instance, Instances};
-use super::observed::{Answer, ClaimPhase, Health, Host, Machine, Node, Observed, TroubleKind, Volume};
+use super::observed::{ClaimPhase, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume};
 use crate::api::{FailurePolicy, Span};
 
 /// Evidence that an instance is lost.
@@ -71,7 +71,7 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
     let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Replace });
     let claim = instance.claim;
     if claim.is_some_and(|claim| claim.replace) {
-        return found(Kind::Requested, "a person has asked for its replacement".into());
+        return found(Kind::Requested, "its replacement was requested".into());
     }
     if pinned(observed, instance) == Some(false) {
         // A network volume can follow the pod to another machine, so losing the machine loses only the pod.
@@ -84,7 +84,7 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
     let object = instances.machine_object(instance);
     if object.is_some_and(|machine| machine.out_of_service) {
         let machine = name.unwrap_or_default();
-        return found(Kind::OutOfService, format!("machine {machine} has the taint out-of-service"));
+        return found(Kind::OutOfService, format!("machine {machine} has the out-of-service taint"));
     }
     if let Some(message) = volume_lost(observed, instance) {
         return found(Kind::VolumeLost, message);
@@ -93,7 +93,8 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
         match machines.get(&host.name) {
             None => return found(Kind::MachineGone, format!("machine {} is gone", host.name)),
             Some(machine) if is_another(&host, machine) => {
-                let message = format!("machine {} is another one than before by the same name", host.name);
+                let message =
+                    format!("machine {} was replaced by another machine with the same name", host.name);
                 return found(Kind::MachineGone, message);
             }
             Some(_) => {}
@@ -114,7 +115,7 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
 /// left a lost machine, for whatever reason, no further action is needed.
 fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
     let name = instance.pod?.machine.as_deref()?;
-    if !instance.is_silent() {
+    if !instance.is_down() {
         return None;
     }
     let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Free });
@@ -123,11 +124,11 @@ fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> 
         return found(Kind::MachineGone, format!("machine {name} is gone"));
     };
     if machine.out_of_service {
-        return found(Kind::OutOfService, format!("machine {name} has the taint out-of-service"));
+        return found(Kind::OutOfService, format!("machine {name} has the out-of-service taint"));
     }
     // A ready machine with this name starts the pod itself, even if it is a different machine.
     if !machine.ready && last_host(instance, Some(name)).is_some_and(|host| is_another(&host, machine)) {
-        let message = format!("machine {name} is another one than before by the same name");
+        let message = format!("machine {name} was replaced by another machine with the same name");
         return found(Kind::MachineGone, message);
     }
     is_silent(machine, instance).then(|| silent(name)).and_then(|message| found(Kind::MachineSilent, message))
@@ -135,12 +136,12 @@ fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> 
 
 /// Returns whether the machine is not ready and the other database nodes cannot reach the instance.
 fn is_silent(machine: &Machine, instance: &Instance) -> bool {
-    let unheard = |node: &Node| node.health == Health::Down && others_agree(node.heard_by);
+    let unheard = |node: &Node| node.health == Health::Down && others_agree(node.seen_by);
     !machine.ready && instance.node.is_some_and(|(_, node)| unheard(node))
 }
 
 fn silent(machine: &str) -> String {
-    format!("machine {machine} is not ready, and the other nodes do not hear the instance")
+    format!("machine {machine} is not ready, and the other nodes cannot reach the instance")
 }
 
 /// Describes a pod problem that a replacement would not fix.
@@ -157,13 +158,13 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
     let message = pod.unschedulable.as_ref()?;
     Some(match cordoned(observed, instance) {
         Some(machine) => format!(
-            "{name} waits for machine {machine}, which is cordoned and has its volume: kubectl uncordon {machine}, or, if it does not come back, \
+            "{name} waits for machine {machine}, which holds its volume and is cordoned: kubectl uncordon {machine}, or, if it does not come back, \
              kubectl annotate pvc {claim} {replace}=true",
             name = instance.name,
             claim = crate::render::names::claim(instance.name),
             replace = crate::api::names::REPLACE,
         ),
-        None => format!("{} cannot be placed: {message}", instance.name),
+        None => format!("{} cannot be scheduled: {message}", instance.name),
     })
 }
 
@@ -194,9 +195,8 @@ pub fn pinned(observed: &Observed, instance: &Instance) -> Option<bool> {
     let Some((label, values)) = &volume(observed, instance)?.pinned else { return Some(false) };
     // A label value shared by several machines denotes a zone, whatever the label is called. The volume can follow the
     // pod within that zone.
-    let of_machines = observed.machines.iter().flat_map(|machines| machines.values());
-    let labelled = of_machines.filter_map(|machine| machine.labels.get(label));
-    let there = labelled.filter(|value| values.contains(*value)).count();
+    let machines = observed.machines.iter().flat_map(|machines| machines.values());
+    let there = machines.filter(|machine| machine.has(label, values)).count();
     Some(there <= values.len())
 }
 
@@ -210,7 +210,7 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
         return Some("its claim is gone".into());
     };
     if let Some(drill) = super::drill::loses(instance) {
-        return Some(format!("its volume counts as lost, as drill {drill} wants it"));
+        return Some(format!("drill {drill} simulates the loss of its volume"));
     }
     if claim.deleting {
         return Some("its claim is being deleted".into());
@@ -226,8 +226,10 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
         }
     }
     let pod = instance.pod?;
-    if claim.node_id.is_some() && pod.answer == Some(Answer::Waiting) {
-        return Some("its volume is empty: it was a node of a database, and waits for one".into());
+    if claim.node_id.is_some() && pod.answer == Some(Membership::Waiting) {
+        return Some(
+            "its volume is empty: the node was a member, but is now waiting to join a cluster".into(),
+        );
     }
     let trouble = pod.trouble.as_ref()?;
     let is_lost = match trouble.kind {
@@ -243,8 +245,8 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
 fn cordoned<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a str> {
     pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
     let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
-    let has_it = |machine: &Machine| machine.labels.get(label).is_some_and(|value| values.contains(value));
-    let (name, machine) = observed.machines.as_ref()?.iter().find(|(_, machine)| has_it(machine))?;
+    let (name, machine) =
+        observed.machines.as_ref()?.iter().find(|(_, machine)| machine.has(label, values))?;
     machine.cordoned.then_some(name.as_str())
 }
 
@@ -253,9 +255,7 @@ fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
     pod.unschedulable.as_ref()?;
     let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
     let machines = observed.machines.as_ref()?;
-    let reachable = machines
-        .values()
-        .any(|machine| machine.labels.get(label).is_some_and(|value| values.contains(value)));
+    let reachable = machines.values().any(|machine| machine.has(label, values));
     (!reachable).then(|| {
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         format!("its volume is on machine {}, which does not exist", values.join(", "))
@@ -263,6 +263,6 @@ fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
 }
 
 /// Returns whether more than half of the other live nodes cannot reach the node. Returns false if that is unknown.
-fn others_agree(heard_by: Option<(u32, u32)>) -> bool {
-    heard_by.is_some_and(|(hear, of)| of > 0 && 2 * hear < of)
+fn others_agree(seen_by: Option<(u32, u32)>) -> bool {
+    seen_by.is_some_and(|(hear, of)| of > 0 && 2 * hear < of)
 }

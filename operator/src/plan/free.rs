@@ -15,7 +15,7 @@
 //! The gates for a replacement apply here too: if the real fault is the network, the old process may be needed once the
 //! network recovers.
 
-use super::action::{Action, End, Reason};
+use super::action::{Deletion, Reason};
 use super::draft::Draft;
 use super::evidence::{Remedy, pinned, volume};
 use super::gates::{self, Gate};
@@ -27,7 +27,7 @@ use super::replace;
 pub fn advance(draft: &mut Draft) {
     for instance in draft.all() {
         let must_run = match instance.role {
-            Role::Member | Role::Newcomer => true,
+            Role::Member | Role::Replacement => true,
             // A scaled-in instance must run until it is drained.
             Role::Leaving(why) => why == Leaving::ScaleIn && instance.node.is_some(),
             Role::Retired => false,
@@ -44,12 +44,12 @@ fn free(draft: &mut Draft, instance: &Instance) {
         return;
     }
     let (observed, spec) = (draft.observed, draft.spec);
-    let (Some(pod), Some(machine)) = (instance.pod, draft.instances.machine(instance)) else { return };
+    let (Some(_), Some(machine)) = (instance.pod, draft.instances.machine(instance)) else { return };
     if !volume(observed, instance).is_some_and(|volume| volume.exclusive) {
         let message = format!(
-            "nothing keeps what may still run on machine {machine} from writing to the volume of {}: switch the machine off for good, and {}",
+            "a process on machine {machine} could still write to the volume of {}: shut the machine down permanently, and {}",
             instance.name,
-            by_hand(instance)
+            manual_override(instance)
         );
         draft.defer(instance.name, Reason::NetworkVolume, message);
         return;
@@ -59,46 +59,39 @@ fn free(draft: &mut Draft, instance: &Instance) {
     }
     let mut gates = vec![gates::mode(spec, false)];
     // An instance without data needs no safety gates, and must not delay the creation of the database.
-    if replace::holds_something(draft, instance) {
+    if replace::may_hold_data(draft, instance) {
         gates.extend([
             gates::database(observed).map(drop),
             gates::zone(observed, spec, instance.group),
             gates::infrastructure(spec, &draft.instances, false),
-            gates::alone(spec, observed.database.as_ref(), &draft.instances, instance),
-            replace::others_hold(draft, instance),
+            gates::concurrency(spec, observed.database.as_ref(), &draft.instances, instance),
+            replace::keeps_quorum(draft, instance),
         ]);
     }
-    if !draft.may(instance.name, gates.into_iter().map(|gate| with_the_way_out(gate, instance, machine))) {
+    if !draft.may(instance.name, gates.into_iter().map(|gate| with_override(gate, instance, machine))) {
         return;
     }
-    let why = format!("machine {machine} does not answer, and the volume can be used on another");
-    let message = format!("the pod {} is taken off: {why}", instance.name);
-    let (name, uid) = (instance.name.to_owned(), pod.uid.clone());
-    if draft.act(Action::DeletePod { instance: name, uid, end: End::Force, why }) {
-        draft.tell_of_it(instance.name, false, "PodFreed", message);
+    let why = format!("machine {machine} is unreachable, and the volume can move to another machine");
+    let message = format!("force-deleting pod {}: {why}", instance.name);
+    if draft.delete_pod(instance, Deletion::Force, &why) {
+        draft.event_on_success(instance.name, false, "PodFreed", message);
     }
 }
 
 /// Adds the manual override to a failed gate's message. It suggests force-deleting the pod, because a replacement would
 /// needlessly copy all the data.
-fn with_the_way_out(gate: Gate, instance: &Instance, machine: &str) -> Gate {
+fn with_override(gate: Gate, instance: &Instance, machine: &str) -> Gate {
+    let advice = format!("if machine {machine} is permanently down, {}", manual_override(instance));
     gate.map_err(|(reason, message)| match reason {
-        Reason::Manual => {
-            let hand = by_hand(instance);
-            (reason, format!("failurePolicy.mode is Manual: if machine {machine} is off for good, {hand}"))
-        }
+        Reason::Manual => (reason, format!("failurePolicy.mode is Manual: {advice}")),
         Reason::QuorumLost | Reason::TooManyAway => {
-            let hand = by_hand(instance);
-            (
-                reason,
-                format!("{message}; its volume is not lost: if machine {machine} is off for good, {hand}"),
-            )
+            (reason, format!("{message}; its volume is intact: {advice}"))
         }
         _ => (reason, message),
     })
 }
 
-fn by_hand(instance: &Instance) -> String {
+fn manual_override(instance: &Instance) -> String {
     format!("delete its pod: kubectl delete pod {} --grace-period=0 --force", instance.name)
 }
 
@@ -106,7 +99,7 @@ fn by_hand(instance: &Instance) -> String {
 fn waits_for_its_volume(draft: &mut Draft, instance: &Instance) {
     let (Some(claim), Some(pod)) = (instance.claim, instance.pod) else { return };
     let (Some(host), Some(machine)) = (&claim.host, &pod.machine) else { return };
-    let starts = !pod.containers_ready && !pod.deleting && pod.trouble.is_none() && instance.is_silent();
+    let starts = !pod.containers_ready && !pod.deleting && pod.trouble.is_none() && instance.is_down();
     let left = host.name != *machine
         && draft.observed.machines.as_ref().is_some_and(|machines| {
             machines.get(&host.name).is_none_or(|machine| !machine.ready)
@@ -114,8 +107,7 @@ fn waits_for_its_volume(draft: &mut Draft, instance: &Instance) {
         });
     if starts && left && pinned(draft.observed, instance) == Some(false) {
         let message = format!(
-            "{} starts on machine {machine} when Kubernetes has taken its volume from machine {}: that lasts up to six minutes, and no time if {} is off \
-             for good and has the taint node.kubernetes.io/out-of-service",
+            "{} starts on machine {machine} once Kubernetes detaches its volume from machine {}, which takes up to six minutes; if {} is permanently down, skip the wait with the taint node.kubernetes.io/out-of-service",
             instance.name, host.name, host.name
         );
         draft.defer(instance.name, Reason::NetworkVolume, message);

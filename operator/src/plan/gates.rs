@@ -1,8 +1,8 @@
 //! Gates: preconditions for actions that are hard to undo.
 
-use super::action::{Deferral, Reason};
+use super::action::Reason;
 use super::instances::{Instance, Instances, Role};
-use super::observed::{CopyState, Database, Health, Node, NodeState, Observed};
+use super::observed::{Copy, CopyState, Database, Health, Node, NodeState, Observed};
 use crate::api::{ClusterSpec, FailureMode, Topology};
 use std::collections::BTreeSet;
 
@@ -12,18 +12,14 @@ pub type Gate = Result<(), (Reason, String)>;
 /// Checks that the database responds and has a leader, and that this operator holds its lease.
 pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
     let Some(database) = &observed.database else {
-        return Err((
-            Reason::DatabaseSilent,
-            "no node of the database answers; nothing is decided without it".into(),
-        ));
+        return Err((Reason::DatabaseSilent, "no database node is reachable".into()));
     };
     if !database.has_leader {
-        let message =
-            "the database's control plane has no leader: most of its voters are away; bring back one of them";
+        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them";
         return Err((Reason::DatabaseSilent, message.into()));
     }
-    if !database.lease_is_ours {
-        return Err((Reason::Lease, "the lease of the database is not ours yet".into()));
+    if !database.holds_lease {
+        return Err((Reason::Lease, "the operator does not hold the database's lease yet".into()));
     }
     Ok(database)
 }
@@ -31,32 +27,20 @@ pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
 /// Checks that every shard with a replica on the nodes in `without` keeps a majority of live, complete replicas on
 /// other nodes.
 pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
-    let mut short = 0;
-    for copies in &database.shards {
-        if !copies.iter().any(|copy| without.contains(copy.node.as_str())) {
-            continue;
-        }
-        let complete = copies.iter().filter(|copy| copy.state != CopyState::Initializing);
-        let live = complete
-            .filter(|copy| !without.contains(copy.node.as_str()) && database.hears(&copy.node))
-            .count();
-        short += usize::from(live < database.factor / 2 + 1);
-    }
+    let is_lost = |copy: &Copy| without.contains(copy.node.as_str());
+    let live = |copies: &[Copy]| database.live(copies).filter(|copy| !is_lost(copy)).count();
+    let (total, majority) = (database.shards.len(), database.factor / 2 + 1);
+    let affected = database.shards.iter().filter(|copies| copies.iter().any(is_lost));
+    let short = affected.filter(|copies| live(copies) < majority).count();
     if short == 0 {
         return Ok(());
     }
-    Err((
-        Reason::QuorumLost,
-        format!(
-            "{short} of {} shards would have fewer than {} live copies; bring back one of the nodes that are away",
-            database.shards.len(),
-            database.factor / 2 + 1
-        ),
-    ))
+    let message = format!("{short} of {total} shards would have fewer than {majority} live copies");
+    Err((Reason::QuorumLost, format!("{message}; bring back one of the unavailable nodes")))
 }
 
 /// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.
-pub fn whole(database: &Database, without: &str) -> Gate {
+pub fn others_up(database: &Database, without: &str) -> Gate {
     let away = |(id, node): &(&String, &Node)| {
         *id != without
             && node.health != Health::Up
@@ -64,9 +48,10 @@ pub fn whole(database: &Database, without: &str) -> Gate {
     };
     match database.nodes.iter().find(away) {
         None => Ok(()),
-        Some((_, node)) => {
-            Err((Reason::Busy, format!("{} does not answer; that is settled first", node.instance)))
-        }
+        Some((_, node)) => Err((
+            Reason::Busy,
+            format!("{} is unreachable; waiting until it returns or is replaced", node.instance),
+        )),
     }
 }
 
@@ -78,7 +63,7 @@ pub fn settled(database: &Database, node: &str) -> Gate {
     });
     match moving.count() {
         0 => Ok(()),
-        n => Err((Reason::Busy, format!("{n} shards of it are on the move"))),
+        n => Err((Reason::Busy, format!("waiting for {n} shards of the instance to finish moving"))),
     }
 }
 
@@ -88,7 +73,7 @@ pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
         FailureMode::Off => Err((Reason::Off, "failurePolicy.mode is Off".into())),
         FailureMode::Manual if !requested => Err((
             Reason::Manual,
-            "failurePolicy.mode is Manual: put the annotation sarsen.dev/replace=true on its claim to have it replaced".into(),
+            "failurePolicy.mode is Manual: to replace the instance, annotate its claim with sarsen.dev/replace=true".into(),
         )),
         _ => Ok(()),
     }
@@ -100,7 +85,7 @@ pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
 /// Only replacements that are still copying data for an unreachable instance count. Counting others could block
 /// recovery: an uncommitted replacement may wait for a long time, a complete replacement may be the instance that is
 /// now lost, and a live instance that is being drained may be waiting for the lost instance.
-pub fn alone(
+pub fn concurrency(
     spec: &ClusterSpec,
     database: Option<&Database>,
     instances: &Instances,
@@ -112,9 +97,9 @@ pub fn alone(
         }
         _ => false,
     };
-    let answers = |old: &str| instances.get(old).is_some_and(|old| old.is_heard());
+    let answers = |old: &str| instances.get(old).is_some_and(|old| old.is_up());
     // A replacement that is itself being replaced never completes. Its successor counts instead.
-    let goes_on = |new: &Instance| instances.successor(new.name).is_some_and(Instance::has_part);
+    let goes_on = |new: &Instance| instances.successor(new.name).is_some_and(Instance::is_placed);
     let others: Vec<&Instance> = instances
         .replacements()
         .filter(|(new, old)| {
@@ -123,14 +108,15 @@ pub fn alone(
         .map(|(new, _)| new)
         .collect();
     if let Some(other) = others.iter().find(|other| other.group != instance.group) {
-        let message = format!("{} of group {} takes the place of another first", other.name, other.group);
+        let message = format!(
+            "waiting for replacement instance {} in group {} to receive its data",
+            other.name, other.group
+        );
         return Err((Reason::Busy, message));
     }
     let max = spec.failure_policy.max_concurrent_replacements as usize;
     if others.len() >= max {
-        let message = format!(
-            "failurePolicy.maxConcurrentReplacements ({max}) instances of the group are being replaced"
-        );
+        let message = format!("the group has reached failurePolicy.maxConcurrentReplacements ({max})");
         return Err((Reason::Busy, message));
     }
     Ok(())
@@ -149,8 +135,8 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
         let Some(machine) = instances.machine(instance) else { continue };
         machines.insert(machine);
         // If the user has declared an instance lost, the cause is known.
-        let is_called_lost = instance.claim.is_some_and(|claim| claim.replace);
-        if instances.machine_is_away(instance) && !instance.is_heard() && !is_called_lost {
+        let is_declared_lost = instance.claim.is_some_and(|claim| claim.replace);
+        if instances.machine_is_away(instance) && !instance.is_up() && !is_declared_lost {
             away.insert(machine);
         }
     }
@@ -162,7 +148,7 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     Err((
         Reason::TooManyAway,
         format!(
-            "{} of {} machines are away, more than failurePolicy.maxAffectedNodesPercent ({percent} %): rather what connects them is; bring them back",
+            "{} of {} machines are unavailable, more than failurePolicy.maxAffectedNodesPercent ({percent} %), which suggests a network failure; bring them back",
             away.len(),
             machines.len()
         ),
@@ -171,15 +157,11 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
 
 /// Checks that at least one machine of the group is available.
 pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
-    match zone_is_away(observed, spec, group) {
-        false => Ok(()),
-        true => Err((
-            Reason::ZoneAway,
-            format!(
-                "all machines of group {group} are away: nothing could run there; its copies are made in the other groups after failurePolicy.zoneLossGrace"
-            ),
-        )),
+    if !zone_is_away(observed, spec, group) {
+        return Ok(());
     }
+    let next = "its copies will be rebuilt in the other groups after failurePolicy.zoneLossGrace";
+    Err((Reason::ZoneAway, format!("all machines of group {group} are unavailable; {next}")))
 }
 
 /// Returns whether all machines in the group's topology are unavailable. Returns false if that is unknown.
@@ -188,14 +170,5 @@ pub fn zone_is_away(observed: &Observed, spec: &ClusterSpec, group: &str) -> boo
     let topology =
         spec.groups.iter().find(|found| found.name == group).and_then(|group| group.topology.as_ref());
     let Some(Topology { key, values }) = topology else { return false };
-    !machines.values().any(|machine| {
-        machine.ready
-            && !machine.out_of_service
-            && machine.labels.get(key).is_some_and(|value| values.contains(value))
-    })
-}
-
-/// Converts a failed gate into a deferral.
-pub fn deferral(instance: &str, (reason, message): (Reason, String)) -> Deferral {
-    Deferral { instance: instance.into(), reason, message }
+    !machines.values().any(|machine| machine.ready && !machine.out_of_service && machine.has(key, values))
 }

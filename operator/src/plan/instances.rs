@@ -1,7 +1,7 @@
 //! Joins PVCs, pods, database nodes and machines into instances, by name.
 
 use super::observed::{
-    Claim, Copy, CopyState, Database, Health, Leaving, Machine, Node, NodeState, Observed, Pod,
+    Claim, Copy, CopyState, Database, Health, Leaving, Machine, Node, NodeState, Observed, Pod, Replaces,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub enum Role {
     /// Counts toward the desired size of its group.
     Member,
     /// Replaces an instance that has not been retired yet.
-    Newcomer,
+    Replacement,
     /// Marked for removal.
     Leaving(Leaving),
     /// Permanently removed from the placement. Its pod and PVC await cleanup.
@@ -75,7 +75,7 @@ impl<'a> Instances<'a> {
                     // An instance with neither a database node nor a PVC counts as retired.
                     let old = replaces.old.as_str();
                     let is_there = members.contains_key(old) || observed.claims.contains_key(old);
-                    if is_there && !retired(old) { Role::Newcomer } else { Role::Member }
+                    if is_there && !retired(old) { Role::Replacement } else { Role::Member }
                 }
                 _ => Role::Member,
             };
@@ -96,21 +96,13 @@ impl<'a> Instances<'a> {
 
     /// Returns the instance that is replacing `old`, until that replacement is complete.
     pub fn successor(&self, old: &str) -> Option<&Instance<'a>> {
-        self.all.values().find(|instance| {
-            !matches!(instance.role, Role::Leaving(_) | Role::Retired)
-                && instance.claim.and_then(|claim| claim.replaces.as_ref()).is_some_and(|to| to.old == old)
-        })
+        self.replacements().find(|(_, replaced)| *replaced == old).map(|(new, _)| new)
     }
 
     /// Returns the replacements in progress, as pairs of the new instance and the name of the old instance.
     pub fn replacements(&self) -> impl Iterator<Item = (&Instance<'a>, &'a str)> {
-        self.all.values().filter_map(|instance| {
-            if matches!(instance.role, Role::Leaving(_) | Role::Retired) {
-                return None;
-            }
-            let old = instance.claim?.replaces.as_ref()?.old.as_str();
-            Some((instance, old))
-        })
+        let staying = self.all.values().filter(|new| matches!(new.role, Role::Member | Role::Replacement));
+        staying.filter_map(|new| Some((new, new.replaces()?.old.as_str())))
     }
 
     /// Returns the name of the instance's current machine, or else of its last recorded machine.
@@ -134,24 +126,33 @@ impl<'a> Instances<'a> {
     }
 }
 
-impl Instance<'_> {
+impl<'a> Instance<'a> {
+    pub fn node_id(&self) -> Option<&'a str> {
+        self.node.map(|(id, _)| id)
+    }
+
+    /// Returns the replacement that this instance was created for, until it is complete.
+    pub fn replaces(&self) -> Option<&'a Replaces> {
+        self.claim?.replaces.as_ref()
+    }
+
     /// Returns whether the instance is a database node past standby, so that it holds or has held shards.
-    pub fn has_part(&self) -> bool {
+    pub fn is_placed(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.state != NodeState::Standby)
     }
 
     /// Returns whether the pod is ready and the database reports the node as up.
-    pub fn is_well(&self) -> bool {
-        self.is_heard() && self.pod.is_some_and(|pod| pod.ready.is_some() && !pod.deleting)
+    pub fn is_healthy(&self) -> bool {
+        self.is_up() && self.pod.is_some_and(|pod| pod.ready.is_some() && !pod.deleting)
     }
 
     /// Returns whether the database reports the node as up.
-    pub fn is_heard(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.health == Health::Up)
     }
 
     /// Returns whether the database reports the node as down, or does not know the node.
-    pub fn is_silent(&self) -> bool {
+    pub fn is_down(&self) -> bool {
         self.node.is_none_or(|(_, node)| node.health == Health::Down)
     }
 }
@@ -164,7 +165,7 @@ impl Database {
 
     /// Returns whether `node` has received all its replicas. Replicas are copied in batches, and none is initializing
     /// between batches, so this also checks for a running job.
-    pub fn has_everything(&self, node: &str) -> bool {
+    pub fn is_filled(&self, node: &str) -> bool {
         self.initializing(node) == 0 && !self.is_being_filled(node)
     }
 
@@ -178,8 +179,13 @@ impl Database {
         self.copies(node).filter(|copy| copy.state == CopyState::Initializing).count()
     }
 
+    /// Returns the complete replicas among `copies` whose nodes are up.
+    pub fn live<'a>(&'a self, copies: &'a [Copy]) -> impl Iterator<Item = &'a Copy> {
+        copies.iter().filter(|copy| copy.state != CopyState::Initializing && self.is_up(&copy.node))
+    }
+
     /// Returns whether `node` is up.
-    pub fn hears(&self, node: &str) -> bool {
+    pub fn is_up(&self, node: &str) -> bool {
         self.nodes.get(node).is_some_and(|node| node.health == Health::Up)
     }
 }

@@ -49,12 +49,13 @@ mod zone;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, Deferral, End, Facts, Note, Reason, Request, Subject, Told};
+pub use action::{Action, Deferral, Deletion, Event, Identity, Note, Reason, Request, Subject};
 pub use budget::{Budget, budget};
 pub use instances::group_of;
 pub(crate) use instances::{Instance, Instances, Role};
 pub use observed::*;
 pub use quantity::{bytes, thousandths};
+pub use status::condition_of;
 
 use crate::api::ClusterStatus;
 use crate::render::names::serial_of;
@@ -68,7 +69,7 @@ pub struct Plan {
     pub actions: Vec<Action>,
     pub deferrals: Vec<Deferral>,
     /// Events to publish.
-    pub told: Vec<Told>,
+    pub events: Vec<Event>,
     /// The new status of the `SarsenCluster`.
     pub status: ClusterStatus,
     /// Latest time for the next reconcile, even if no watched object changes.
@@ -76,23 +77,25 @@ pub struct Plan {
     /// Subjects of actions that were omitted because they are backing off after a rejection.
     pub held: BTreeSet<Subject>,
     /// Health summary for the drill controller. `None` if no node responds.
-    pub standing: Option<drill::Standing>,
+    pub health: Option<drill::HealthSummary>,
 }
 
 impl Plan {
     /// Returns whether the plan must be recomputed from a fresh read before it is executed.
-    pub fn needs_certainty(&self) -> bool {
-        self.actions.iter().any(Action::needs_certainty)
+    pub fn needs_fresh_read(&self) -> bool {
+        self.actions.iter().any(Action::needs_fresh_read)
     }
 
     /// Releases the serial numbers of planned instances that were not created, so that a retry reuses their names.
     /// `done` holds the indices of the actions that succeeded.
-    pub fn take_names_back(&mut self, done: &BTreeSet<usize>) {
+    pub fn release_unused_names(&mut self, done: &BTreeSet<usize>) {
         for (place, action) in self.actions.iter().enumerate().rev() {
             let Action::CreateClaim { instance, group, .. } = action else { continue };
-            let said = self.status.groups.iter_mut().find(|said| said.name == *group);
-            if let (Some(said), Some(serial), false) = (said, serial_of(instance), done.contains(&place)) {
-                said.last_serial = said.last_serial.min(serial - 1);
+            let reported = self.status.groups.iter_mut().find(|reported| reported.name == *group);
+            if let (Some(reported), Some(serial), false) =
+                (reported, serial_of(instance), done.contains(&place))
+            {
+                reported.last_serial = reported.last_serial.min(serial - 1);
             }
         }
     }
@@ -107,8 +110,8 @@ pub fn plan(observed: &Observed) -> Plan {
     if observed.deleting {
         deletion::advance(&mut draft);
     } else if observed.paused || spec.paused {
-        draft.defer("", Reason::Paused, "the cluster is paused: nothing is done");
-        drill::give_back(&mut draft);
+        draft.defer("", Reason::Paused, "the cluster is paused: the operator makes no changes");
+        drill::restore(&mut draft);
     } else {
         advance(&mut draft);
     }
@@ -135,7 +138,7 @@ fn advance(draft: &mut Draft) {
     for (instance, pod) in observed.pods.iter().filter(|(_, pod)| pod.orphaned && !pod.deleting) {
         draft.act(Action::Adopt { instance: instance.clone(), uid: pod.uid.clone() });
     }
-    facts(draft);
+    identity(draft);
     replace::suspect(draft);
     scale::clear(draft);
     creation::advance(draft);
@@ -146,12 +149,12 @@ fn advance(draft: &mut Draft) {
     scale::add(draft);
     // An invalid spec is never applied to a working cluster.
     if valid {
-        scale::out(draft);
-        scale::inwards(draft);
+        scale::grow(draft);
+        scale::shrink(draft);
         storage::advance(draft);
         rollout::advance(draft);
     }
-    drill::take(draft);
+    drill::disrupt(draft);
     scale::pods(draft);
     scale::gates(draft);
     if let Some(surplus) = observed.wanted.surplus.first().filter(|_| !draft.is_disruptive()) {
@@ -161,7 +164,7 @@ fn advance(draft: &mut Draft) {
 
 /// Records each instance's node ID, cluster ID and machine on its PVC, while they can still be observed. The cluster ID
 /// marks the database as founded, so it is not recorded earlier.
-fn facts(draft: &mut Draft) {
+fn identity(draft: &mut Draft) {
     let observed = draft.observed;
     let database = observed.database.as_ref().filter(|_| draft.is_founded);
     for instance in draft.all() {
@@ -183,8 +186,8 @@ fn facts(draft: &mut Draft) {
             || cluster_id.as_ref().is_some_and(|id| claim.contents != Contents::Of(id.clone()))
             || (host.is_some() && claim.host != host);
         if is_new {
-            let facts = Facts { node_id, cluster_id, host };
-            draft.note(&instance, Note::Facts(Box::new(facts)));
+            let identity = Identity { node_id, cluster_id, host };
+            draft.note(&instance, Note::Identity(Box::new(identity)));
         }
     }
 }

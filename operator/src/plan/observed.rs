@@ -31,7 +31,7 @@ pub struct Observed {
     pub spec: Option<ClusterSpec>,
     /// The most recently written status.
     pub status: ClusterStatus,
-    pub wanted: Wanted,
+    pub wanted: Desired,
     /// PVCs by instance name.
     pub claims: BTreeMap<String, Claim>,
     /// Pods by instance name.
@@ -60,12 +60,12 @@ pub struct Refusal {
     /// Earliest time for the retry.
     pub again: Ms,
     /// Whether the error looks permanent and should be reported to the user.
-    pub lasts: bool,
+    pub is_permanent: bool,
 }
 
 /// The desired state derived from the spec, and how the shared objects differ from it.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct Desired {
     pub budget: Budget,
     /// Hash of the desired pod spec, by group.
     pub hashes: BTreeMap<String, String>,
@@ -115,7 +115,7 @@ pub struct Claim {
     pub creates: bool,
     /// Whether the user has requested a replacement.
     pub replace: bool,
-    pub drill: Option<Taken>,
+    pub drill: Option<DrillMark>,
     /// The machine that last ran the pod.
     pub host: Option<Host>,
 }
@@ -172,7 +172,7 @@ pub struct Suspect {
 
 /// The annotations on the PVC of an instance that a drill has marked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct DrillMark {
     /// Name of the drill.
     pub by: String,
     /// The kind of loss that the drill simulates.
@@ -226,7 +226,7 @@ pub struct Pod {
     pub changes: String,
     pub trouble: Option<Trouble>,
     /// The node's own membership status. Set only while the database is unreachable or has no leader.
-    pub answer: Option<Answer>,
+    pub answer: Option<Membership>,
 }
 
 /// The reason that a pod's container cannot start or keeps failing.
@@ -261,13 +261,13 @@ impl TroubleKind {
     pub fn words(self) -> &'static str {
         match self {
             TroubleKind::Wiped => "its volume is empty",
-            TroubleKind::Foreign => "its volume has the data of another node",
-            TroubleKind::DiskFailed => "its disk fails",
-            TroubleKind::Removed => "the database has removed it for ever",
-            TroubleKind::Image => "its image cannot be had",
+            TroubleKind::Foreign => "its volume holds another node's data",
+            TroubleKind::DiskFailed => "its disk has failed",
+            TroubleKind::Removed => "it was permanently removed from the database",
+            TroubleKind::Image => "its image cannot be pulled",
             TroubleKind::VolumeMissing => "its volume is not on the machine",
             TroubleKind::Mount => "its volumes cannot be mounted",
-            TroubleKind::Crash => "its container ends again and again",
+            TroubleKind::Crash => "its container keeps crashing",
         }
     }
 }
@@ -279,11 +279,11 @@ pub fn instant(text: &str) -> Option<Ms> {
 
 /// A node's own report of its cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Membership {
     /// The node is waiting to join a cluster.
     Waiting,
     /// The node belongs to the cluster with this ID.
-    Belongs(String),
+    Joined(String),
 }
 
 /// The fields of a Kubernetes Node that the planner uses.
@@ -300,6 +300,13 @@ pub struct Machine {
     pub cordoned: bool,
     /// Allocatable amount by resource name. Empty if unknown.
     pub allocatable: BTreeMap<String, Quantity>,
+}
+
+impl Machine {
+    /// Returns whether the machine's `label` has one of `values`.
+    pub fn has<'a>(&self, label: &str, values: impl IntoIterator<Item = &'a String>) -> bool {
+        self.labels.get(label).is_some_and(|value| values.into_iter().any(|wanted| wanted == value))
+    }
 }
 
 /// The fields of a PersistentVolume that the planner uses.
@@ -342,7 +349,7 @@ pub struct Database {
     /// Active jobs.
     pub jobs: Vec<Job>,
     /// Whether this operator holds the lease that entitles it to heal the database.
-    pub lease_is_ours: bool,
+    pub holds_lease: bool,
 }
 
 /// A member of the database.
@@ -353,7 +360,7 @@ pub struct Node {
     pub state: NodeState,
     pub health: Health,
     /// Number of other live nodes that recently heard from this node, and the number that could have.
-    pub heard_by: Option<(u32, u32)>,
+    pub seen_by: Option<(u32, u32)>,
     /// Number of bytes that the node still has to copy.
     pub bytes_left: u64,
     /// Estimated time to finish copying, in seconds.

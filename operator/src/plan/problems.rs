@@ -15,7 +15,7 @@ pub fn problems(observed: &Observed, spec: &ClusterSpec, instances: &Instances) 
     let factor = usize::from(spec.replication_factor);
     if groups < factor {
         problems.push(format!(
-            "{groups} groups have nodes and every shard has {factor} copies, each in another group: add groups, or give nodes to those that have none"
+            "only {groups} groups have nodes, but each of the {factor} copies of a shard needs its own group: add groups, or add nodes to empty groups"
         ));
     }
     for group in &spec.groups {
@@ -37,12 +37,12 @@ pub fn problems(observed: &Observed, spec: &ClusterSpec, instances: &Instances) 
 fn size(spec: &ClusterSpec, instances: &Instances, group: &Group) -> Option<String> {
     let wanted = &spec.storage_of(&group.name).size;
     let Some(size) = bytes(wanted).filter(|size| *size > 0) else {
-        return Some(format!("storage.size {:?} is no size such as 100Gi", wanted.0));
+        return Some(format!("storage.size {:?} is not a valid size such as 100Gi", wanted.0));
     };
     let mut claims = instances.members(&group.name).filter_map(|instance| instance.claim);
     let larger = claims.find(|claim| claim.requested > size)?;
     Some(format!(
-        "storage.size {} is less than the {} bytes that its claims have: a volume cannot shrink; say at least as much",
+        "storage.size {} is less than the {} bytes of its existing claims: volumes cannot shrink, so set at least that size",
         wanted.0, larger.requested
     ))
 }
@@ -58,7 +58,7 @@ fn class(observed: &Observed, spec: &ClusterSpec, group: &Group) -> Option<Strin
             Some(format!("there is no storage class {class:?}; {there}"))
         }
         None if !classes.values().any(|class| class.is_default) => {
-            Some("no storage class is the default one: set storage.storageClassName".into())
+            Some("there is no default storage class: set storage.storageClassName".into())
         }
         _ => None,
     }
@@ -66,12 +66,8 @@ fn class(observed: &Observed, spec: &ClusterSpec, group: &Group) -> Option<Strin
 
 /// Returns the machines that match the group's topology.
 fn of_group<'a>(observed: &'a Observed, group: &Group) -> Option<Vec<&'a Machine>> {
-    let stands_there = |machine: &&Machine| {
-        group.topology.as_ref().is_none_or(|Topology { key, values }| {
-            machine.labels.get(key).is_some_and(|value| values.contains(value))
-        })
-    };
-    Some(observed.machines.as_ref()?.values().filter(stands_there).collect())
+    let matches = |machine: &&Machine| group.topology.iter().all(|it| machine.has(&it.key, &it.values));
+    Some(observed.machines.as_ref()?.values().filter(matches).collect())
 }
 
 /// Formats a topology for messages, as in `zone=a or b`.
@@ -98,7 +94,7 @@ fn machines(observed: &Observed, instances: &Instances, group: &Group) -> Option
             list(&known)
         ),
         (there, _) => format!(
-            "each node needs a machine of its own, {wanted} are wanted and {there} have {place}: add machines, or want fewer nodes"
+            "each node needs its own machine, but {wanted} are wanted and {there} have {place}: add machines, or reduce nodes"
         ),
     })
 }
@@ -111,7 +107,7 @@ fn lacks(spec: &ClusterSpec, group: &Group, machine: &Machine) -> Option<String>
         selector.iter().find(|(label, value)| machine.labels.get(*label) != Some(*value))
     {
         return Some(format!(
-            "has not the label {label}={value} of podTemplate.nodeSelector: correct that, or label the machine"
+            "lacks the label {label}={value} of podTemplate.nodeSelector: correct that, or label the machine"
         ));
     }
     let resources = group.resources.as_ref().or(spec.resources.as_ref())?;
@@ -123,10 +119,7 @@ fn lacks(spec: &ClusterSpec, group: &Group, machine: &Machine) -> Option<String>
         let is_enough = there.and_then(thousandths).unwrap_or(0) >= thousandths(asked).unwrap_or(0);
         let there = there.map_or("0", |there| &there.0);
         (!is_enough).then(|| {
-            format!(
-                "has {there} of {resource}, and each node asks for {}: ask for less in resources",
-                asked.0
-            )
+            format!("has {there} of {resource}, but each node requests {}: lower spec.resources", asked.0)
         })
     })
 }
@@ -142,7 +135,7 @@ fn room(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &
         group.topology.as_ref().map(|topology| format!(" with {}", place(topology))).unwrap_or_default();
     machines
         .all(|machine| lacks(spec, group, machine).is_some())
-        .then(|| format!("no machine{place} would take a pod; the first {first}, or add machines"))
+        .then(|| format!("no machine{place} can run a pod; the first {first}, or add machines"))
 }
 
 /// Returns an error if an updated pod would not fit on the machine that holds its local volume. The error stops the
@@ -154,7 +147,7 @@ fn fit(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &G
         let lacks = lacks(spec, group, instances.machine_object(member)?)?;
         let (name, machine) = (member.name, instances.machine(member)?);
         Some(format!(
-            "the volume of {name} is on machine {machine}, which {lacks}, or have it replaced on another machine: \
+            "the volume of {name} is on machine {machine}, which {lacks}, or replace the instance on another machine: \
              kubectl annotate pvc {} {}=true",
             crate::render::names::claim(name),
             crate::api::names::REPLACE,

@@ -26,22 +26,22 @@ pub fn suspect(draft: &mut Draft) {
             (Some(found), noted) if noted.as_ref().is_none_or(|noted| noted.why != found.kind.word()) => {
                 let grace = found.kind.grace(&draft.spec.failure_policy);
                 let what = match found.remedy {
-                    Remedy::Replace => "it is replaced",
-                    Remedy::Free => "its pod is taken off the machine",
+                    Remedy::Replace => "it will be replaced",
+                    Remedy::Free => "its pod will be force-deleted",
                 };
                 let message =
                     format!("{}: {}; {what} if this lasts for {grace}", instance.name, found.message);
                 if draft.note(&instance, Note::Suspect(found.kind.word().into())) {
-                    draft.tell_of_it(instance.name, true, "InstanceSuspect", message);
+                    draft.event_on_success(instance.name, true, "InstanceSuspect", message);
                 }
             }
             (None, Some(_)) if instance.role != Role::Retired => {
                 let message = match has_left(draft, &instance) {
                     true => format!("{} has left the machine, and its volume follows", instance.name),
-                    false => format!("{} is there again", instance.name),
+                    false => format!("{} is back", instance.name),
                 };
                 if draft.note(&instance, Note::Clear) {
-                    draft.tell_of_it(instance.name, false, "InstanceBack", message);
+                    draft.event_on_success(instance.name, false, "InstanceBack", message);
                 }
             }
             _ => {}
@@ -72,14 +72,12 @@ pub fn due(draft: &mut Draft, instance: &Instance, remedy: Remedy) -> Option<Kin
     let suspect = claim.suspect.as_ref().filter(|suspect| suspect.why == kind.word());
     let grace = kind.grace(&draft.spec.failure_policy);
     let Some(suspect) = suspect else { return (grace.0 == 0).then_some(kind) };
-    if draft.has_lasted(suspect.since, grace) {
+    if draft.has_elapsed(suspect.since, grace) {
         return Some(kind);
     }
     let message = match remedy {
-        Remedy::Replace => format!("{} is not lost before that has lasted for {grace}", instance.name),
-        Remedy::Free => {
-            format!("the pod {} is not taken off before that has lasted for {grace}", instance.name)
-        }
+        Remedy::Replace => format!("{} counts as lost only after a grace period of {grace}", instance.name),
+        Remedy::Free => format!("pod {} is force-deleted after a grace period of {grace}", instance.name),
     };
     draft.defer(instance.name, Reason::Grace, message);
     None
@@ -91,177 +89,151 @@ pub fn advance(draft: &mut Draft) {
         draft.instances.replacements().map(|(new, old)| (new.clone(), old)).collect();
     for (new, old) in under_way {
         match (new.role, draft.instances.get(old).cloned()) {
-            (Role::Newcomer, Some(old)) => before_the_commit(draft, &new, &old),
-            _ => after_the_commit(draft, &new, old),
+            (Role::Replacement, Some(old)) => before_commit(draft, &new, &old),
+            _ => after_commit(draft, &new, old),
         }
     }
-    let lost_ones: Vec<Instance> = draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| {
-            matches!(instance.role, Role::Member) && draft.evidence.contains_key(instance.name)
-        })
-        .cloned()
-        .collect();
-    for instance in lost_ones {
+    for instance in draft.select(|it| it.role == Role::Member && draft.evidence.contains_key(it.name)) {
         begin(draft, &instance);
     }
 }
 
 fn begin(draft: &mut Draft, old: &Instance) {
     // The instance already has a replacement. In a void creation attempt there is no data to take over, so continue.
-    if draft.instances.successor(old.name).is_some() && !draft.is_void {
+    if draft.instances.successor(old.name).is_some() && !draft.is_discardable {
         return;
     }
     let Some(kind) = lost(draft, old) else { return };
-    if !holds_something(draft, old) {
-        abandon(draft, old, "it is lost and held nothing yet");
+    if !may_hold_data(draft, old) {
+        abandon(draft, old, "it was lost before it held data");
         return;
     }
-    let (observed, spec) = (draft.observed, draft.spec);
     let requested = kind == Kind::Requested;
+    if may_replace(draft, old, gates::mode(draft.spec, requested), requested) {
+        make(draft, old, kind.word());
+    }
+}
+
+/// Checks the gates of a replacement, starting with `mode`. `requested` is true if the user asked for it.
+fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
+    let (observed, spec) = (draft.observed, draft.spec);
+    let advice = "or annotate the claims of the lost instances with sarsen.dev/replace=true";
+    let infrastructure = gates::infrastructure(spec, &draft.instances, requested);
     let gates = [
-        gates::mode(spec, requested),
+        mode,
         gates::database(observed).map(drop),
         gates::zone(observed, spec, old.group),
-        infrastructure(draft, requested),
-        gates::alone(spec, observed.database.as_ref(), &draft.instances, old),
-        others_hold(draft, old),
+        infrastructure.map_err(|(reason, message)| (reason, format!("{message}, {advice}"))),
+        gates::concurrency(spec, observed.database.as_ref(), &draft.instances, old),
+        keeps_quorum(draft, old),
     ];
-    if !draft.may(old.name, gates) {
-        return;
-    }
-    make(draft, old, kind.word());
+    draft.may(old.name, gates)
 }
 
 /// Plans a new instance to replace `old`.
 pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     let instance = super::scale::next_name(draft, old.group);
-    let message = format!("{instance} is to take the place of {} ({why})", old.name);
+    let message = format!("creating {instance} to replace {} ({why})", old.name);
     let replaces = Some((old.name.into(), why.into()));
     if draft.act(Action::CreateClaim { instance, group: old.group.into(), replaces }) {
-        draft.tell_of_it(old.name, why != storage::GROWTH, "ReplacementStarted", message);
+        draft.event_on_success(old.name, why != storage::GROWTH, "ReplacementStarted", message);
     }
 }
 
 /// Returns whether the instance is in the placement and may hold data. Assumes that it does if the database is
 /// unreachable, unless the creation attempt is void.
-pub fn holds_something(draft: &Draft, instance: &Instance) -> bool {
-    !draft.is_void && (draft.observed.database.is_none() || instance.has_part())
+pub fn may_hold_data(draft: &Draft, instance: &Instance) -> bool {
+    !draft.is_discardable && (draft.observed.database.is_none() || instance.is_placed())
 }
 
 /// Marks an instance that holds no client data for deletion.
 pub fn abandon(draft: &mut Draft, instance: &Instance, why: &str) {
-    if instance.claim.is_none() {
-        return;
-    }
     if draft.note(instance, Note::Leave(Leaving::Abandoned)) {
-        draft.tell_of_it(instance.name, false, "InstanceAbandoned", format!("{} goes: {why}", instance.name));
+        draft.event_on_success(
+            instance.name,
+            false,
+            "InstanceAbandoned",
+            format!("removing {}: {why}", instance.name),
+        );
     }
-}
-
-/// Runs [`gates::infrastructure`] and adds the manual override to its message.
-fn infrastructure(draft: &Draft, requested: bool) -> gates::Gate {
-    gates::infrastructure(draft.spec, &draft.instances, requested).map_err(|(reason, message)| {
-        (reason, format!("{message}, or put the annotation sarsen.dev/replace=true on the claims of those that are lost"))
-    })
 }
 
 /// Checks that every shard keeps a majority without `old`. A reachable instance always passes, because it is drained
 /// before it is removed.
-pub fn others_hold(draft: &Draft, old: &Instance) -> gates::Gate {
+pub fn keeps_quorum(draft: &Draft, old: &Instance) -> gates::Gate {
     let (Some(database), Some((id, _))) = (&draft.observed.database, old.node) else { return Ok(()) };
-    if old.is_heard() {
+    if old.is_up() {
         return Ok(());
     }
     gates::quorum(database, &BTreeSet::from([id]))
 }
 
-fn before_the_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
-    let why =
-        new.claim.and_then(|claim| claim.replaces.as_ref()).map_or("", |replaces| replaces.why.as_str());
-    let planned = why == storage::GROWTH;
+fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
+    let planned = new.replaces().is_some_and(|replaces| replaces.why == storage::GROWTH);
     let evidence = draft.evidence.get(old.name).cloned();
-    let is_committed = new.has_part();
+    let is_committed = new.is_placed();
     if new.node.is_some_and(|(_, node)| node.state == NodeState::Draining) {
-        abandon(draft, new, "somebody has given its replacement up");
+        abandon(draft, new, "the replacement job was cancelled");
         return;
     }
     if lost(draft, new).is_some() {
-        abandon(draft, new, "it is lost itself before it has taken the place of another");
+        abandon(draft, new, "it was lost before the replacement was committed");
         return;
     }
-    if evidence.is_none() && !planned && !is_committed && old.is_heard() {
-        abandon(draft, new, &format!("{} is there again", old.name));
+    if evidence.is_none() && !planned && !is_committed && old.is_up() {
+        abandon(draft, new, &format!("{} is back", old.name));
         return;
     }
     let Some((new_id, newcomer)) = new.node else {
-        let message = match trouble(draft.observed, new) {
-            Some(message) => message,
-            None => format!("{} has not joined the database yet", new.name),
-        };
+        let message = trouble(draft.observed, new)
+            .unwrap_or_else(|| format!("{} has not joined the database yet", new.name));
         let unschedulable = new.pod.is_some_and(|pod| pod.unschedulable.is_some());
         draft.defer(old.name, if unschedulable { Reason::NoCapacity } else { Reason::Starting }, message);
         return;
     };
     if newcomer.health != Health::Up {
-        draft.defer(old.name, Reason::Starting, format!("{} does not answer the others yet", new.name));
+        draft.defer(old.name, Reason::Starting, format!("the other nodes cannot reach {} yet", new.name));
         return;
     }
     let Some((old_id, node)) = old.node.filter(|(_, node)| node.state != NodeState::Standby) else {
         // The old instance never held shards, so drop it. The new instance then becomes an ordinary member.
-        abandon(draft, old, "it never held anything, and another one is there");
+        abandon(draft, old, "it never held data, and its replacement has joined");
         return;
     };
-    let gone_silent = node.health == Health::Down;
+    let is_down = node.health == Health::Down;
     // A planned replacement drains a live instance. An unreachable instance may return until it counts as lost.
-    let is_due = (planned && !gone_silent) || lost(draft, old).is_some();
+    let is_due = (planned && !is_down) || lost(draft, old).is_some();
     // Nothing needs to be done while a reachable old instance is being drained.
-    if (is_committed && !gone_silent) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {
+    if (is_committed && !is_down) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {
         return;
     }
-    let (observed, spec) = (draft.observed, draft.spec);
     let requested = evidence.is_some_and(|evidence| evidence.kind == Kind::Requested);
-    let mode = if planned && !gone_silent { Ok(()) } else { gates::mode(spec, requested) };
-    let database = gates::database(observed);
-    let epoch = database.as_ref().map_or(0, |database| database.epoch);
-    let gates = [
-        mode,
-        database.map(drop),
-        gates::zone(observed, spec, old.group),
-        infrastructure(draft, requested),
-        gates::alone(spec, observed.database.as_ref(), &draft.instances, old),
-        others_hold(draft, old),
-    ];
-    if !draft.may(old.name, gates) {
+    let mode = if planned && !is_down { Ok(()) } else { gates::mode(draft.spec, requested) };
+    if !may_replace(draft, old, mode, requested) {
         return;
     }
-    let request = Request::Replace { old: old_id.into(), new: new_id.into(), lost: gone_silent, epoch };
-    if draft.act(Action::Ask(request)) {
-        let message = format!("{} takes the place of {} in the placement", new.name, old.name);
-        draft.tell_of_it(old.name, false, "ReplacementCommitted", message);
+    let epoch = draft.observed.database.as_ref().map_or(0, |database| database.epoch);
+    let request = Request::Replace { old: old_id.into(), new: new_id.into(), lost: is_down, epoch };
+    if draft.act(Action::Admin(request)) {
+        let message = format!("{} has replaced {} in the placement", new.name, old.name);
+        draft.event_on_success(old.name, false, "ReplacementCommitted", message);
     }
 }
 
-fn after_the_commit(draft: &mut Draft, new: &Instance, old: &str) {
+fn after_commit(draft: &mut Draft, new: &Instance, old: &str) {
     let Some(database) = &draft.observed.database else { return };
     let Some((id, node)) = new.node else {
         // The old instance was removed some other way, so the new instance becomes an ordinary member.
         draft.note(new, Note::Settle);
         return;
     };
-    let has_everything = node.state == NodeState::Up && database.has_everything(id);
-    if !has_everything || !new.is_well() || draft.evidence.contains_key(new.name) {
+    let is_filled = node.state == NodeState::Up && database.is_filled(id);
+    if !is_filled || !new.is_healthy() || draft.evidence.contains_key(new.name) {
         return;
     }
-    let since = new
-        .claim
-        .and_then(|claim| claim.replaces.as_ref())
-        .map_or(draft.observed.now, |replaces| replaces.since);
-    let seconds = (draft.observed.now - since) / 1000;
+    let seconds = new.replaces().map_or(0, |replaces| (draft.observed.now - replaces.since) / 1000);
     if draft.note(new, Note::Settle) {
-        let message = format!("{} has everything that {old} had, {seconds} s after it was begun", new.name);
-        draft.tell_of_it(old, false, "ReplacementCompleted", message);
+        let message = format!("{} has all the data of {old}; the replacement took {seconds} s", new.name);
+        draft.event_on_success(old, false, "ReplacementCompleted", message);
     }
 }

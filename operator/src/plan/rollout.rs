@@ -3,13 +3,12 @@
 //! The PVC is kept, so a pod restarts with its data. A pod that is already failing is updated without waiting, so that
 //! a corrected spec can fix a bad rollout.
 
-use super::action::{Action, End, Reason};
+use super::action::{Deletion, Reason};
 use super::draft::Draft;
 use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::Observed;
 use crate::api::Span;
-use std::collections::BTreeSet;
 
 /// Deletes the next outdated pod, if that is safe.
 pub fn advance(draft: &mut Draft) {
@@ -24,15 +23,15 @@ pub fn advance(draft: &mut Draft) {
     // Restarting a failing pod does not reduce availability.
     let broken = outdated.iter().find(|instance| {
         instance.pod.is_some_and(|pod| !pod.containers_ready && !pod.deleting)
-            && !instance.is_heard()
+            && !instance.is_up()
             && !draft.evidence.contains_key(instance.name)
     });
     if spec.rollout.paused {
-        draft.defer("", Reason::Paused, "rollout.paused is true: pods are not changed");
+        draft.defer("", Reason::Paused, "rollout.paused is true: pods are not updated");
         return;
     }
     if let Some(broken) = broken.cloned() {
-        replace(draft, &broken, "it does not work");
+        replace(draft, &broken, "it is outdated and failing");
         return;
     }
     if let Some((reason, message)) = waits(draft) {
@@ -41,19 +40,15 @@ pub fn advance(draft: &mut Draft) {
     }
     let next = outdated
         .into_iter()
-        .find(|instance| instance.is_well() && !draft.evidence.contains_key(instance.name));
+        .find(|instance| instance.is_healthy() && !draft.evidence.contains_key(instance.name));
     let Some(next) = next else { return };
     let Some((id, _)) = next.node else { return };
-    let gates = match gates::database(draft.observed) {
-        Err(closed) => [Err(closed), Ok(()), Ok(())],
-        Ok(database) => [
-            Ok(()),
-            gates::settled(database, id),
-            gates::quorum(database, &disturbed(draft, &next).into_iter().chain([id]).collect()),
-        ],
-    };
-    if draft.may("", gates) {
-        replace(draft, &next, "the specification has changed");
+    let gate = gates::database(draft.observed).and_then(|database| {
+        gates::settled(database, id)?;
+        gates::quorum(database, &disturbed(draft, &next).chain([id]).collect())
+    });
+    if draft.may("", [gate]) {
+        replace(draft, &next, "the spec has changed");
     }
 }
 
@@ -77,18 +72,18 @@ fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
     let (min_ready, max) =
         (Span::seconds(u64::from(rollout.min_ready_seconds)), rollout.max_unavailable_in_group as usize);
     let next =
-        in_order(draft).find(|instance| is_outdated(draft.observed, instance) && instance.is_well())?;
+        in_order(draft).find(|instance| is_outdated(draft.observed, instance) && instance.is_healthy())?;
     // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
-    let counts = |instance: &&Instance| {
+    let counts = |instance: &Instance| {
         let holds = match instance.role {
             Role::Member => true,
             Role::Leaving(_) => instance.node.is_some(),
-            Role::Newcomer | Role::Retired => false,
+            Role::Replacement | Role::Retired => false,
         };
         holds && !draft.evidence.contains_key(instance.name)
     };
-    let members: Vec<Instance> = draft.instances.all.values().filter(counts).cloned().collect();
-    let (well, away): (Vec<Instance>, Vec<Instance>) = members.into_iter().partition(Instance::is_well);
+    let (well, away): (Vec<Instance>, Vec<Instance>) =
+        draft.select(counts).into_iter().partition(Instance::is_healthy);
     for instance in &away {
         if let Some(stuck) = stuck(draft, instance) {
             return Some((Reason::RolloutStuck, stuck));
@@ -98,16 +93,12 @@ fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
     if let Some(first) = elsewhere.or(away.first().filter(|_| away.len() >= max)) {
         return Some((Reason::Busy, format!("{} is not ready yet", first.name)));
     }
-    for instance in &well {
-        if is_outdated(draft.observed, instance) {
-            continue;
-        }
+    let observed = draft.observed;
+    for instance in well.iter().filter(|instance| !is_outdated(observed, instance)) {
         let since = instance.pod.and_then(|pod| pod.ready).unwrap_or(draft.observed.now);
-        if !draft.has_lasted(since, min_ready) {
-            return Some((
-                Reason::Busy,
-                format!("{} has not been ready for rollout.minReadySeconds yet", instance.name),
-            ));
+        if !draft.has_elapsed(since, min_ready) {
+            let message = format!("{} has not been ready for rollout.minReadySeconds yet", instance.name);
+            return Some((Reason::Busy, message));
         }
     }
     None
@@ -119,24 +110,19 @@ fn stuck(draft: &mut Draft, instance: &Instance) -> Option<String> {
     let deadline = draft.spec.rollout.progress_deadline;
     if is_outdated(draft.observed, instance)
         || pod.ready.is_some()
-        || !draft.has_lasted(pod.created, deadline)
+        || !draft.has_elapsed(pod.created, deadline)
     {
         return None;
     }
     let trouble = super::evidence::trouble(draft.observed, instance)
         .unwrap_or_else(|| format!("{} is not ready", instance.name));
-    Some(format!("{trouble}; no more pods are changed: correct the specification"))
+    Some(format!("{trouble}; the rollout is stopped: correct the spec"))
 }
 
 /// Returns the node IDs of the unready or unreachable instances, other than `next`.
-fn disturbed<'a>(draft: &Draft<'a>, next: &Instance) -> BTreeSet<&'a str> {
-    draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| instance.name != next.name && !instance.is_well())
-        .filter_map(|instance| instance.node.map(|(id, _)| id))
-        .collect()
+fn disturbed<'a>(draft: &Draft<'a>, next: &Instance) -> impl Iterator<Item = &'a str> {
+    let others = draft.select(|instance| instance.name != next.name && !instance.is_healthy());
+    others.into_iter().filter_map(|instance| instance.node_id())
 }
 
 fn replace(draft: &mut Draft, instance: &Instance, why: &str) {
@@ -145,9 +131,8 @@ fn replace(draft: &mut Draft, instance: &Instance, why: &str) {
         "" => why.to_owned(),
         changes => format!("{why}: {changes}"),
     };
-    let message = format!("the pod {} is made anew: {why}", instance.name);
-    let (name, uid) = (instance.name.to_owned(), pod.uid.clone());
-    if draft.act(Action::DeletePod { instance: name, uid, end: End::Change, why }) {
-        draft.tell_of_it(instance.name, false, "PodChanged", message);
+    let message = format!("recreating pod {}: {why}", instance.name);
+    if draft.delete_pod(instance, Deletion::Rollout, &why) {
+        draft.event_on_success(instance.name, false, "PodChanged", message);
     }
 }

@@ -1,16 +1,16 @@
 //! Scaling: keeps the desired number of instances, and manages their pods, database membership and readiness gates.
 
-use super::action::{Action, End, Note, Reason, Request};
+use super::action::{Action, Deletion, Note, Reason, Request};
 use super::creation;
 use super::draft::Draft;
 use super::drill;
 use super::instances::{Instance, Role, group_of};
-use super::observed::{Contents, CopyState, Health, Leaving, NodeState, Pod};
+use super::observed::{Contents, CopyState, Health, Leaving, NodeState};
 use crate::api::Span;
 use crate::render::names::{self, serial_of};
 use std::collections::BTreeSet;
 
-/// Minimum age of a terminated pod before it is deleted and recreated.
+/// Minimum age of a terminated pod before it is recreated. A pod that terminated early is likely to do so again.
 const AGE_MIN: Span = Span::seconds(10);
 
 /// Returns an unused instance name for `group`. Its serial number is higher than any in the PVCs, the placement
@@ -26,7 +26,7 @@ pub fn next_name(draft: &Draft, group: &str) -> String {
 }
 
 /// Creates instances in groups that have too few.
-pub fn out(draft: &mut Draft) {
+pub fn grow(draft: &mut Draft) {
     if creation::is_ending(draft) {
         return;
     }
@@ -43,7 +43,7 @@ pub fn out(draft: &mut Draft) {
 }
 
 /// Removes instances from groups that have too many: one at a time, and not during a replacement.
-pub fn inwards(draft: &mut Draft) {
+pub fn shrink(draft: &mut Draft) {
     let spec = draft.spec;
     let wanted = |name: &str| {
         spec.groups.iter().find(|group| group.name == name).map_or(0, |group| group.nodes as usize)
@@ -56,32 +56,32 @@ pub fn inwards(draft: &mut Draft) {
         }
         let Some(database) = &draft.observed.database else { continue };
         if !draft.is_founded {
-            let message = "there are copies in every group first: an instance that goes may be one of the few that decide";
+            let message = "scale-in waits until the new database is fully replicated, because it could remove a needed voter";
             draft.defer(group, Reason::Starting, message);
             continue;
         }
         let leaves =
             |instance: &Instance| matches!(instance.role, Role::Leaving(_)) && instance.node.is_some();
         if let Some(other) = draft.instances.all.values().find(|instance| leaves(instance)) {
-            let message = format!("{} leaves first", other.name);
+            let message = format!("waiting for {} to leave", other.name);
             draft.defer(group, Reason::Busy, message);
             continue;
         }
-        if draft.instances.replacements().next().is_some() || draft.actions.iter().any(is_step) {
-            draft.defer(group, Reason::Busy, "an instance is being replaced first");
+        if draft.instances.replacements().next().is_some() || draft.plan.actions.iter().any(is_step) {
+            draft.defer(group, Reason::Busy, "waiting for a replacement to finish");
             continue;
         }
         // Prefer an unhealthy instance, then the instance with the fewest replicas, then the newest.
         let holds = |instance: &Instance| instance.node.map_or(0, |(id, _)| database.copies(id).count());
         let victim = members.iter().min_by_key(|instance| {
-            (instance.is_well(), holds(instance), std::cmp::Reverse(serial_of(instance.name)))
+            (instance.is_healthy(), holds(instance), std::cmp::Reverse(serial_of(instance.name)))
         });
         if let Some(victim) = victim
             && draft.note(victim, Note::Leave(Leaving::ScaleIn))
         {
             let nodes = wanted(group);
-            let message = format!("{} leaves, since group {group} is to have {nodes} nodes", victim.name);
-            draft.tell_of_it(victim.name, false, "ScalingIn", message);
+            let message = format!("removing {} to scale group {group} in to {nodes} nodes", victim.name);
+            draft.event_on_success(victim.name, false, "ScalingIn", message);
         }
     }
 }
@@ -96,8 +96,11 @@ fn is_step(action: &Action) -> bool {
 /// Deletes terminated pods so that they can be recreated, regardless of other decisions about their instances.
 pub fn clear(draft: &mut Draft) {
     for instance in draft.all() {
-        if let Some(pod) = instance.pod.filter(|pod| !pod.deleting) {
-            clear_pod(draft, &instance, pod);
+        let Some(pod) = instance.pod.filter(|pod| !pod.deleting) else { continue };
+        let Some(why) = &pod.ended else { continue };
+        if draft.has_elapsed(pod.created, AGE_MIN) && draft.delete_pod(&instance, Deletion::Finished, why) {
+            let message = format!("Kubernetes terminated pod {}: {why}", instance.name);
+            draft.event_on_success(instance.name, true, "PodEnded", message);
         }
     }
 }
@@ -107,9 +110,9 @@ pub fn pods(draft: &mut Draft) {
     for instance in draft.all() {
         let (Some(claim), None) = (instance.claim, instance.pod) else { continue };
         let wanted = match instance.role {
-            Role::Member | Role::Newcomer => !drill::is_away(&instance),
+            Role::Member | Role::Replacement => !drill::is_away(&instance),
             // A leaving instance must run until it is drained.
-            Role::Leaving(_) => instance.node.is_some() && !draft.is_void,
+            Role::Leaving(_) => instance.node.is_some() && !draft.is_discardable,
             Role::Retired => false,
         };
         if wanted && !claim.deleting {
@@ -118,26 +121,9 @@ pub fn pods(draft: &mut Draft) {
     }
 }
 
-/// Deletes the pod if it has terminated. Waits until the pod is `AGE_MIN` old, because a pod that terminated soon after
-/// creation is likely to do so again.
-fn clear_pod(draft: &mut Draft, instance: &Instance, pod: &Pod) {
-    let Some(why) = pod.ended.clone() else { return };
-    if !draft.has_lasted(pod.created, AGE_MIN) {
-        return;
-    }
-    let message = format!("Kubernetes has ended the pod {}: {why}", instance.name);
-    let (name, uid) = (instance.name.to_owned(), pod.uid.clone());
-    if draft.act(Action::DeletePod { instance: name, uid, end: End::Over, why }) {
-        draft.tell_of_it(instance.name, true, "PodEnded", message);
-    }
-}
-
 /// Adds standby members to the placement, and cancels drains that are no longer wanted.
 pub fn add(draft: &mut Draft) {
-    let Some(database) = &draft.observed.database else { return };
-    if !database.has_leader {
-        return;
-    }
+    let Some(database) = draft.observed.database.as_ref().filter(|it| it.has_leader) else { return };
     for instance in draft.all() {
         let Some((id, node)) = instance.node else { continue };
         if instance.role != Role::Member
@@ -148,18 +134,13 @@ pub fn add(draft: &mut Draft) {
         }
         let job = database.jobs.iter().find(|job| job.leaving.as_deref() == Some(id));
         let stays = draft.instances.successor(instance.name).is_none();
-        match (node.state, job) {
-            (NodeState::Draining, Some(job)) if stays => {
-                draft.act(Action::Ask(Request::Cancel { job: job.id }));
-            }
-            (NodeState::Draining, None) if stays => {
-                draft.act(Action::Ask(Request::Add { node: id.into() }));
-            }
-            (NodeState::Standby, _) => {
-                draft.act(Action::Ask(Request::Add { node: id.into() }));
-            }
-            _ => {}
-        }
+        let request = match (node.state, job) {
+            (NodeState::Draining, Some(job)) if stays => Request::Cancel { job: job.id },
+            (NodeState::Draining, None) if stays => Request::Add { node: id.into() },
+            (NodeState::Standby, _) => Request::Add { node: id.into() },
+            _ => continue,
+        };
+        draft.act(Action::Admin(request));
     }
 }
 
@@ -182,7 +163,7 @@ pub fn gates(draft: &mut Draft) {
         let open = match pod.gate {
             Some(true) => holds,
             // The PVC must record the cluster ID before clients can write.
-            _ => holds && complete && is_noted(&instance) && instance.is_heard(),
+            _ => holds && complete && is_noted(&instance) && instance.is_up(),
         };
         if pod.gate != Some(open) {
             draft.act(Action::SetGate { instance: instance.name.into(), uid: pod.uid.clone(), open });

@@ -7,7 +7,6 @@ use super::instances::{Instance, Role};
 use super::observed::{Claim, ClaimPhase, Class, Observed};
 use super::quantity::bytes;
 use crate::api::ClusterSpec;
-use std::collections::BTreeSet;
 
 /// The replacement reason for an instance whose volume is too small.
 pub const GROWTH: &str = "StorageGrowth";
@@ -29,16 +28,8 @@ pub fn is_small(spec: &ClusterSpec, instance: &Instance) -> bool {
 
 /// Expands PVCs that are too small, or replaces their instances.
 pub fn advance(draft: &mut Draft) {
-    let small: Vec<Instance> = draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| {
-            matches!(instance.role, Role::Member | Role::Newcomer) && is_small(draft.spec, instance)
-        })
-        .cloned()
-        .collect();
-    for instance in small {
+    let stays = |instance: &Instance| matches!(instance.role, Role::Member | Role::Replacement);
+    for instance in draft.select(|instance| stays(instance) && is_small(draft.spec, instance)) {
         let Some(claim) = instance.claim else { continue };
         // If the class is unknown, try to expand and let the API server decide.
         let expands = class(draft.observed, claim).is_none_or(|class| class.expands);
@@ -51,22 +42,24 @@ pub fn advance(draft: &mut Draft) {
 }
 
 fn replace(draft: &mut Draft, old: &Instance) {
-    if draft.instances.replacements().next().is_some() || draft.is_disruptive() {
-        return;
-    }
-    if draft.made().next().is_some() {
+    if draft.instances.replacements().next().is_some()
+        || draft.is_disruptive()
+        || draft.made().next().is_some()
+    {
         return;
     }
     if !draft.evidence.is_empty() {
-        draft.defer(old.name, Reason::Busy, "an instance may be lost; its volume grows when that is settled");
+        draft.defer(
+            old.name,
+            Reason::Busy,
+            "an instance may be lost; volumes are enlarged after it returns or is replaced",
+        );
         return;
     }
     let Some((id, _)) = old.node else { return };
-    let gates = match gates::database(draft.observed) {
-        Err(closed) => [Err(closed), Ok(())],
-        Ok(database) => [gates::settled(database, id), gates::quorum(database, &BTreeSet::from([id]))],
-    };
-    if draft.may(old.name, gates) {
+    let gate = gates::database(draft.observed)
+        .and_then(|database| gates::settled(database, id).and(gates::quorum(database, &[id].into())));
+    if draft.may(old.name, [gate]) {
         super::replace::make(draft, old, GROWTH);
     }
 }

@@ -4,7 +4,7 @@
 
 use super::action::{Action, Reason, Request};
 use super::draft::Draft;
-use super::gates;
+use super::gates::{self, Gate};
 use super::instances::{Instance, Role};
 use super::observed::NodeState;
 use crate::api::Grace;
@@ -12,74 +12,49 @@ use std::collections::BTreeSet;
 
 /// Asks the database to rebuild the replicas of a group that has been unavailable for longer than the grace period.
 pub fn heal(draft: &mut Draft) {
-    let (observed, spec) = (draft.observed, draft.spec);
-    let away: Vec<&str> = spec
-        .groups
-        .iter()
-        .map(|group| group.name.as_str())
-        .filter(|group| gates::zone_is_away(observed, spec, group))
-        .collect();
-    let Some(group) = away.first() else { return };
-    let silent: Vec<Instance> = draft
-        .instances
-        .all
-        .values()
-        .filter(|instance| instance.group == *group && instance.role != Role::Retired && instance.is_silent())
-        .filter(|instance| instance.node.is_some_and(|(_, node)| node.state == NodeState::Up))
-        .cloned()
-        .collect();
-    if silent.is_empty() || draft.is_disruptive() {
-        return;
+    if let Err((reason, message)) = try_heal(draft) {
+        draft.defer("", reason, message);
     }
+}
+
+fn try_heal(draft: &mut Draft) -> Gate {
+    let (observed, spec) = (draft.observed, draft.spec);
+    let groups = spec.groups.iter().map(|group| group.name.as_str());
+    let away: Vec<&str> = groups.filter(|group| gates::zone_is_away(observed, spec, group)).collect();
+    let Some(group) = away.first() else { return Ok(()) };
+    let silent = draft.select(|instance| {
+        let is_placed = instance.node.is_some_and(|(_, node)| node.state == NodeState::Up);
+        instance.group == *group && instance.role != Role::Retired && instance.is_down() && is_placed
+    });
+    if silent.is_empty() || draft.is_disruptive() {
+        return Ok(());
+    }
+    let wait = |message: String| Err((Reason::ZoneAway, message));
     let Grace::After(grace) = spec.failure_policy.zone_loss_grace else {
-        draft.defer(
-            "",
-            Reason::ZoneAway,
-            format!("group {group} is away, and failurePolicy.zoneLossGrace is Never"),
-        );
-        return;
+        return wait(format!("group {group} is unavailable, and failurePolicy.zoneLossGrace is Never"));
     };
     // The grace period starts when the last instance became suspect. An instance without evidence failed only recently.
-    let since = silent
-        .iter()
-        .map(|instance| instance.claim.and_then(|claim| claim.suspect.as_ref()).map(|suspect| suspect.since));
-    let Some(since) = since.collect::<Option<Vec<_>>>().and_then(|since| since.into_iter().max()) else {
-        return;
-    };
-    if !draft.has_lasted(since, grace) {
-        let message = format!(
-            "group {group} is away; its copies are made in the other groups if that lasts for {grace}"
-        );
-        draft.defer("", Reason::ZoneAway, message);
-        return;
+    let since: Option<Vec<_>> = silent.iter().map(|it| Some(it.claim?.suspect.as_ref()?.since)).collect();
+    let Some(since) = since.and_then(|since| since.into_iter().max()) else { return Ok(()) };
+    if !draft.has_elapsed(since, grace) {
+        let next = "its copies will be rebuilt in the other groups";
+        return wait(format!("group {group} is unavailable; {next} if that lasts for {grace}"));
     }
-    let database = match gates::database(observed) {
-        Ok(database) if away.len() == 1 => database,
-        Ok(_) => {
-            draft.defer(
-                "",
-                Reason::ZoneAway,
-                "several groups are away: rather what connects them is; bring them back",
-            );
-            return;
-        }
-        Err((reason, message)) => {
-            draft.defer("", reason, message);
-            return;
-        }
-    };
-    let nodes: BTreeSet<&str> =
-        silent.iter().filter_map(|instance| instance.node.map(|(id, _)| id)).collect();
-    if !draft.may("", [gates::quorum(database, &nodes)]) {
-        return;
+    let database = gates::database(observed)?;
+    if away.len() > 1 {
+        return wait("several groups are unavailable; check the network and bring them back".into());
     }
+    let nodes: BTreeSet<&str> = silent.iter().filter_map(Instance::node_id).collect();
+    gates::quorum(database, &nodes)?;
     let mut is_begun = false;
     for node in nodes {
-        is_begun |= draft.act(Action::Ask(Request::Heal { node: node.into(), epoch: database.epoch }));
+        is_begun |= draft.act(Action::Admin(Request::Heal { node: node.into(), epoch: database.epoch }));
     }
     if is_begun {
-        let message =
-            format!("group {group} is away for more than {grace}: its copies are made in the other groups");
-        draft.tell_of_it("", true, "ZoneLost", message);
+        let message = format!(
+            "group {group} has been unavailable for {grace}: rebuilding its copies in the other groups"
+        );
+        draft.event_on_success("", true, "ZoneLost", message);
     }
+    Ok(())
 }

@@ -2,88 +2,79 @@
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-/// Shows how Sarsen databases are and what their operator does, and replaces instances.
+/// Inspects Sarsen databases and their operator, and replaces instances.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl sarsen", bin_name = "kubectl sarsen", version, about, max_term_width = 100)]
 pub struct Cli {
-    /// Which Kubernetes, and where in it.
     #[command(flatten)]
     pub target: Target,
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Which Kubernetes, and where in it.
 #[derive(Debug, Args)]
 pub struct Target {
-    /// Namespace of the databases [default: that of the context]
+    /// Namespace of the databases [default: the context's namespace]
     #[arg(short, long, global = true, value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// Context of the kubeconfig [default: the current one]
+    /// Name of the kubeconfig context [default: the current context]
     #[arg(long, global = true, value_name = "CONTEXT")]
     pub context: Option<String>,
 }
 
-/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show all databases, or one with its groups, instances and replacements
+    /// List all databases, or show one with its groups, instances and replacements
     Status {
-        /// A cluster
+        /// Cluster name
         name: Option<String>,
-        /// json, for programs
+        /// Output format
         #[arg(short, long, value_enum)]
         output: Option<Format>,
     },
-    /// Show what the operator does, and what it puts off, with the reason and the way out
+    /// Show the operator's work in progress, and its deferred work with reasons and suggested fixes
     Plan {
-        /// A cluster [default: all]
+        /// Cluster name [default: all]
         name: Option<String>,
-        /// json, for programs
+        /// Output format
         #[arg(short, long, value_enum)]
         output: Option<Format>,
     },
-    /// Explain an instance or a cluster: evidence of a loss, trouble of pods, what waits, and the latest Events
+    /// Explain the state of an instance or cluster: evidence of loss, pod problems, deferred work and recent Events
     Why {
-        /// An instance, such as metrics-a-1, or a cluster
+        /// Instance name, such as metrics-a-1, or cluster name
         name: String,
-        /// json, for programs
+        /// Output format
         #[arg(short, long, value_enum)]
         output: Option<Format>,
     },
-    /// Have the operator replace an instance by a new one with a new volume
+    /// Replace an instance with a new one on a new volume
     Replace {
-        /// An instance, such as metrics-a-1
+        /// Instance name, such as metrics-a-1
         instance: String,
-        /// How it is confirmed.
         #[command(flatten)]
-        consent: Consent,
+        confirmation: Confirmation,
     },
-    /// Let a deleted cluster object go whose operator is gone
+    /// Remove the finalizer, so that a cluster can be deleted after the operator is uninstalled
     RemoveFinalizer {
-        /// A cluster
+        /// Cluster name
         name: String,
-        /// How it is confirmed.
         #[command(flatten)]
-        consent: Consent,
+        confirmation: Confirmation,
     },
 }
 
-/// How a change is confirmed.
 #[derive(Clone, Copy, Debug, Args)]
-pub struct Consent {
-    /// Do not ask
+pub struct Confirmation {
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Only say what would be done, after the API server has checked that it may be
+    /// Validate the change with the API server, without applying it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// How an answer is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For programs.
     Json,
 }

@@ -1,8 +1,9 @@
 //! Reads Kubernetes objects with the user's kubeconfig.
 
 use super::args::Target;
-use super::known::{Known, Operator};
+use super::snapshot::{Operator, Snapshot};
 use super::status::{Clusters, Row};
+use crate::act::Kind;
 use crate::api::{SarsenCluster, names};
 use crate::manifests::LEASE;
 use crate::plan::Ms;
@@ -20,10 +21,11 @@ use kube::{Api, Client, Config, ResourceExt};
 use std::time::Duration;
 
 /// Hint shown when an object cannot be parsed.
-const OTHER_VERSION: &str = "take the plugin of the operator's version, or correct it with kubectl edit";
+const OTHER_VERSION: &str =
+    "use the plugin version that matches the operator, or correct the object with kubectl edit";
 
 /// Read timeout for API requests. The responses are small.
-const PATIENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A Kubernetes client and the namespace of the databases.
 pub struct Connection {
@@ -34,33 +36,30 @@ pub struct Connection {
 impl Connection {
     /// Creates a client from the kubeconfig, without sending any request.
     pub async fn new(target: &Target) -> Result<Connection> {
-        let kubeconfig = Kubeconfig::read().context("no kubeconfig; name one in KUBECONFIG")?;
+        let kubeconfig = Kubeconfig::read().context("cannot read a kubeconfig; set KUBECONFIG")?;
         let options = KubeConfigOptions { context: target.context.clone(), ..KubeConfigOptions::default() };
         let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
         let mut config = config
             .context("the kubeconfig cannot be used; kubectl config get-contexts lists its contexts")?;
         let agent = HeaderValue::from_static(concat!("kubectl-sarsen/", env!("CARGO_PKG_VERSION")));
         config.headers.push((USER_AGENT, agent));
-        config.read_timeout = Some(PATIENCE);
+        config.read_timeout = Some(READ_TIMEOUT);
         let namespace = target.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).context("making a client for Kubernetes")?;
+        let client = Client::try_from(config).context("creating the Kubernetes client")?;
         Ok(Connection { client, namespace })
     }
 
     /// Returns the API server's time, or the local time as a fallback. Used to check Lease expiry, because the user's
     /// clock may be wrong.
     async fn now(&self) -> Ms {
-        let ask = Request::get("/version").body(Body::empty()).expect("BUG: a request that is none");
+        let ask = Request::get("/version").body(Body::empty()).expect("BUG: invalid request");
         let answer = self.client.send(ask).await.ok();
         let date = answer.and_then(|answer| rfc2822::parse(answer.headers().get(DATE)?.to_str().ok()?).ok());
         date.map_or_else(Timestamp::now, |date| date.timestamp()).as_millisecond()
     }
 
     /// Returns the API for kind `K` in the namespace.
-    pub fn api<K>(&self) -> Api<K>
-    where
-        K: kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
-    {
+    pub fn api<K: Kind>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
@@ -76,7 +75,7 @@ impl Connection {
         let list = list.map_err(|error| match error {
             kube::Error::Api(status) if status.is_not_found() => {
                 anyhow!(
-                    "SarsenClusters are not known there; install the operator, or choose another --context"
+                    "the SarsenCluster CRD is not installed; install the operator, or choose another --context"
                 )
             }
             error => anyhow!(error).context(format!("listing the databases of namespace {}", self.namespace)),
@@ -92,7 +91,7 @@ impl Connection {
     }
 
     /// Fetches a cluster with its PVCs, its pods, the machines and the operator's Lease.
-    pub async fn cluster(&self, name: &str) -> Result<Known> {
+    pub async fn cluster(&self, name: &str) -> Result<Snapshot> {
         let objects = self.objects();
         let ours = ListParams::default().labels(&format!("{}={name}", names::CLUSTER));
         let (claims, pods) = (self.api::<PersistentVolumeClaim>(), self.api::<Pod>());
@@ -110,7 +109,7 @@ impl Connection {
         let cluster = read(object)?;
         let claims = claims.context("listing claims")?.items;
         let pods = pods.context("listing pods")?.items;
-        Ok(Known::new(cluster, &claims, &pods, machines?.as_deref(), operator?, now))
+        Ok(Snapshot::new(cluster, &claims, &pods, machines?.as_deref(), operator?, now))
     }
 
     /// Resolves the name of a cluster or an instance. Returns the cluster's name, and the instance's name if `name` is
@@ -156,7 +155,7 @@ impl Connection {
         match self.api::<Lease>().get_opt(LEASE).await {
             Ok(lease) => Ok(Operator::of(lease.as_ref(), now)),
             Err(kube::Error::Api(status)) if status.is_forbidden() => Ok(Operator::Unknown),
-            Err(error) => Err(error).context("reading the lease of the operator"),
+            Err(error) => Err(error).context("reading the operator's lease"),
         }
     }
 
@@ -173,7 +172,9 @@ impl Connection {
 /// Formats a "not found" message that lists the known names.
 pub fn unknown(what: &str, name: &str, namespace: &str, known: &[String]) -> String {
     match known {
-        [] => format!("no {what} {name} in namespace {namespace}, and no other; choose one with --namespace"),
+        [] => format!(
+            "no {what} {name} in namespace {namespace}, which has none; choose another with --namespace"
+        ),
         known => format!("no {what} {name} in namespace {namespace}; there are {}", known.join(", ")),
     }
 }

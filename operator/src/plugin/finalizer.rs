@@ -3,10 +3,10 @@
 //! A cluster whose PVCs must be deleted with it has the operator's finalizer. Without an operator to remove the
 //! finalizer, the cluster and its namespace can never finish deleting.
 
-use super::args::Consent;
+use super::args::Confirmation;
 use super::connection::Connection;
-use super::known::Operator;
-use super::{confirm, say};
+use super::snapshot::Operator;
+use super::{confirm, print};
 use crate::api::{SarsenCluster, SarsenNamespace, names};
 use crate::manifests::LEASE;
 use crate::render::names::secret;
@@ -16,15 +16,15 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 
 /// Asks for confirmation, then removes the operator's finalizers from the cluster and its `SarsenNamespace` objects.
-pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Result<()> {
+pub async fn run(connection: &Connection, name: &str, confirmation: Confirmation) -> Result<()> {
     let namespace = &connection.namespace;
     match connection.has_operator().await? {
         Operator::Gone => {}
         Operator::Holds(holder) => bail!(
-            "the operator {holder} looks after namespace {namespace} and takes the finalizer off itself: kubectl -n {namespace} delete sarsen {name}"
+            "the operator {holder} manages namespace {namespace} and removes the finalizer itself: kubectl -n {namespace} delete sarsen {name}"
         ),
         Operator::Unknown => bail!(
-            "whether there is an operator cannot be seen: you need the right to get the lease {LEASE} in namespace {namespace}"
+            "cannot check for a running operator: you need permission to get the lease {LEASE} in namespace {namespace}"
         ),
     }
     // Use untyped objects, so that this also works for objects that this version cannot parse.
@@ -44,42 +44,42 @@ pub async fn run(connection: &Connection, name: &str, consent: Consent) -> Resul
     let of_cluster = cluster.iter().map(|object| (&clusters, object, names::FINALIZER));
     let mut held: Vec<(&Api<DynamicObject>, &DynamicObject, &str)> = of_settings.chain(of_cluster).collect();
     held.retain(|(_, object, finalizer)| object.finalizers().iter().any(|held| held == finalizer));
-    let stays = what_stays(name, namespace, cluster.as_ref());
+    let stays = describe_leftovers(name, namespace, cluster.as_ref());
     if held.is_empty() {
-        return say(&format!("{name} has no finalizer of the operator. {stays}"));
+        return print(&format!("{name} does not have the operator's finalizer. {stays}"));
     }
-    if !consent.yes && !consent.dry_run {
+    if !confirmation.yes && !confirmation.dry_run {
         confirm(&format!(
-            "Take the finalizer off {name}? If the operator is only down for now, start it instead."
+            "Remove the finalizer from {name}? If the operator is only temporarily down, start it instead."
         ))?;
     }
     for (api, object, finalizer) in held {
         let left: Vec<&String> = object.finalizers().iter().filter(|held| *held != finalizer).collect();
         // The resource version prevents dropping a finalizer that was added since the read.
         let patch = json!({ "metadata": { "resourceVersion": object.metadata.resource_version, "finalizers": left } });
-        let params = PatchParams { dry_run: consent.dry_run, ..PatchParams::default() };
+        let params = PatchParams { dry_run: confirmation.dry_run, ..PatchParams::default() };
         let name = object.name_any();
         api.patch(&name, &params, &Patch::Merge(&patch))
             .await
-            .with_context(|| format!("taking the finalizer off {name}"))?;
+            .with_context(|| format!("removing the finalizer from {name}"))?;
     }
-    match consent.dry_run {
-        true => say("Nothing was changed (dry run).\n"),
-        false => say(&format!("The finalizer is off. {stays}")),
+    match confirmation.dry_run {
+        true => print("Nothing was changed (dry run).\n"),
+        false => print(&format!("Removed the finalizer. {stays}")),
     }
 }
 
 /// Describes the objects that remain after the cluster is deleted, and how to delete them.
-fn what_stays(name: &str, namespace: &str, cluster: Option<&DynamicObject>) -> String {
+fn describe_leftovers(name: &str, namespace: &str, cluster: Option<&DynamicObject>) -> String {
     let deletes = match cluster.map(|cluster| &cluster.metadata.deletion_timestamp) {
-        None => format!("{name} is gone already."),
+        None => format!("{name} is already deleted."),
         Some(Some(_)) => format!("{name} is being deleted, and its pods and services with it."),
         Some(None) => format!(
             "Now {name} can be deleted, and its pods and services with it: kubectl -n {namespace} delete sarsen {name}"
         ),
     };
     format!(
-        "{deletes}\nThe data stays: its claims, and the secret {} that they need. To delete them for good:\n  \
+        "{deletes}\nIts claims and the secret {} are kept. To delete them and the data permanently:\n  \
          kubectl -n {namespace} delete pvc,secret -l {}={name}\n",
         secret(name),
         names::CLUSTER,

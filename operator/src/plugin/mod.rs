@@ -1,8 +1,8 @@
 //! `kubectl sarsen`: commands to inspect clusters and to intervene manually.
 //!
 //! ```text
-//! Kubernetes ─► connection ─► Known ─┬─► status, plan, why ─► text or JSON      (pure)
-//!                                    └─► replace, finalizer ─► patch            (after confirmation)
+//! Kubernetes ─► connection ─► Snapshot ─┬─► status, plan, why ─► text or JSON      (pure)
+//!                                       └─► replace, finalizer ─► patch            (after confirmation)
 //! ```
 //!
 //! The plugin uses only the Kubernetes API, with the permissions of the user's kubeconfig. It never contacts the
@@ -12,10 +12,10 @@ mod args;
 mod connection;
 mod events;
 mod finalizer;
-mod known;
 mod plan;
 mod reasons;
 mod replace;
+mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -40,9 +40,9 @@ pub fn run(cli: Cli) -> Result<()> {
 async fn answer(cli: Cli) -> Result<()> {
     let connection = Connection::new(&cli.target).await?;
     match cli.command {
-        Command::Status { name: None, output } => print(&connection.clusters().await?, output),
+        Command::Status { name: None, output } => report(&connection.clusters().await?, output),
         Command::Status { name: Some(name), output } => {
-            print(&status::status(&connection.cluster(&name).await?), output)
+            report(&status::status(&connection.cluster(&name).await?), output)
         }
         Command::Plan { name, output } => {
             let names = match name {
@@ -53,27 +53,32 @@ async fn answer(cli: Cli) -> Result<()> {
             for name in names {
                 plans.push(plan::plan(&connection.cluster(&name).await?));
             }
-            print(&plan::Plans(plans), output)
+            report(&plan::Plans(plans), output)
         }
         Command::Why { name, output } => {
             let (cluster, instance) = connection.find(&name).await?;
             let known = connection.cluster(&cluster).await?;
             let events = connection.events().await?;
-            print(&why::why(&known, instance.as_deref(), &events), output)
+            report(&why::why(&known, instance.as_deref(), &events), output)
         }
-        Command::Replace { instance, consent } => replace::run(&connection, &instance, consent).await,
-        Command::RemoveFinalizer { name, consent } => finalizer::run(&connection, &name, consent).await,
+        Command::Replace { instance, confirmation } => {
+            replace::run(&connection, &instance, confirmation).await
+        }
+        Command::RemoveFinalizer { name, confirmation } => {
+            finalizer::run(&connection, &name, confirmation).await
+        }
     }
 }
 
-fn print(answer: &(impl Display + Serialize), output: Option<Format>) -> Result<()> {
+fn report(answer: &(impl Display + Serialize), output: Option<Format>) -> Result<()> {
     match output {
-        Some(Format::Json) => say(&format!("{}\n", serde_json::to_string_pretty(answer)?)),
-        None => say(&answer.to_string()),
+        Some(Format::Json) => print(&format!("{}\n", serde_json::to_string_pretty(answer)?)),
+        None => print(&answer.to_string()),
     }
 }
 
-fn say(text: &str) -> Result<()> {
+/// Writes to standard output.
+pub fn print(text: &str) -> Result<()> {
     match io::stdout().lock().write_all(text.as_bytes()) {
         // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -84,7 +89,7 @@ fn say(text: &str) -> Result<()> {
 /// Prompts for confirmation. Fails if standard input is not a terminal, so scripts must pass `--yes`.
 fn confirm(question: &str) -> Result<()> {
     if !io::stdin().is_terminal() {
-        bail!("nothing was changed: standard input is no terminal at which it could be confirmed; add --yes");
+        bail!("nothing was changed: cannot ask for confirmation without a terminal; add --yes");
     }
     eprint!("{question} [y/N] ");
     let mut answer = String::new();

@@ -1,7 +1,7 @@
 //! `kubectl sarsen plan`: shows the operator's work in progress and its deferred work.
 
-use super::known::{Known, Operator};
-use super::reasons::way_out;
+use super::reasons::suggested_fix;
+use super::snapshot::{Operator, Snapshot};
 use super::status::NO_OPERATOR;
 use super::text::bytes;
 use crate::api::{GroupStatus, ReplacementStatus, Span};
@@ -38,19 +38,19 @@ pub struct Wait {
 }
 
 /// Builds the report from the cluster's status.
-pub fn plan(known: &Known) -> Plan {
-    let said = &known.observed.status;
-    let (made, wanted): (Vec<_>, Vec<_>) = said.replacements.iter().partition(|one| !one.new.is_empty());
+pub fn plan(known: &Snapshot) -> Plan {
+    let reported = &known.observed.status;
+    let (made, wanted): (Vec<_>, Vec<_>) = reported.replacements.iter().partition(|one| !one.new.is_empty());
     let mut does: Vec<String> =
-        made.into_iter().map(replacement).chain(said.groups.iter().flat_map(group)).collect();
+        made.into_iter().map(replacement).chain(reported.groups.iter().flat_map(group)).collect();
     let progress =
-        said.conditions.iter().find(|known| known.type_ == "Progressing" && known.status == "True");
+        reported.conditions.iter().find(|known| known.type_ == "Progressing" && known.status == "True");
     if let Some(progress) = progress.filter(|_| does.is_empty()) {
         does.push(progress.message.clone());
     }
     let name = &known.observed.name;
     let is_group = |about: &str| known.cluster.spec.groups.iter().any(|group| group.name == about);
-    let waits = said.waiting.iter().map(|waiting| {
+    let waits = reported.waiting.iter().map(|waiting| {
         let about = if waiting.about.is_empty() { name } else { &waiting.about };
         Wait {
             about: about.clone(),
@@ -58,14 +58,14 @@ pub fn plan(known: &Known) -> Plan {
             reason: waiting.reason.clone(),
             message: waiting.message.clone(),
             // The suggested `why` and `replace` commands do not accept group names.
-            way_out: way_out(&waiting.reason, if is_group(about) { name } else { about }),
+            way_out: suggested_fix(&waiting.reason, if is_group(about) { name } else { about }),
         }
     });
     Plan { name: name.clone(), operator: known.operator.clone(), does, waits: waits.collect() }
 }
 
 fn replacement(one: &ReplacementStatus) -> String {
-    let mut text = format!("{} takes the place of {} ({}): {}", one.new, one.old, one.reason, one.step);
+    let mut text = format!("{} is replacing {} ({}): {}", one.new, one.old, one.reason, one.step);
     if one.bytes_total > 0 {
         text += &format!(", {} of {}", bytes(one.bytes_done), bytes(one.bytes_total));
     }
@@ -79,16 +79,13 @@ fn group(group: &GroupStatus) -> Vec<String> {
     let GroupStatus { name, desired, instances, leaving, updated, .. } = group;
     let mut does = vec![];
     if instances < desired {
-        does.push(format!("group {name} gets {} more instances", desired - instances));
+        does.push(format!("group {name} is adding {} instances", desired - instances));
     }
     if *leaving > 0 {
-        does.push(format!("group {name} is rid of {leaving} instances"));
+        does.push(format!("group {name} is removing {leaving} instances"));
     }
     if updated < instances {
-        does.push(format!(
-            "group {name} has {} pods made anew, as the specification says",
-            instances - updated
-        ));
+        does.push(format!("group {name} is updating {} pods", instances - updated));
     }
     does
 }
@@ -105,7 +102,7 @@ impl Display for Plans {
 impl Display for Plan {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         let is_quiet = self.does.is_empty() && self.waits.is_empty();
-        writeln!(f, "{}:{}", self.name, if is_quiet { " nothing is to be done" } else { "" })?;
+        writeln!(f, "{}:{}", self.name, if is_quiet { " no changes are pending" } else { "" })?;
         if self.operator == Operator::Gone {
             writeln!(f, "  {NO_OPERATOR}")?;
         }
@@ -121,7 +118,7 @@ impl Display for Plan {
                 None => writeln!(f, "  {about} waits ({reason}): {message}")?,
             }
             if let Some(way_out) = &wait.way_out {
-                writeln!(f, "    way out: {way_out}")?;
+                writeln!(f, "    next step: {way_out}")?;
             }
         }
         Ok(())

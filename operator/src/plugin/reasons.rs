@@ -2,40 +2,38 @@
 
 /// Returns the suggested fix for a deferral [reason](crate::plan::Reason). `about` names the affected instance, group
 /// or cluster.
-pub fn way_out(reason: &str, about: &str) -> Option<String> {
+pub fn suggested_fix(reason: &str, about: &str) -> Option<String> {
     let text = match reason {
         "Grace" => {
-            format!("it passes; if you know that the instance is lost: kubectl sarsen replace {about}")
+            format!("wait, or if you know that the instance is lost: kubectl sarsen replace {about}")
         }
-        "Starting" => format!("it passes, mostly; what the pod says: kubectl sarsen why {about}"),
+        "Starting" => format!("wait, or check the pod: kubectl sarsen why {about}"),
         "Manual" => format!("bring the machine back, or: kubectl sarsen replace {about}"),
-        reason => always(reason)?.to_owned(),
+        reason => general_advice(reason)?.to_owned(),
     };
     Some(text)
 }
 
-fn always(reason: &str) -> Option<&'static str> {
+fn general_advice(reason: &str) -> Option<&'static str> {
     Some(match reason {
-        "Busy" => "it passes",
+        "Busy" => "wait",
         "Paused" => {
-            "set spec.paused and spec.rollout.paused to false, and take off the annotation sarsen.dev/pause"
+            "set spec.paused and spec.rollout.paused to false, and remove the annotation sarsen.dev/pause"
         }
         "Off" => "set spec.failurePolicy.mode to Automatic or Manual",
         "NoCapacity" => "add a machine to the zone, or make room",
-        "DatabaseSilent" => "bring machines back with their disks, and look at the pods that do not run",
-        "LeaseHeld" => {
-            "it passes within a minute; if not, look for a second operator, which `sarsen status` names"
-        }
+        "DatabaseSilent" => "bring machines back with their disks, and check the pods that are not running",
+        "LeaseHeld" => "wait a minute, then look for a second operator, which `sarsen status` names",
         "QuorumLost" => "bring one of the machines back, with its disk",
-        "TooManyAway" => "find out what connects the machines that are away",
+        "TooManyAway" => "look for a common cause, such as a network failure",
         "ZoneAway" => "bring the zone back, or wait for spec.failurePolicy.zoneLossGrace",
         "NetworkVolume" => {
-            "switch the old machine off for good, and taint it with node.kubernetes.io/out-of-service"
+            "shut the old machine down permanently, and taint it with node.kubernetes.io/out-of-service"
         }
-        "RolloutStuck" => "look at the changed pod, and correct the specification",
-        "Refused" => "do what the message says, such as a larger quota; it is asked for again by itself",
-        "Drill" => "it passes; to end it, delete the drill",
-        "SpecInvalid" => "correct the specification",
+        "RolloutStuck" => "check the updated pod, and correct the spec",
+        "Refused" => "fix the cause in the message, such as a quota; the request is retried automatically",
+        "Drill" => "wait, or delete the drill to end it",
+        "SpecInvalid" => "correct the spec",
         _ => return None,
     })
 }
@@ -53,7 +51,7 @@ mod tests {
         let reasons: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
         assert!(reasons.len() > 10, "{reasons:?}");
         for reason in reasons {
-            assert!(way_out(reason, "metrics-a-1").is_some(), "{reason}");
+            assert!(suggested_fix(reason, "metrics-a-1").is_some(), "{reason}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `kubectl sarsen status`: lists all clusters in a namespace, or shows one cluster in detail.
 
 use super::connection::unknown;
-use super::known::{InstanceReport, Known, Operator, RoleReport};
+use super::snapshot::{InstanceReport, Operator, RoleReport, Snapshot};
 use super::text::{age, bytes, cell, table};
 use crate::api::{GroupStatus, ReplacementStatus, SarsenCluster, Span, Waiting};
 use crate::plan::Ms;
@@ -20,7 +20,7 @@ pub struct Clusters {
 }
 
 /// A one-line summary of a cluster.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Row {
     name: String,
     pub phase: String,
@@ -41,21 +41,13 @@ impl Row {
             ready: status.ready,
             shards: status.shards,
             version: status.version,
-            message: if is_new { "no operator has looked at it yet".into() } else { status.message },
+            message: if is_new { "the operator has not reconciled it yet".into() } else { status.message },
         }
     }
 
     /// Builds the row for an object that this version cannot parse.
     pub fn unreadable(name: String, message: String) -> Row {
-        let unknown = String::new;
-        Row {
-            name,
-            phase: "Invalid".into(),
-            ready: unknown(),
-            shards: unknown(),
-            version: unknown(),
-            message,
-        }
+        Row { name, phase: "Invalid".into(), message, ..Row::default() }
     }
 }
 
@@ -99,15 +91,15 @@ pub struct Status {
     now: Ms,
 }
 
-pub fn status(known: &Known) -> Status {
-    let said = &known.observed.status;
+pub fn status(known: &Snapshot) -> Status {
+    let reported = &known.observed.status;
     Status {
         row: Row::new(&known.cluster),
         operator: known.operator.clone(),
-        groups: said.groups.clone(),
+        groups: reported.groups.clone(),
         instances: known.instances(),
-        replacements: said.replacements.clone(),
-        waiting: said.waiting.clone(),
+        replacements: reported.replacements.clone(),
+        waiting: reported.waiting.clone(),
         now: known.observed.now,
     }
 }
@@ -138,7 +130,7 @@ impl Display for Status {
 }
 
 /// Warning shown when no operator is running, to explain the lack of progress.
-pub const NO_OPERATOR: &str = "No operator holds the lease sarsen-operator in this namespace: what follows may be old, and nothing is repaired.";
+pub const NO_OPERATOR: &str = "No operator holds the lease sarsen-operator in this namespace: this status may be stale, and failures are not being repaired.";
 
 /// Writes a blank line and the table, unless the table is empty.
 pub fn section(f: &mut Formatter, table: &str) -> fmt::Result {

@@ -2,7 +2,7 @@
 
 use super::args::Cli;
 use super::events::latest;
-use super::known::{Known, Operator};
+use super::snapshot::{Operator, Snapshot};
 use super::{plan, replace, status, why};
 use crate::api::SarsenCluster;
 use crate::plan::Ms;
@@ -62,11 +62,18 @@ fn machine(name: &str, zone: &str) -> Value {
     json!({ "metadata": { "name": name, "uid": name, "labels": { "topology.kubernetes.io/zone": zone } } })
 }
 
-fn known(mut status: Value, waiting: Value, claims: Value, pods: Value) -> Known {
+fn known(mut status: Value, waiting: Value, claims: Value, pods: Value) -> Snapshot {
     let machines: Vec<_> = of(json!([machine("m1", "eu-a"), machine("m3", "eu-b"), machine("m5", "eu-c")]));
     status["waiting"] = waiting;
     let operator = Operator::Holds("sarsen-operator-1".into());
-    Known::new(cluster(status), &of::<Vec<_>>(claims), &of::<Vec<_>>(pods), Some(&machines), operator, now())
+    Snapshot::new(
+        cluster(status),
+        &of::<Vec<_>>(claims),
+        &of::<Vec<_>>(pods),
+        Some(&machines),
+        operator,
+        now(),
+    )
 }
 
 fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
@@ -74,11 +81,11 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
 }
 
 /// Returns a cluster with one replacement in progress and one suspect instance, whose pod is unschedulable.
-fn troubled() -> Known {
+fn troubled() -> Snapshot {
     let group = |name: &str, ready: u32, copying: u32| json!({ "name": name, "desired": 1, "instances": 1, "ready": ready, "updated": 1, "initializingShards": copying, "lastSerial": 2 });
     known(
         json!({
-            "phase": "Replacing", "message": "metrics-a-2 takes the place of metrics-a-1: Bootstrapping, 1073741824 of 4294967296 bytes",
+            "phase": "Replacing", "message": "metrics-a-2 is replacing metrics-a-1: Bootstrapping, 1073741824 of 4294967296 bytes",
             "ready": "1/3", "shards": "0/64", "version": "0.1.0",
             "groups": [group("a", 0, 64), group("b", 0, 0), group("c", 1, 0)],
             "replacements": [
@@ -88,18 +95,18 @@ fn troubled() -> Known {
                 },
                 {
                     "old": "metrics-b-1", "reason": "NodeNotReady", "step": "Suspect", "startedAt": "2026-01-01T11:59:20Z",
-                    "message": "machine m3 is not ready, and the other nodes do not hear the instance",
+                    "message": "machine m3 is not ready, and the other nodes cannot reach the instance",
                 },
             ],
             "conditions": [
                 condition("Available", "False", "QuorumLost", "64 of 64 shards lack a majority of their copies"),
-                condition("SpecValid", "True", "Valid", "the specification can work"),
-                condition("Paused", "False", "None", "the operator works"),
+                condition("SpecValid", "True", "Valid", "the spec is valid"),
+                condition("Paused", "False", "None", "reconciliation is active"),
                 condition("Degraded", "True", "NodeNotReady", "machine m3 is not ready"),
             ],
         }),
         json!([
-            { "about": "metrics-b-1", "reason": "Grace", "message": "metrics-b-1 is not lost before that has lasted for 15m" },
+            { "about": "metrics-b-1", "reason": "Grace", "message": "metrics-b-1 counts as lost only after a grace period of 15m" },
             { "about": "", "reason": "Busy", "message": "pods are changed when all are ready" },
         ]),
         json!([
@@ -135,7 +142,7 @@ fn troubled() -> Known {
     )
 }
 
-fn well() -> Known {
+fn well() -> Snapshot {
     let group = |name: &str| json!({ "name": name, "desired": 1, "instances": 1, "ready": 1, "updated": 1 });
     let message = "every instance is ready, and every shard has its copies";
     let names = ["metrics-a-1", "metrics-b-1", "metrics-c-1"];
@@ -143,7 +150,7 @@ fn well() -> Known {
         json!({
             "phase": "Ready", "message": message, "ready": "3/3", "shards": "64/64", "version": "0.1.0",
             "groups": [group("a"), group("b"), group("c")],
-            "conditions": [condition("Ready", "True", "Ready", message), condition("Progressing", "False", "Settled", "nothing is to be done")],
+            "conditions": [condition("Ready", "True", "Ready", message), condition("Progressing", "False", "Settled", "no changes are pending")],
         }),
         json!([]),
         names.map(|name| claim(name, json!({}))).into(),
@@ -227,7 +234,7 @@ fn a_replacement_is_explained_and_refused_where_there_is_nothing_to_replace() {
     insta::assert_snapshot!("replace", replace::explain(&known, of("metrics-c-1")));
     assert!(replace::check(&known, of("metrics-c-1")).is_ok());
     let refused = replace::check(&known, of("metrics-a-1")).unwrap_err().to_string();
-    assert_eq!(refused, "metrics-a-2 takes the place of metrics-a-1 already");
+    assert_eq!(refused, "metrics-a-2 is already replacing metrics-a-1");
 }
 
 #[test]

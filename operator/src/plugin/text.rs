@@ -22,13 +22,9 @@ pub fn cell(text: Option<&str>) -> String {
 /// Formats a size in binary units, such as `1.5 KiB` for 1536.
 pub fn bytes(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
-    let unit = (bytes.max(1).ilog2() / 10) as usize;
-    match unit {
+    match ((bytes.max(1).ilog2() / 10) as usize).min(units.len()) {
         0 => format!("{bytes} B"),
-        unit => {
-            let unit = unit.min(units.len());
-            format!("{:.1} {}", bytes as f64 / (1u64 << (10 * unit)) as f64, units[unit - 1])
-        }
+        unit => format!("{:.1} {}", bytes as f64 / (1u64 << (10 * unit)) as f64, units[unit - 1]),
     }
 }
 

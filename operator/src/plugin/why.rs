@@ -1,7 +1,7 @@
 //! `kubectl sarsen why`: explains the state of an instance or a cluster.
 
 use super::events::{EventReport, events_table, latest};
-use super::known::{InstanceReport, Known, Operator};
+use super::snapshot::{InstanceReport, Operator, Snapshot};
 use super::status::{NO_OPERATOR, Row, section};
 use super::text::{age, cell, table};
 use crate::plan::Ms;
@@ -51,7 +51,7 @@ enum Source {
 }
 
 /// Builds the report for `instance`, or for the whole cluster if it is `None`.
-pub fn why(known: &Known, instance: Option<&str>, events: &[Event]) -> Why {
+pub fn why(known: &Snapshot, instance: Option<&str>, events: &[Event]) -> Why {
     let cluster = &known.observed.name;
     let mut instances = known.instances();
     instances.retain(|one| instance.is_none_or(|name| one.name == name));
@@ -92,7 +92,7 @@ pub fn why(known: &Known, instance: Option<&str>, events: &[Event]) -> Why {
     }
 }
 
-fn of_instance(known: &Known, instance: &InstanceReport) -> Vec<Finding> {
+fn of_instance(known: &Snapshot, instance: &InstanceReport) -> Vec<Finding> {
     let finding = |source, reason: &str, since, message: String| Finding {
         about: instance.name.clone(),
         source,
@@ -102,8 +102,8 @@ fn of_instance(known: &Known, instance: &InstanceReport) -> Vec<Finding> {
     };
     let replacements = &known.observed.status.replacements;
     let evidence = instance.evidence.as_ref().map(|evidence| {
-        let said = replacements.iter().find(|one| one.old == instance.name && one.new.is_empty());
-        let message = said.map_or_else(|| "it may be lost".to_owned(), |one| one.message.clone());
+        let reported = replacements.iter().find(|one| one.old == instance.name && one.new.is_empty());
+        let message = reported.map_or_else(|| "it may be lost".to_owned(), |one| one.message.clone());
         finding(Source::Evidence, &evidence.reason, Some(evidence.since), message)
     });
     let trouble = instance.trouble.clone().map(|trouble| finding(Source::Pod, "NotReady", None, trouble));
@@ -111,7 +111,7 @@ fn of_instance(known: &Known, instance: &InstanceReport) -> Vec<Finding> {
 }
 
 /// Returns a finding for each condition that does not have its healthy value.
-fn conditions(known: &Known) -> impl Iterator<Item = Finding> {
+fn conditions(known: &Snapshot) -> impl Iterator<Item = Finding> {
     let conditions = known.observed.status.conditions.iter();
     let is_wrong = |status: &str, kind: &str| status != if GOOD.contains(&kind) { "True" } else { "False" };
     conditions.filter(move |one| is_wrong(&one.status, &one.type_)).map(|one| Finding {

@@ -1,10 +1,9 @@
 //! Renders an instance's PVC, which holds all of its persistent state.
 
-use super::{free, names};
+use super::{free, names, typed};
 use crate::api::{self, Group, SarsenCluster};
-use k8s_openapi::api::core::v1::{
-    PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements,
-};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Returns the PVC for a new instance, with `annotations` and an annotation that marks it as empty. It has no owner
@@ -22,20 +21,15 @@ pub fn claim(
     labels.insert(api::names::INSTANCE.into(), instance.into());
     annotations.insert(api::names::CLUSTER_ID.into(), api::names::NO_CLUSTER.into());
     metadata.annotations = Some(annotations);
-    PersistentVolumeClaim {
-        metadata,
-        spec: Some(PersistentVolumeClaimSpec {
+    typed(json!({
+        "metadata": metadata,
+        "spec": {
             // Local volume provisioners without CSI do not support ReadWriteOncePod.
-            access_modes: Some(vec!["ReadWriteOnce".into()]),
-            storage_class_name: storage.storage_class_name.clone(),
-            resources: Some(VolumeResourceRequirements {
-                requests: Some([("storage".to_owned(), storage.size.clone())].into()),
-                ..VolumeResourceRequirements::default()
-            }),
-            ..PersistentVolumeClaimSpec::default()
-        }),
-        ..PersistentVolumeClaim::default()
-    }
+            "accessModes": ["ReadWriteOnce"],
+            "storageClassName": storage.storage_class_name,
+            "resources": { "requests": { "storage": storage.size } },
+        },
+    }))
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ const WEB_FILE: &str = "web.yaml";
 pub const MOUNT: &str = "/etc/sarsen";
 
 /// Settings that users may not put in `spec.config`, each with the reason.
-const TAKEN: [(&str, &str); 14] = [
-    ("data_dir", "the operator sets it to where the volume is mounted"),
+const RESERVED: [(&str, &str); 14] = [
+    ("data_dir", "the operator sets it to the volume's mount path"),
     ("http_listen", "the operator sets it, since probes and services rely on it"),
     ("cluster_listen", "the operator sets it, since the nodes find each other by it"),
     ("cluster_advertise", "the operator sets it to the name of the pod"),
@@ -27,18 +27,18 @@ const TAKEN: [(&str, &str); 14] = [
     ("zone", "it is the name of the group"),
     ("standby", "the operator gives nodes their shards"),
     ("replication_factor", "spec.replicationFactor sets it"),
-    ("node_loss_grace", "spec.failurePolicy says when a node is lost"),
-    ("node_loss_percent_max", "spec.failurePolicy.maxAffectedNodesPercent says it"),
+    ("node_loss_grace", "spec.failurePolicy sets the grace periods"),
+    ("node_loss_percent_max", "spec.failurePolicy.maxAffectedNodesPercent sets it"),
 ];
 
 /// Returns an error for each reserved key and for each value that contains a list, which no setting accepts. The
 /// database validates all other settings.
 pub fn invalid_settings(config: &BTreeMap<String, Value>) -> Vec<String> {
-    let taken = TAKEN.iter().filter(|(key, _)| config.contains_key(*key));
+    let taken = RESERVED.iter().filter(|(key, _)| config.contains_key(*key));
     let taken = taken.map(|(key, why)| format!("spec.config.{key} cannot be set: {why}; remove it"));
     let lists = config.iter().filter(|(_, value)| has_list(value));
-    let lists =
-        lists.map(|(key, _)| format!("spec.config.{key} has a list, which no setting takes: write text"));
+    let lists = lists
+        .map(|(key, _)| format!("spec.config.{key} contains a list, which no setting accepts: use a string"));
     taken.chain(lists).collect()
 }
 
@@ -54,14 +54,14 @@ fn has_list(value: &Value) -> bool {
 fn text(cluster: &SarsenCluster) -> String {
     let mut settings: Map<String, Value> = cluster.spec.config.clone().into_iter().collect();
     // Drop reserved keys, so that they have no effect before the user notices the error.
-    settings.retain(|key, _| !TAKEN.iter().any(|(taken, _)| taken == key));
+    settings.retain(|key, _| !RESERVED.iter().any(|(taken, _)| taken == key));
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
     if security::web_config(cluster).is_some() {
         settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
         // Replaces the `preStop` hook that calls `/drain`, which cannot authenticate.
         settings.insert("shutdown_flush".into(), true.into());
     }
-    serde_saphyr::to_string(&settings).expect("BUG: settings that are no YAML")
+    serde_saphyr::to_string(&settings).expect("BUG: cannot serialize settings")
 }
 
 /// Returns the contents of the ConfigMap by file name.
@@ -88,8 +88,9 @@ mod tests {
             config(json!({"retention": "90d", "capacity": 50, "limits": {"series_max": 1, "zone": 1}}));
         assert_eq!(invalid_settings(&fine), [""; 0]);
 
-        let all: BTreeMap<String, Value> = TAKEN.iter().map(|(key, _)| ((*key).into(), json!(1))).collect();
-        assert_eq!(invalid_settings(&all).len(), TAKEN.len());
+        let all: BTreeMap<String, Value> =
+            RESERVED.iter().map(|(key, _)| ((*key).into(), json!(1))).collect();
+        assert_eq!(invalid_settings(&all).len(), RESERVED.len());
         assert_eq!(
             invalid_settings(&config(json!({"zone": "eu", "retention": "90d"}))),
             ["spec.config.zone cannot be set: it is the name of the group; remove it"]
@@ -97,7 +98,7 @@ mod tests {
 
         assert_eq!(
             invalid_settings(&config(json!({"limits": {"series_max": [1]}}))),
-            ["spec.config.limits has a list, which no setting takes: write text"]
+            ["spec.config.limits contains a list, which no setting accepts: use a string"]
         );
 
         let mut cluster = sample::cluster();

@@ -13,7 +13,7 @@ pub const APPLIED_HASH: &str = "sarsen.dev/applied-hash";
 /// all pods.
 pub fn of(value: &impl Serialize) -> String {
     // A `Value` sorts its keys, so the hash does not depend on the field order of another crate's structs.
-    let value = serde_json::to_value(value).expect("BUG: an object that is no JSON");
+    let value = serde_json::to_value(value).expect("BUG: cannot serialize an object");
     let hash = HighwayHasher::new(Key([0; 4])).hash64(value.to_string().as_bytes());
     format!("{hash:016x}")[..12].to_owned()
 }
@@ -21,7 +21,7 @@ pub fn of(value: &impl Serialize) -> String {
 /// Returns the object with its hash in the [`APPLIED_HASH`] annotation.
 pub fn stamped(object: &impl Serialize) -> DynamicObject {
     let hash = of(object);
-    let value = serde_json::to_value(object).expect("BUG: an object that is no JSON");
+    let value = serde_json::to_value(object).expect("BUG: cannot serialize an object");
     let mut object: DynamicObject = serde_json::from_value(value).expect("BUG: no object");
     object.metadata.annotations.get_or_insert_default().extend(map([(APPLIED_HASH, &hash)]));
     object

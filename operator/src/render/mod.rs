@@ -27,7 +27,7 @@ pub use claim::claim;
 pub use config::invalid_settings;
 pub use hash::APPLIED_HASH;
 pub use names::instance_of_address;
-pub use pod::{asks_for_more, pod, spec_hash};
+pub use pod::{pod, requests_more, spec_hash};
 pub use shared::{is_budget, secret, shared, token_secret};
 
 use crate::api::{self, SarsenCluster};
@@ -38,6 +38,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::api::ApiResource;
 use kube::core::GroupVersionKind;
 use kube::{Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The operator's name in `app.kubernetes.io/managed-by`, and its field manager name.
@@ -64,7 +66,7 @@ pub fn resource(kind: &str) -> ApiResource {
         "ServiceMonitor" => {
             ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "ServiceMonitor"))
         }
-        other => unreachable!("BUG: the operator makes no {other}"),
+        other => unreachable!("BUG: unmanaged kind {other}"),
     }
 }
 
@@ -107,6 +109,11 @@ fn free(cluster: &SarsenCluster, name: String, component: &str) -> ObjectMeta {
     }
 }
 
+/// Converts a manifest to its Kubernetes type. Null fields are omitted.
+fn typed<K: DeserializeOwned>(manifest: Value) -> K {
+    serde_json::from_value(manifest).expect("BUG: a rendered manifest does not match its type")
+}
+
 fn map<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, String> {
     entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect()
 }
@@ -117,7 +124,7 @@ mod tests {
     use crate::plan::Budget;
 
     #[test]
-    fn what_outlives_a_cluster_has_no_owner_and_everything_else_has() {
+    fn only_claims_and_secrets_have_no_owner() {
         let cluster = sample::cluster();
         let group = &cluster.spec.groups[0];
         assert_eq!(claim(&cluster, group, "metrics-a-1", BTreeMap::new()).owner_references(), []);
@@ -134,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_that_is_made_is_found_where_it_says() {
+    fn every_rendered_kind_has_its_api_resource() {
         for object in shared(&sample::cluster(), Budget::default()) {
             let types = object.types.expect("a kind");
             let resource = resource(&types.kind);

@@ -1,4 +1,5 @@
 //! Object names and addresses. They are derived from the cluster and instance names, so they need not be stored.
+//! The client Service and the PodDisruptionBudget have the cluster's own name.
 
 use super::CLUSTER_PORT;
 use std::net::IpAddr;
@@ -26,14 +27,9 @@ pub fn headless(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// Returns the name of the client Service, which routes writes and queries to ready pods.
-pub fn client(cluster: &str) -> String {
-    cluster.to_owned()
-}
-
 /// Returns the DNS name of the client Service. Every node's certificate contains this name.
 pub fn host(cluster: &str, namespace: &str) -> String {
-    format!("{}.{namespace}.svc", client(cluster))
+    format!("{cluster}.{namespace}.svc")
 }
 
 /// Returns the name of the Secret with the join token, which nodes need to talk to each other.
@@ -43,11 +39,6 @@ pub fn secret(cluster: &str) -> String {
 
 /// Key of the join token in its Secret.
 pub const SECRET_KEY: &str = "token";
-
-/// Returns the name of the PodDisruptionBudget.
-pub fn budget(cluster: &str) -> String {
-    cluster.to_owned()
-}
 
 /// Returns the name of the ConfigMap whose contents have the given hash.
 pub fn config(cluster: &str, hash: &str) -> String {
@@ -97,6 +88,6 @@ mod tests {
         // The longest names that the CRD accepts. A pod's name is its host name, so it must be a valid DNS label.
         let (cluster, group) = ("c".repeat(40), "g".repeat(15));
         assert!(instance(&cluster, &group, 999_999).len() <= 63);
-        assert!(headless(&cluster).len() <= 63 && client(&cluster).len() <= 63);
+        assert!(headless(&cluster).len() <= 63 && cluster.len() <= 63);
     }
 }

@@ -1,14 +1,11 @@
 //! Renders an instance's pod.
 
-use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector};
+use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector, typed};
 use crate::api::{self, Group, SarsenCluster};
 use crate::plan::thousandths;
-use k8s_openapi::api::core::v1::*;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Mount path of the data volume.
@@ -42,91 +39,81 @@ fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     labels.insert(api::names::INSTANCE.into(), instance.into());
     metadata.labels = Some(labels);
     metadata.annotations = (!more.annotations.is_empty()).then(|| more.annotations.clone());
-    let spec = PodSpec {
-        hostname: Some(instance.into()),
-        subdomain: Some(names::headless(&cluster.name_any())),
-        containers: vec![container(cluster, group)],
-        volumes: Some(volumes(cluster, instance)),
-        affinity: Some(affinity(cluster, group)),
-        node_selector: (!more.node_selector.is_empty()).then(|| more.node_selector.clone()),
-        tolerations: (!more.tolerations.is_empty()).then(|| more.tolerations.clone()),
-        priority_class_name: more.priority_class_name.clone(),
-        service_account_name: more.service_account_name.clone(),
-        image_pull_secrets: some(&cluster.spec.image_pull_secrets),
-        readiness_gates: Some(vec![PodReadinessGate { condition_type: api::names::GATE.into() }]),
-        restart_policy: Some("Always".into()),
+    let spec = json!({
+        "hostname": instance,
+        "subdomain": names::headless(&cluster.name_any()),
+        "containers": [container(cluster, group)],
+        "volumes": volumes(cluster, instance),
+        "affinity": affinity(cluster, group),
+        "nodeSelector": (!more.node_selector.is_empty()).then_some(&more.node_selector),
+        "tolerations": non_empty(&more.tolerations),
+        "priorityClassName": more.priority_class_name,
+        "serviceAccountName": more.service_account_name,
+        "imagePullSecrets": non_empty(&cluster.spec.image_pull_secrets),
+        "readinessGates": [{ "conditionType": api::names::GATE }],
+        "restartPolicy": "Always",
         // Allows time for `/drain` to flush in-memory samples to blocks.
-        termination_grace_period_seconds: Some(120),
+        "terminationGracePeriodSeconds": 120,
         // A Service named `sarsen` would inject environment variables that look like database settings.
-        enable_service_links: Some(false),
-        automount_service_account_token: Some(false),
-        security_context: Some(PodSecurityContext {
-            run_as_non_root: Some(true),
-            run_as_user: Some(USER),
-            run_as_group: Some(USER),
-            fs_group: Some(USER),
+        "enableServiceLinks": false,
+        "automountServiceAccountToken": false,
+        "securityContext": {
+            "runAsNonRoot": true,
+            "runAsUser": USER,
+            "runAsGroup": USER,
+            "fsGroup": USER,
             // By default, every start changes the ownership of all files, which is slow on a full volume.
-            fs_group_change_policy: Some("OnRootMismatch".into()),
-            seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".into(), ..Default::default() }),
-            ..PodSecurityContext::default()
-        }),
-        ..PodSpec::default()
-    };
-    Pod { metadata, spec: Some(spec), ..Pod::default() }
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": { "type": "RuntimeDefault" },
+        },
+    });
+    typed(json!({ "metadata": metadata, "spec": spec }))
 }
 
-fn container(cluster: &SarsenCluster, group: &Group) -> Container {
-    let http = |path: &str| HTTPGetAction {
-        path: Some(path.into()),
-        port: IntOrString::String("http".into()),
-        ..HTTPGetAction::default()
-    };
-    let probe = |path: &str, period, timeout, failures| {
-        Some(Probe {
-            http_get: Some(http(path)),
-            period_seconds: Some(period),
-            timeout_seconds: Some(timeout),
-            failure_threshold: Some(failures),
-            ..Probe::default()
+fn container(cluster: &SarsenCluster, group: &Group) -> Value {
+    let port = |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
+    let get = |path: &str| json!({ "path": path, "port": "http" });
+    let probe = |path: &str, period: u32, timeout: u32, failures: u32| {
+        json!({
+            "httpGet": get(path), "periodSeconds": period, "timeoutSeconds": timeout, "failureThreshold": failures,
         })
     };
-    let mut mounts =
-        vec![mount("data", DATA, false), mount("config", config::MOUNT, true), mount("tmp", "/tmp", false)];
-    mounts.extend(
-        security::volumes(cluster)
-            .map(|(name, _)| mount(name, &format!("{}/{name}", security::MOUNTS), true)),
-    );
-    Container {
-        name: "sarsen".into(),
-        image: Some(cluster.spec.image.clone()),
-        image_pull_policy: cluster.spec.image_pull_policy.clone(),
+    let mut mounts = vec![
+        json!({ "name": "data", "mountPath": DATA }),
+        json!({ "name": "config", "mountPath": config::MOUNT, "readOnly": true }),
+        json!({ "name": "tmp", "mountPath": "/tmp" }),
+    ];
+    for (name, _) in security::volumes(cluster) {
+        let path = format!("{}/{name}", security::MOUNTS);
+        mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
+    }
+    let drain = json!({ "preStop": { "httpGet": get("/drain") } });
+    json!({
+        "name": "sarsen",
+        "image": cluster.spec.image,
+        "imagePullPolicy": cluster.spec.image_pull_policy,
         // The image's entry point is the database binary.
-        args: Some(arguments(cluster, group)),
-        env: Some(environment(cluster)),
-        ports: Some(vec![port("http", HTTP_PORT), port("cluster", CLUSTER_PORT)]),
-        resources: group.resources.clone().or_else(|| cluster.spec.resources.clone()),
+        "args": arguments(cluster, group),
+        "env": environment(cluster),
+        "ports": [port("http", HTTP_PORT), port("cluster", CLUSTER_PORT)],
+        "resources": group.resources.as_ref().or(cluster.spec.resources.as_ref()),
         // A starting node passes the health check immediately, and becomes ready after replaying its log. The 30-minute
         // limit allows for slow volume mounts and overloaded machines.
-        startup_probe: probe("/-/healthy", 2, 5, 900),
-        readiness_probe: probe("/-/ready", 5, 5, 3),
+        "startupProbe": probe("/-/healthy", 2, 5, 900),
+        "readinessProbe": probe("/-/ready", 5, 5, 3),
         // Restarting does not help an overloaded node, so restart only after a minute without a response.
-        liveness_probe: probe("/-/healthy", 10, 10, 6),
+        "livenessProbe": probe("/-/healthy", 10, 10, 6),
         // A hook cannot read a token from a Secret. With authentication or TLS, the node flushes on SIGTERM instead.
-        lifecycle: security::web_config(cluster).is_none().then(|| Lifecycle {
-            pre_stop: Some(LifecycleHandler { http_get: Some(http("/drain")), ..Default::default() }),
-            ..Lifecycle::default()
-        }),
-        volume_mounts: Some(mounts),
+        "lifecycle": security::web_config(cluster).is_none().then_some(drain),
+        "volumeMounts": mounts,
         // Puts the reason for a crash into the pod's status.
-        termination_message_policy: Some("FallbackToLogsOnError".into()),
-        security_context: Some(SecurityContext {
-            allow_privilege_escalation: Some(false),
-            read_only_root_filesystem: Some(true),
-            capabilities: Some(Capabilities { drop: Some(vec!["ALL".into()]), ..Default::default() }),
-            ..SecurityContext::default()
-        }),
-        ..Container::default()
-    }
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "securityContext": {
+            "allowPrivilegeEscalation": false,
+            "readOnlyRootFilesystem": true,
+            "capabilities": { "drop": ["ALL"] },
+        },
+    })
 }
 
 /// Returns the container arguments. The first node starts like all others: the shard assignment and the node that
@@ -146,131 +133,60 @@ fn arguments(cluster: &SarsenCluster, group: &Group) -> Vec<String> {
     ["server".to_owned()].into_iter().chain(flags).collect()
 }
 
-fn environment(cluster: &SarsenCluster) -> Vec<EnvVar> {
-    let field = |name: &str, path: &str| EnvVar {
-        name: name.into(),
-        value_from: Some(EnvVarSource {
-            field_ref: Some(ObjectFieldSelector { field_path: path.into(), ..Default::default() }),
-            ..EnvVarSource::default()
-        }),
-        ..EnvVar::default()
-    };
-    let token = |name: &str, secret: String| {
-        let key = SecretKeySelector { name: secret, key: names::SECRET_KEY.into(), optional: None };
-        EnvVar {
-            name: name.into(),
-            value_from: Some(EnvVarSource { secret_key_ref: Some(key), ..EnvVarSource::default() }),
-            ..EnvVar::default()
-        }
+fn environment(cluster: &SarsenCluster) -> Vec<Value> {
+    let token = |name: &str, secret: &str| {
+        let key = json!({ "name": secret, "key": names::SECRET_KEY });
+        json!({ "name": name, "valueFrom": { "secretKeyRef": key } })
     };
     let given = cluster.spec.security.join_token.as_ref();
     let secret = given.map_or_else(|| names::secret(&cluster.name_any()), |given| given.secret_name.clone());
     let mut variables = vec![
-        field("POD_NAME", "metadata.name"),
-        field("POD_IP", "status.podIP"),
-        token("SARSEN_JOIN_TOKEN", secret),
+        json!({ "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } }),
+        json!({ "name": "POD_IP", "valueFrom": { "fieldRef": { "fieldPath": "status.podIP" } } }),
+        token("SARSEN_JOIN_TOKEN", &secret),
         // This setting has no command-line flag.
-        EnvVar { name: "SARSEN_STANDBY".into(), value: Some("yes".into()), ..EnvVar::default() },
+        json!({ "name": "SARSEN_STANDBY", "value": "yes" }),
     ];
-    let previous = given.and_then(|given| given.previous_secret_name.clone());
+    let previous = given.and_then(|given| given.previous_secret_name.as_ref());
     variables.extend(previous.map(|secret| token("SARSEN_JOIN_TOKEN_PREVIOUS", secret)));
     // Skip user variables that would duplicate the operator's own.
-    let own: Vec<String> = variables.iter().map(|variable| variable.name.clone()).collect();
-    let more = cluster.spec.pod_template.env.iter().filter(|variable| !own.contains(&variable.name));
-    variables.extend(more.cloned());
+    let mut more = cluster.spec.pod_template.env.clone();
+    more.retain(|variable| !variables.iter().any(|own| own["name"] == variable.name));
+    variables.extend(more.iter().map(|variable| json!(variable)));
     variables
 }
 
-fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Volume> {
+fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Value> {
     let mut volumes = vec![
-        Volume {
-            name: "data".into(),
-            persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                claim_name: names::claim(instance),
-                ..Default::default()
-            }),
-            ..Volume::default()
-        },
-        Volume {
-            name: "config".into(),
-            config_map: Some(ConfigMapVolumeSource { name: config::name(cluster), ..Default::default() }),
-            ..Volume::default()
-        },
-        Volume {
-            name: "tmp".into(),
-            empty_dir: Some(EmptyDirVolumeSource {
-                size_limit: Some(Quantity("64Mi".into())),
-                ..Default::default()
-            }),
-            ..Volume::default()
-        },
+        json!({ "name": "data", "persistentVolumeClaim": { "claimName": names::claim(instance) } }),
+        json!({ "name": "config", "configMap": { "name": config::name(cluster) } }),
+        json!({ "name": "tmp", "emptyDir": { "sizeLimit": "64Mi" } }),
     ];
-    volumes.extend(security::volumes(cluster).map(|(name, secret)| Volume {
-        name: name.into(),
-        secret: Some(SecretVolumeSource {
-            secret_name: Some(secret),
-            default_mode: Some(0o440),
-            ..Default::default()
-        }),
-        ..Volume::default()
-    }));
+    for (name, secret) in security::volumes(cluster) {
+        volumes.push(json!({ "name": name, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
+    }
     volumes
 }
 
 /// Returns an affinity that restricts pods to the group's machines, with one pod per machine. Topology spread
 /// constraints are avoided, because they can become unsatisfiable after an outage when volumes cannot move.
-fn affinity(cluster: &SarsenCluster, group: &Group) -> Affinity {
-    let node_affinity = group.topology.as_ref().map(|topology| NodeAffinity {
-        required_during_scheduling_ignored_during_execution: Some(NodeSelector {
-            node_selector_terms: vec![NodeSelectorTerm {
-                match_expressions: Some(vec![NodeSelectorRequirement {
-                    key: topology.key.clone(),
-                    operator: "In".into(),
-                    values: Some(topology.values.clone()),
-                }]),
-                ..NodeSelectorTerm::default()
-            }],
-        }),
-        ..NodeAffinity::default()
+fn affinity(cluster: &SarsenCluster, group: &Group) -> Value {
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    let machines = group.topology.as_ref().map(|topology| {
+        let requirement = json!({ "key": topology.key, "operator": "In", "values": topology.values });
+        json!({ REQUIRED: { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] } })
     });
-    let pod_anti_affinity = PodAntiAffinity {
-        required_during_scheduling_ignored_during_execution: Some(vec![PodAffinityTerm {
-            label_selector: Some(LabelSelector {
-                match_labels: Some(selector(cluster)),
-                ..LabelSelector::default()
-            }),
-            topology_key: "kubernetes.io/hostname".into(),
-            ..PodAffinityTerm::default()
-        }]),
-        ..PodAntiAffinity::default()
-    };
-    Affinity { node_affinity, pod_anti_affinity: Some(pod_anti_affinity), ..Affinity::default() }
+    let pods = json!({ "matchLabels": selector(cluster) });
+    let one_per_machine = json!({ "labelSelector": pods, "topologyKey": "kubernetes.io/hostname" });
+    json!({ "nodeAffinity": machines, "podAntiAffinity": { REQUIRED: [one_per_machine] } })
 }
 
-fn port(name: &str, port: u16) -> ContainerPort {
-    ContainerPort {
-        name: Some(name.into()),
-        container_port: port.into(),
-        protocol: Some("TCP".into()),
-        ..Default::default()
-    }
-}
-
-fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
-    VolumeMount {
-        name: name.into(),
-        mount_path: path.into(),
-        read_only: read_only.then_some(true),
-        ..VolumeMount::default()
-    }
-}
-
-fn some<T: Clone>(list: &[T]) -> Option<Vec<T>> {
-    (!list.is_empty()).then(|| list.to_vec())
+fn non_empty<T>(list: &[T]) -> Option<&[T]> {
+    (!list.is_empty()).then_some(list)
 }
 
 /// Returns whether any total request or limit of `pod` exceeds that of `than`, as a ResourceQuota counts them.
-pub fn asks_for_more(pod: &Pod, than: &Pod) -> bool {
+pub fn requests_more(pod: &Pod, than: &Pod) -> bool {
     let asked = |pod: &Pod| {
         let mut sums = BTreeMap::<String, u128>::new();
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
@@ -292,7 +208,8 @@ pub fn asks_for_more(pod: &Pod, than: &Pod) -> bool {
 mod tests {
     use super::*;
     use crate::render::sample::{self, yaml};
-    use std::collections::BTreeMap;
+    use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
+    use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
     #[test]
     fn a_pod() {
@@ -314,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_changes_with_what_the_pod_is_made_from_and_with_nothing_else() {
+    fn the_hash_depends_only_on_the_pod_template() {
         let cluster = sample::cluster();
         let hash = |change: &dyn Fn(&mut SarsenCluster)| {
             let mut changed = cluster.clone();

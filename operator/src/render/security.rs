@@ -46,7 +46,7 @@ fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
 }
 
 /// A Secret that `spec.security` requires.
-pub struct Needed {
+pub struct RequiredSecret {
     pub name: String,
     pub origin: Origin,
     /// Keys that the pod needs to start, or that the operator needs to connect to it.
@@ -54,15 +54,24 @@ pub struct Needed {
 }
 
 /// Returns all Secrets that the cluster's `spec.security` requires.
-pub fn secrets(cluster: &SarsenCluster) -> Vec<Needed> {
+pub fn secrets(cluster: &SarsenCluster) -> Vec<RequiredSecret> {
     let tokens = cluster.spec.security.join_token.iter();
     let tokens = tokens.flat_map(|token| token.previous_secret_name.iter().chain([&token.secret_name]));
-    let tokens =
-        tokens.map(|name| Needed { name: name.clone(), origin: Origin::Given, keys: &[names::SECRET_KEY] });
-    let credentials =
-        credentials(cluster).map(|name| Needed { name, origin: Origin::Tokens, keys: &[OPERATOR_KEY] });
-    let tls =
-        tls(cluster).map(|(name, origin)| Needed { name, origin, keys: &["tls.crt", "tls.key", "ca.crt"] });
+    let tokens = tokens.map(|name| RequiredSecret {
+        name: name.clone(),
+        origin: Origin::Given,
+        keys: &[names::SECRET_KEY],
+    });
+    let credentials = credentials(cluster).map(|name| RequiredSecret {
+        name,
+        origin: Origin::Tokens,
+        keys: &[OPERATOR_KEY],
+    });
+    let tls = tls(cluster).map(|(name, origin)| RequiredSecret {
+        name,
+        origin,
+        keys: &["tls.crt", "tls.key", "ca.crt"],
+    });
     tokens.chain(credentials).chain(tls).collect()
 }
 
@@ -87,7 +96,7 @@ pub(super) fn web_config(cluster: &SarsenCluster) -> Option<String> {
         );
         file.insert("allow_plain_http".into(), tls.allow_plain_http.into());
     }
-    (!file.is_empty()).then(|| serde_saphyr::to_string(&file).expect("BUG: settings that are no YAML"))
+    (!file.is_empty()).then(|| serde_saphyr::to_string(&file).expect("BUG: cannot serialize settings"))
 }
 
 /// Returns the DNS names that clients use for the database.

@@ -1,12 +1,10 @@
 //! Renders the objects that all instances of a cluster share.
 
-use super::{CLUSTER_PORT, HTTP_PORT, config, free, hash, map, names, owned, security, selector};
+use super::{CLUSTER_PORT, HTTP_PORT, config, free, hash, map, names, owned, security, selector, typed};
 use crate::api::SarsenCluster;
 use crate::plan::Budget;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServicePort, ServiceSpec};
-use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
@@ -57,59 +55,41 @@ fn config_map(cluster: &SarsenCluster) -> ConfigMap {
 
 /// Returns the headless Service. It includes unready pods, because nodes must find each other before they are ready.
 fn headless(cluster: &SarsenCluster) -> Service {
-    Service {
-        metadata: owned(cluster, names::headless(&cluster.name_any()), "nodes"),
-        spec: Some(ServiceSpec {
-            cluster_ip: Some("None".into()),
-            publish_not_ready_addresses: Some(true),
-            selector: Some(selector(cluster)),
-            ports: Some(vec![port("http", HTTP_PORT), port("cluster", CLUSTER_PORT)]),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
+    typed(json!({
+        "metadata": owned(cluster, names::headless(&cluster.name_any()), "nodes"),
+        "spec": {
+            "clusterIP": "None",
+            "publishNotReadyAddresses": true,
+            "selector": selector(cluster),
+            "ports": [port("http", HTTP_PORT), port("cluster", CLUSTER_PORT)],
+        },
+    }))
 }
 
+/// Returns the client Service, which routes writes and queries to ready pods.
 fn client(cluster: &SarsenCluster) -> Service {
-    Service {
-        metadata: owned(cluster, names::client(&cluster.name_any()), "client"),
-        spec: Some(ServiceSpec {
-            type_: Some("ClusterIP".into()),
-            selector: Some(selector(cluster)),
-            ports: Some(vec![port("http", HTTP_PORT)]),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
+    typed(json!({
+        "metadata": owned(cluster, cluster.name_any(), "client"),
+        "spec": { "type": "ClusterIP", "selector": selector(cluster), "ports": [port("http", HTTP_PORT)] },
+    }))
 }
 
-fn port(name: &str, port: u16) -> ServicePort {
-    ServicePort {
-        name: Some(name.into()),
-        port: port.into(),
-        target_port: Some(IntOrString::String(name.into())),
-        protocol: Some("TCP".into()),
-        ..ServicePort::default()
-    }
+fn port(name: &str, port: u16) -> Value {
+    json!({ "name": name, "port": port, "targetPort": name, "protocol": "TCP" })
 }
 
 /// Returns the PodDisruptionBudget. It uses `minAvailable`, because with `maxUnavailable` Kubernetes blocks all
 /// evictions of pods whose controller has no scale subresource.
 fn disruptions(cluster: &SarsenCluster, budget: Budget) -> PodDisruptionBudget {
     let policy = if budget.guards_unready { "IfHealthyBudget" } else { "AlwaysAllow" };
-    PodDisruptionBudget {
-        metadata: owned(cluster, names::budget(&cluster.name_any()), "database"),
-        spec: Some(PodDisruptionBudgetSpec {
-            min_available: Some(IntOrString::Int(i32::try_from(budget.ready).unwrap_or(i32::MAX))),
-            selector: Some(LabelSelector {
-                match_labels: Some(selector(cluster)),
-                ..LabelSelector::default()
-            }),
-            unhealthy_pod_eviction_policy: Some(policy.into()),
-            ..PodDisruptionBudgetSpec::default()
-        }),
-        ..PodDisruptionBudget::default()
-    }
+    typed(json!({
+        "metadata": owned(cluster, cluster.name_any(), "database"),
+        "spec": {
+            "minAvailable": i32::try_from(budget.ready).unwrap_or(i32::MAX),
+            "selector": { "matchLabels": selector(cluster) },
+            "unhealthyPodEvictionPolicy": policy,
+        },
+    }))
 }
 
 /// Returns whether `found` has the name and spec of the cluster's desired PodDisruptionBudget.
@@ -147,6 +127,7 @@ mod tests {
     use super::*;
     use crate::api::Span;
     use crate::render::sample::{self, yaml};
+    use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
     const BUDGET: Budget = Budget { ready: 5, guards_unready: false };
 
@@ -155,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_once() {
+    fn shared_objects() {
         let objects = shared(&sample::cluster(), BUDGET);
         let texts: Vec<String> = objects.iter().map(yaml).collect();
         insta::assert_snapshot!(texts.join("---\n"));
@@ -167,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_switched_off_is_left_out() {
+    fn disabled_objects_are_not_rendered() {
         let mut cluster = sample::cluster();
         let all = ["ConfigMap", "Service", "Service", "PodDisruptionBudget", "ServiceMonitor"];
         assert_eq!(kinds(&shared(&cluster, BUDGET)), all);
@@ -177,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_says_what_must_be_left() {
+    fn the_budget_sets_min_available_and_the_eviction_policy() {
         for (guards_unready, policy) in [(false, "AlwaysAllow"), (true, "IfHealthyBudget")] {
             let spec = disruptions(&sample::cluster(), Budget { ready: 5, guards_unready }).spec.unwrap();
             assert_eq!(spec.min_available, Some(IntOrString::Int(5)));
@@ -186,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_that_somebody_has_changed_is_none_of_ours() {
+    fn an_edited_budget_is_detected() {
         let cluster = sample::cluster();
         let mut found = disruptions(&cluster, BUDGET);
         assert!(is_budget(&found, &cluster, BUDGET));

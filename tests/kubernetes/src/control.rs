@@ -23,7 +23,7 @@ use tests::process::{Process, free_port};
 /// Bearer token of the cluster administrator.
 const TOKEN: &str = "of-the-administrator";
 /// Flag that disables the simulated controllers.
-const LEFT_OUT: &str = "--controllers=*,-pod-garbage-collector-controller,-persistentvolume-attach-detach-controller,\
+const CONTROLLERS_FLAG: &str = "--controllers=*,-pod-garbage-collector-controller,-persistentvolume-attach-detach-controller,\
                         -persistentvolume-expander-controller";
 /// Audit policy that logs only requests of service accounts, which excludes the test and the simulated machines.
 const AUDITED: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
@@ -31,7 +31,7 @@ const AUDITED: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "om
 
 /// Timeouts of the control plane.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct Timeouts {
     /// Time without a heartbeat after which a node's status becomes `Unknown`.
     pub node: Duration,
     /// Default time for which a pod tolerates a node that is not ready or unreachable.
@@ -103,7 +103,7 @@ impl Request {
 impl ControlPlane {
     /// Starts the control plane with its files in `dir` and the API server on `address`. Returns once pods can be
     /// created.
-    pub fn start(dir: &Path, address: Ipv4Addr, patience: Patience) -> ControlPlane {
+    pub fn start(dir: &Path, address: Ipv4Addr, patience: Timeouts) -> ControlPlane {
         let [store_port, peer_port, port, manager_port, scheduler_port] = [(); 5].map(|()| free_port());
         let file = |name: &str| dir.join(name);
         fs::create_dir_all(dir).expect("a folder can be made");
@@ -163,7 +163,7 @@ impl ControlPlane {
         ]);
         command.args(["--bind-address", "127.0.0.1", "--secure-port", &manager_port.to_string()]);
         command.args(["--cert-dir", "certs"]);
-        command.args([LEFT_OUT, "--node-monitor-period=200ms", "--node-eviction-rate=1000"]);
+        command.args([CONTROLLERS_FLAG, "--node-monitor-period=200ms", "--node-eviction-rate=1000"]);
         command.arg(format!("--node-monitor-grace-period={}ms", patience.node.as_millis()));
         let log = file("kube-controller-manager.log");
         let mut manager = Process::start("kube-controller-manager", &mut command, &log);

@@ -395,7 +395,7 @@ fn a_pod_of_a_lost_machine_hangs_until_the_node_object_goes_and_its_claim_is_stu
     until("time to pass", BOUND, || {
         if seen.elapsed() > Duration::from_secs(3) { Ok(()) } else { Err(String::new()) }
     });
-    assert!(case.pod("one").is_some(), "nobody is there to say that it has ended");
+    assert!(case.pod("one").is_some(), "no kubelet can confirm its termination");
 
     case.kubernetes.delete_node_object(&host);
     case.await_gone("one");
@@ -420,7 +420,7 @@ fn a_pod_of_a_lost_machine_hangs_until_the_node_object_goes_and_its_claim_is_stu
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn processes_of_a_silent_kubelet_live_on_until_it_hears_that_they_should_not() {
+fn processes_of_a_disconnected_kubelet_run_until_it_reconnects() {
     if !inside() {
         return;
     }
@@ -433,7 +433,7 @@ fn processes_of_a_silent_kubelet_live_on_until_it_hears_that_they_should_not() {
     case.await_pod("one", "Terminating", |pod| pod.metadata.deletion_timestamp.is_some());
     case.kubernetes.taint(&host, "node.kubernetes.io/out-of-service", "NoExecute");
     case.await_gone("one");
-    assert_eq!(case.kubernetes.pids(NAMESPACE, "one"), before, "nobody told the machine");
+    assert_eq!(case.kubernetes.pids(NAMESPACE, "one"), before, "the machine was not notified");
     // The disconnected kubelet even restarts killed containers.
     case.kubernetes.kill(NAMESPACE, "one");
     until("another process", BOUND, || match case.kubernetes.pids(NAMESPACE, "one") {
@@ -477,7 +477,7 @@ fn eviction_honours_the_budget_and_the_kubelet_ends_what_is_evicted() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn what_cannot_run_says_why() {
+fn a_pod_that_cannot_run_reports_the_reason() {
     if !inside() {
         return;
     }

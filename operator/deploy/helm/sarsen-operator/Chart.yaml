@@ -1,6 +1,6 @@
 apiVersion: v2
 name: sarsen-operator
-description: Runs Sarsen, a replicated time-series database for Prometheus metrics. A lost node or volume heals with nobody called.
+description: Runs Sarsen, a replicated time-series database for Prometheus metrics. Lost nodes and volumes are replaced automatically.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

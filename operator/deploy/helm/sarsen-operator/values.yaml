@@ -2,18 +2,18 @@
 image: sarsen-operator:0.1.0
 # Always, IfNotPresent or Never.
 imagePullPolicy: IfNotPresent
-# Secrets for its registry: [{name: registry}].
+# Secrets for pulling the image, such as [{name: registry}].
 imagePullSecrets: []
 # error, warn, info, debug or trace.
 logLevel: info
 
-# Whether the operator may look at machines and volumes, by a ClusterRole that only reads. Without it no node is replaced by itself.
+# Creates a read-only ClusterRole for Nodes and volumes, which is needed to replace lost machines automatically.
 clusterRole: true
 
 serviceAccount:
   annotations: {}
 
-# The operator's pod. Labels and annotations are text: `--set-string podAnnotations.x=true`.
+# The operator's pod. Labels and annotations must be strings: `--set-string podAnnotations.x=true`.
 podAnnotations: {}
 podLabels: {}
 resources:
@@ -23,9 +23,9 @@ resources:
   limits:
     memory: 256Mi
 
-# Where it runs.
+# Scheduling of the operator's pod.
 nodeSelector: {}
 affinity: {}
-# Besides those by which it leaves a machine that is lost after 30 seconds.
+# Added to the built-in tolerations, which evict the pod from a failed machine after 30 seconds.
 tolerations: []
 priorityClassName: ""

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 #[test]
-fn what_the_schema_fills_in_is_what_the_types_fill_in() {
+fn schema_defaults_match_the_rust_defaults() {
     let full = admit(&cluster(), None).unwrap();
     let spec: ClusterSpec = serde_json::from_value(full["spec"].clone()).unwrap();
     assert_eq!(spec, serde_json::from_value(cluster()["spec"].clone()).unwrap());
@@ -142,7 +142,7 @@ proptest! {
 
     /// A single unparsable object would prevent the operator from listing any.
     #[test]
-    fn what_the_schema_accepts_can_be_read(cluster in specs("SarsenCluster"), namespace in specs("SarsenNamespace"), drill in specs("SarsenDrill")) {
+    fn every_spec_that_the_schema_accepts_deserializes(cluster in specs("SarsenCluster"), namespace in specs("SarsenNamespace"), drill in specs("SarsenDrill")) {
         let mut problems = vec![];
         check(&schema("SarsenCluster")["properties"]["spec"], &cluster, "", &mut problems);
         // Randomly generated duplicate names do not affect deserialization.

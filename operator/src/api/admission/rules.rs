@@ -143,7 +143,7 @@ fn the_topology_of_a_group_stays() {
 }
 
 #[test]
-fn what_was_mistyped_can_be_corrected_until_something_was_made() {
+fn a_typo_can_be_corrected_until_the_group_has_an_instance() {
     let (old, topology) = (cluster(), json!({ "values": ["eu-1x"] }));
     check_change(&old, "/spec/groups/3/topology", topology.clone(), "");
     check_change(&old, "/spec/groups/3/storage", json!({ "size": "100Gi", "storageClassName": "other" }), "");
@@ -315,7 +315,7 @@ fn only_a_zone_is_away_for_a_while() {
     ] {
         check_problems(&with(&old, pointer, value), None, ".spec.");
     }
-    check_problems(&with(&old, "/spec/duration", json!("5m")), None, "duration is for a zone");
+    check_problems(&with(&old, "/spec/duration", json!("5m")), None, "duration applies only to lose: Zone");
     let zone = with(&old, "/spec/lose", json!("Zone"));
     check_change(&zone, "/spec/duration", json!("5m"), "");
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! SarsenDrill ─┐
-//! Standing ────┴► run ─► marks on PVCs ─► take: pods are deleted and kept down ─► normal recovery
+//! health ──────┴► run ─► marks on PVCs ─► then pods are deleted and kept down ─► normal recovery
 //!     ▲                                                                                │
 //!     └────────────────────────────────────────────────────────────────────────────────┘
 //! ```
@@ -11,16 +11,16 @@
 //! deleted, so a late or manually added mark cannot cost a shard its majority. When the mark is removed, the pod is
 //! recreated with its volume.
 
+mod health;
 mod run;
 mod schedule;
-mod standing;
 
-pub use run::{Event, Seen, Step, begin, decide, is_held, news, verify};
-pub use standing::{Place, Standing};
+pub use health::{GroupHealth, HealthSummary};
+pub use run::{Input, Step, begin, decide, event_for, has_finalizer, verify};
 
-pub(super) use standing::standing;
+pub(super) use health::health;
 
-use super::action::{Action, End, Reason};
+use super::action::{Action, Deletion, Reason};
 use super::draft::Draft;
 use super::gates::{self, Gate};
 use super::instances::{Instance, Role};
@@ -34,40 +34,40 @@ pub fn is_away(instance: &Instance) -> bool {
 
 /// Returns the name of the drill that simulates the loss of the instance's volume, once the pod is deleted.
 pub fn loses<'a>(instance: &Instance<'a>) -> Option<&'a str> {
-    let taken = instance.claim?.drill.as_ref().filter(|taken| taken.lose == Lose::Node)?;
-    instance.pod.is_none_or(|pod| pod.deleting).then_some(taken.by.as_str())
+    let marked = instance.claim?.drill.as_ref().filter(|marked| marked.lose == Lose::Node)?;
+    instance.pod.is_none_or(|pod| pod.deleting).then_some(marked.by.as_str())
 }
 
 /// Deletes the next pod that a drill has marked, if that is safe.
-pub fn take(draft: &mut Draft) {
+pub fn disrupt(draft: &mut Draft) {
     for instance in draft.all().into_iter().filter(is_away) {
-        let Some(taken) = instance.claim.and_then(|claim| claim.drill.as_ref()) else { continue };
-        let Some(pod) = instance.pod.filter(|pod| !pod.deleting) else {
-            if taken.lose == Lose::Zone {
-                let message = format!("drill {} keeps the pod {} away for a while", taken.by, instance.name);
+        let Some(marked) = instance.claim.and_then(|claim| claim.drill.as_ref()) else { continue };
+        if instance.pod.is_none_or(|pod| pod.deleting) {
+            if marked.lose == Lose::Zone {
+                let message =
+                    format!("drill {} is keeping pod {} down temporarily", marked.by, instance.name);
                 draft.defer(instance.name, Reason::Drill, message);
             }
             continue;
-        };
+        }
         if draft.is_disruptive() || !draft.is_founded {
             continue;
         }
-        let gates = [others_are_well(draft, &instance), others_hold(draft, &instance)];
+        let gates = [others_are_healthy(draft, &instance), keeps_quorum(draft, &instance)];
         if !draft.may(instance.name, gates) {
             continue;
         }
-        let why = format!("drill {} loses it", taken.by);
-        let message = format!("the pod {} goes: {why}", instance.name);
-        let (name, uid) = (instance.name.to_owned(), pod.uid.clone());
-        if draft.act(Action::DeletePod { instance: name, uid, end: End::Now, why }) {
-            draft.tell_of_it(instance.name, false, "DrillTakes", message);
+        let why = format!("drill {} simulates its loss", marked.by);
+        let message = format!("deleting pod {}: {why}", instance.name);
+        if draft.delete_pod(&instance, Deletion::Immediate, &why) {
+            draft.event_on_success(instance.name, false, "DrillTakes", message);
         }
     }
 }
 
 /// Recreates the pods that a drill deleted. Runs while the cluster is paused, because the user did not ask for those
 /// pods to stay down.
-pub fn give_back(draft: &mut Draft) {
+pub fn restore(draft: &mut Draft) {
     for instance in draft.all().iter().filter(|instance| is_away(instance) && instance.pod.is_none()) {
         draft.act(Action::CreatePod { instance: instance.name.into(), group: instance.group.into() });
     }
@@ -79,25 +79,27 @@ fn is_lost_with(one: &Instance, other: &Instance) -> bool {
     is_away(other) && one.group == other.group && by(one) == by(other)
 }
 
-fn others_are_well(draft: &Draft, instance: &Instance) -> Gate {
+fn others_are_healthy(draft: &Draft, instance: &Instance) -> Gate {
     let is_missed = |other: &&Instance| {
         let counts = match other.role {
             Role::Member => true,
-            Role::Leaving(_) | Role::Newcomer => other.has_part(),
+            Role::Leaving(_) | Role::Replacement => other.is_placed(),
             Role::Retired => false,
         };
-        counts && !other.is_well() && !is_lost_with(instance, other)
+        counts && !other.is_healthy() && !is_lost_with(instance, other)
     };
     match draft.instances.all.values().find(is_missed) {
         None => Ok(()),
-        Some(other) => Err((Reason::Busy, format!("{} is not ready; no drill takes anything", other.name))),
+        Some(other) => {
+            Err((Reason::Busy, format!("{} is not ready, so the drill does not delete any pod", other.name)))
+        }
     }
 }
 
 /// Checks that every shard keeps a majority without all the instances that the drill takes down.
-fn others_hold(draft: &Draft, instance: &Instance) -> Gate {
+fn keeps_quorum(draft: &Draft, instance: &Instance) -> Gate {
     let database = gates::database(draft.observed)?;
     let lost = draft.instances.all.values().filter(|other| is_lost_with(instance, other));
-    let nodes: BTreeSet<&str> = lost.filter_map(|other| other.node.map(|(id, _)| id)).collect();
+    let nodes: BTreeSet<&str> = lost.filter_map(Instance::node_id).collect();
     gates::quorum(database, &nodes)
 }

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_fields_for_days_one_is_enough() {
+    fn either_day_field_may_match_unless_one_starts_with_a_star() {
         check(
             "0 0 13 * FRI",
             "2026-01-01T00:00:00Z",
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_told() {
+    fn an_invalid_schedule_is_rejected_with_a_reason() {
         for (text, word) in [
             ("", "0 fields"),
             ("0 10 * *", "4 fields"),

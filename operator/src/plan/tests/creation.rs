@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::spec;
-use super::story::{Change, Seen, Story, defers, is_quiet};
+use super::story::{Change, Input, Story, defers, is_quiet};
 use super::world::World;
 
 /// Returns a scenario in which `db-a-1` has just created the database.
@@ -27,7 +27,7 @@ fn is_noted(world: &World) -> bool {
 }
 
 fn has_created(_: &World, done: &[Action]) -> bool {
-    done.iter().any(|action| matches!(action, Action::Ask(Request::Create { .. })))
+    done.iter().any(|action| matches!(action, Action::Admin(Request::Create { .. })))
 }
 
 /// Powers all machines in zone c on or off.
@@ -52,7 +52,7 @@ fn complete(copies: &[Copy]) -> usize {
 }
 
 #[test]
-fn somebody_may_write_only_when_every_shard_has_all_its_copies_and_claims_say_so() {
+fn clients_may_write_only_after_full_replication_is_recorded_on_claims() {
     let mut story = created();
     story.until("a gate opens", |world, _| {
         let shards = &world.db.shards;
@@ -67,7 +67,7 @@ fn somebody_may_write_only_when_every_shard_has_all_its_copies_and_claims_say_so
 }
 
 #[test]
-fn what_is_lost_before_anybody_was_let_write_is_begun_anew() {
+fn a_database_lost_before_clients_may_write_is_recreated() {
     let table: [(&str, Change); 6] = [
         ("the creator, alone", |story| {
             story.destroy("db-a-1");
@@ -122,7 +122,7 @@ fn what_is_lost_before_anybody_was_let_write_is_begun_anew() {
 }
 
 #[test]
-fn what_is_given_up_stays_given_up_though_who_was_lost_is_back() {
+fn an_abandoned_attempt_stays_abandoned_when_the_lost_instance_returns() {
     // With one machine per zone, a new instance fits only after the old instance is deleted.
     let mut story = created_on(1);
     power_of_c(&mut story.world, false);
@@ -143,7 +143,7 @@ fn what_is_given_up_stays_given_up_though_who_was_lost_is_back() {
 }
 
 #[test]
-fn what_somebody_has_written_to_though_it_was_not_ready_is_not_begun_anew() {
+fn an_unready_database_with_data_is_not_recreated() {
     let mut story = created();
     join_unseen(&mut story);
     story.destroy("db-a-1");
@@ -158,7 +158,7 @@ fn what_somebody_has_written_to_though_it_was_not_ready_is_not_begun_anew() {
 }
 
 #[test]
-fn a_claim_that_a_person_has_deleted_holds_nothing_up() {
+fn a_claim_deleted_by_the_user_blocks_nothing() {
     let mut story = created();
     power_of_c(&mut story.world, false);
     story.until("it takes its part", |world, _| world.db.voters.len() == 2);
@@ -201,7 +201,7 @@ fn a_creator_that_is_emptied_does_not_create_a_second_one_while_the_others_are_a
 }
 
 #[test]
-fn a_database_in_which_nobody_decides_is_waited_for_and_the_way_out_is_named() {
+fn a_new_database_without_a_leader_is_reported_with_a_fix() {
     let mut story = created();
     join_unseen(&mut story);
     // The kubelet reports a healthy pod, but the node is unreachable.
@@ -248,7 +248,7 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
     fn waits(observed: &mut Observed) {
         observed.database = None;
         for pod in observed.pods.values_mut() {
-            (pod.answer, pod.gate) = (Some(Answer::Waiting), None);
+            (pod.answer, pod.gate) = (Some(Membership::Waiting), None);
         }
     }
     fn forgets(observed: &mut Observed, but: usize, contents: Contents) {
@@ -257,16 +257,16 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
             (claim.contents, claim.node_id, claim.creates) = (contents.clone(), None, false);
         }
     }
-    fn one(observed: &mut Observed, answer: Option<Answer>) {
+    fn one(observed: &mut Observed, answer: Option<Membership>) {
         observed.pods.get_mut("db-c-1").unwrap().answer = answer;
     }
-    let table: [(Seen, bool); 7] = [
+    let table: [(Input, bool); 7] = [
         (waits, false),
         (|observed| forgets(observed, 1, Contents::Nothing), false),
         (
             |observed| {
                 forgets(observed, 0, Contents::Nothing);
-                one(observed, Some(Answer::Belongs("c1".into())));
+                one(observed, Some(Membership::Joined("c1".into())));
             },
             false,
         ),
@@ -293,14 +293,14 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
         let mut story = Story::settled(spec(1), 2);
         story.seen = seen;
         let chosen = |action: &Action| {
-            matches!(action, Action::Note { note: Note::Create, .. } | Action::Ask(Request::Create { .. }))
+            matches!(action, Action::Note { note: Note::Create, .. } | Action::Admin(Request::Create { .. }))
         };
         assert_eq!(story.step().actions.iter().any(chosen), creates, "row {row}");
     }
 }
 
 #[test]
-fn of_what_another_hand_has_made_nothing_is_given_up() {
+fn claims_not_created_by_the_operator_are_never_abandoned() {
     let mut story = Story::settled(spec(1), 3);
     // Restored from a backup: the PVCs have data but no annotations. Two machines fail before the database responds.
     story.seen = |observed| {
@@ -311,7 +311,7 @@ fn of_what_another_hand_has_made_nothing_is_given_up() {
         for pod in observed.pods.values_mut() {
             (pod.gate, pod.answer) = (None, None);
         }
-        observed.pods.get_mut("db-c-1").unwrap().answer = Some(Answer::Belongs("c1".into()));
+        observed.pods.get_mut("db-c-1").unwrap().answer = Some(Membership::Joined("c1".into()));
     };
     for name in ["db-a-1", "db-b-1"] {
         story.power(name, false);

@@ -1,6 +1,7 @@
 //! Tests that drills never take down a needed instance, and that their targets are restored or replaced.
 
-use super::super::drill::{self, Event, Seen, Standing, Step};
+use super::super::Event;
+use super::super::drill::{self, HealthSummary, Input, Step};
 use super::super::*;
 use super::spec;
 use super::story::{Story, is_quiet, newcomers, node};
@@ -24,7 +25,7 @@ impl World {
     /// Creates a drill, unless one is active.
     pub fn begin_drill(&mut self, lose: Lose) {
         if !self.is_drilled() {
-            self.tell(format_args!("drill: {lose}"));
+            self.tell(format_args!("drill: {lose:?}"));
             let duration = (lose == Lose::Zone).then_some("3m");
             self.drill = Some(object(json!({ "lose": lose, "duration": duration, "deadline": "30m" })));
         }
@@ -45,32 +46,27 @@ impl World {
 
     /// Stores the plan's health summary, as the cluster controller does.
     pub fn stands(&mut self, plan: &Plan) {
-        if let Some(standing) = plan.standing.clone() {
-            self.standing = Some(standing.after(self.standing.as_ref()));
+        if let Some(health) = plan.health.clone() {
+            self.health = Some(health.after(self.health.as_ref()));
         }
     }
 
     /// Simulates one reconcile of the drill controller. Replica comparisons always succeed.
     pub fn drill(&mut self) {
         let Some(mut object) = self.drill.clone() else { return };
-        let standing = self.standing.clone();
-        let seen = Seen {
-            now: self.now,
-            drill: &object,
-            standing: standing.as_ref(),
-            is_missing: false,
-            other: None,
-        };
-        let (mut status, step) = drill::decide(&seen);
+        let health = self.health.clone();
+        let input =
+            Input { now: self.now, drill: &object, health: health.as_ref(), is_missing: false, other: None };
+        let (mut status, step) = drill::decide(&input);
         if step != Step::Nothing {
             self.tell(format_args!("drill: {step:?}"));
         }
         match &step {
-            Step::Begin(run) => status = drill::begin(&seen, (**run).clone(), Ok(DIGEST.into())),
+            Step::Begin(run) => status = drill::begin(&input, (**run).clone(), Ok(DIGEST.into())),
             Step::Verify => {
                 let mut drill = object.clone();
                 drill.status = Some(status);
-                status = drill::verify(&Seen { drill: &drill, ..seen }, Ok(DIGEST.into()));
+                status = drill::verify(&Input { drill: &drill, ..input }, Ok(DIGEST.into()));
             }
             _ => {}
         }
@@ -82,11 +78,11 @@ impl World {
             Step::Mark(instances) => {
                 for name in instances {
                     if let Some(claim) = self.claims.get_mut(&name) {
-                        claim.drill = Some(Taken { by: by.clone(), lose });
+                        claim.drill = Some(DrillMark { by: by.clone(), lose });
                     }
                 }
             }
-            Step::GiveBack | Step::Release => {
+            Step::Restore | Step::Release => {
                 self.claims.values_mut().for_each(|claim| claim.drill = None);
                 if step == Step::Release {
                     object.metadata.finalizers = None;
@@ -108,7 +104,7 @@ impl Story {
 fn killed(done: &[Action]) -> Vec<&str> {
     done.iter()
         .filter_map(|action| match action {
-            Action::DeletePod { instance, end: End::Now, .. } => Some(instance.as_str()),
+            Action::DeletePod { instance, end: Deletion::Immediate, .. } => Some(instance.as_str()),
             _ => None,
         })
         .collect()
@@ -149,7 +145,7 @@ fn a_zone_that_a_drill_loses_comes_back_with_its_data() {
 }
 
 #[test]
-fn a_drill_ends_and_gives_back_what_it_took_when_something_else_is_lost() {
+fn an_unrelated_failure_ends_a_drill_and_restores_its_pods() {
     for lose in [Lose::Node, Lose::Zone] {
         let mut story = Story::settled(spec(1), 2);
         story.world.begin_drill(lose);
@@ -169,7 +165,7 @@ fn a_drill_ends_and_gives_back_what_it_took_when_something_else_is_lost() {
 }
 
 #[test]
-fn a_cluster_that_is_paused_gets_back_what_a_drill_took() {
+fn pausing_a_cluster_restores_the_pods_of_a_drill() {
     let mut story = Story::settled(spec(1), 2);
     story.world.begin_drill(Lose::Zone);
     story.until("the pod to be away", |world, _| !world.pods.contains_key("db-a-1"));
@@ -180,7 +176,7 @@ fn a_cluster_that_is_paused_gets_back_what_a_drill_took() {
 }
 
 #[test]
-fn a_drill_that_is_deleted_gives_back_what_it_took() {
+fn deleting_a_drill_restores_its_pods() {
     let mut story = Story::settled(spec(1), 2);
     story.world.begin_drill(Lose::Node);
     story.until("the pod to be away", |world, _| !world.pods.contains_key("db-a-1"));
@@ -195,37 +191,37 @@ fn a_drill_that_is_deleted_gives_back_what_it_took() {
 #[test]
 fn a_mark_takes_nothing_that_is_needed() {
     let mut story = Story::settled(spec(1), 2);
-    let taken = |lose| Some(Taken { by: "by hand".into(), lose });
+    let marked = |lose| Some(DrillMark { by: "by hand".into(), lose });
     story.power("db-b-1", false);
-    story.claim("db-a-1").drill = taken(Lose::Node);
+    story.claim("db-a-1").drill = marked(Lose::Node);
     let done = story.steps(5);
     assert_eq!(killed(&done), [""; 0]);
     story.power("db-b-1", true);
     // With marks in two groups, only one group is taken down.
     let mut story = Story::settled(spec(1), 2);
-    story.claim("db-a-1").drill = taken(Lose::Zone);
-    story.claim("db-b-1").drill = taken(Lose::Zone);
+    story.claim("db-a-1").drill = marked(Lose::Zone);
+    story.claim("db-b-1").drill = marked(Lose::Zone);
     let done = story.steps(20);
     assert_eq!(killed(&done), ["db-a-1"]);
 }
 
 /// Returns the health summary of a healthy database.
-fn calm() -> Standing {
-    Story::settled(spec(2), 3).step().standing.unwrap()
+fn calm() -> HealthSummary {
+    Story::settled(spec(2), 3).step().health.unwrap()
 }
 
-fn seen<'a>(drill: &'a SarsenDrill, standing: &'a Standing) -> Seen<'a> {
-    Seen { now: standing.now, drill, standing: Some(standing), is_missing: false, other: None }
+fn input<'a>(drill: &'a SarsenDrill, health: &'a HealthSummary) -> Input<'a> {
+    Input { now: health.now, drill, health: Some(health), is_missing: false, other: None }
 }
 
 #[test]
-fn a_drill_begins_only_while_all_is_well() {
+fn a_drill_starts_only_on_a_healthy_cluster() {
     let once = object(json!({ "lose": "Node" }));
     let calm = calm();
-    assert!(matches!(drill::decide(&seen(&once, &calm)).1, Step::Begin(_)), "{calm:?}");
+    assert!(matches!(drill::decide(&input(&once, &calm)).1, Step::Begin(_)), "{calm:?}");
     type Change = fn(&mut Observed);
     let changes: [(Change, &str); 8] = [
-        (|observed| node(observed, "db-c-1").unwrap().health = Health::Down, "db-c-1: it does not answer"),
+        (|observed| node(observed, "db-c-1").unwrap().health = Health::Down, "db-c-1: it is unreachable"),
         (|observed| observed.paused = true, "paused"),
         (|observed| observed.spec.as_mut().unwrap().paused = true, "paused"),
         (|observed| observed.spec.as_mut().unwrap().failure_policy.mode = FailureMode::Manual, "Automatic"),
@@ -246,16 +242,16 @@ fn a_drill_begins_only_while_all_is_well() {
     for (change, expected) in changes {
         let mut story = Story::settled(spec(2), 3);
         story.seen = change;
-        let standing = plan(&story.observe()).standing.unwrap().after(Some(&calm));
-        let (status, step) = drill::decide(&seen(&once, &standing));
+        let health = plan(&story.observe()).health.unwrap().after(Some(&calm));
+        let (status, step) = drill::decide(&input(&once, &health));
         assert_eq!(step, Step::Nothing, "{expected}");
         let known = &status.conditions[0];
         assert_eq!((known.status.as_str(), known.reason.as_str()), ("Unknown", "Waiting"));
         assert!(known.message.contains(expected), "{}", known.message);
     }
-    let (status, step) = drill::decide(&Seen { other: Some("daily"), ..seen(&once, &calm) });
+    let (status, step) = drill::decide(&Input { other: Some("daily"), ..input(&once, &calm) });
     assert_eq!(step, Step::Nothing);
-    assert!(status.conditions[0].message.contains("drill daily is at work"));
+    assert!(status.conditions[0].message.contains("drill daily is running"));
 }
 
 #[test]
@@ -263,23 +259,23 @@ fn one_copy_is_never_taken() {
     let mut spec = spec(1);
     spec.replication_factor = 1;
     let mut story = Story::settled(spec, 2);
-    let places = story.step().standing.unwrap().places;
-    let needed = places.iter().find(|place| place.needed.is_some()).expect("a group has the copies");
+    let groups = story.step().health.unwrap().groups;
+    let needed = groups.iter().find(|place| place.needed.is_some()).expect("a group has the copies");
     story.world.begin_drill(Lose::Node);
     story.world.drill.as_mut().unwrap().spec.group = Some(needed.group.clone());
     assert!(is_quiet(&story.steps(20)));
     let status = story.world.drill.as_ref().unwrap().status.as_ref().unwrap();
-    assert!(status.conditions[0].message.contains("cannot be missed"), "{status:?}");
+    assert!(status.conditions[0].message.contains("cannot be taken down safely"), "{status:?}");
 }
 
 #[test]
 fn a_schedule_waits_for_a_while_and_leaves_a_run_out_with_the_reason() {
     let mut weekly = object(json!({ "lose": "Zone", "schedule": "0 10 * * TUE" }));
-    let mut standing = calm();
+    let mut health = calm();
     let at = |text: &str| text.parse::<jiff::Timestamp>().unwrap().as_millisecond();
-    let mut look = |drill: &mut SarsenDrill, now: &str, unrest: Option<&str>| {
-        (standing.now, standing.led, standing.unrest) = (at(now), at(now), unrest.map(str::to_owned));
-        let (status, step) = drill::decide(&seen(drill, &standing));
+    let mut look = |drill: &mut SarsenDrill, now: &str, blocker: Option<&str>| {
+        (health.now, health.leader_seen_at, health.blocker) = (at(now), at(now), blocker.map(str::to_owned));
+        let (status, step) = drill::decide(&input(drill, &health));
         drill.status = Some(status.clone());
         (status, step)
     };
@@ -295,11 +291,11 @@ fn a_schedule_waits_for_a_while_and_leaves_a_run_out_with_the_reason() {
         (status.runs[0].result, status.conditions[0].reason.as_str()),
         (DrillResult::Skipped, "Skipped")
     );
-    let event = drill::news(&before, &status).unwrap();
+    let event = drill::event_for(&before, &status).unwrap();
     assert!(
-        matches!(&event, Event { warning: true, reason: "DrillSkipped", message } if message.contains("a rollout"))
+        matches!(&event, Event { warning: true, reason: "DrillSkipped", message, .. } if message.contains("a rollout"))
     );
-    assert_eq!(drill::news(&status, &status), None);
+    assert_eq!(drill::event_for(&status, &status), None);
     let (_, step) = look(&mut weekly, "2026-01-13T10:00:03Z", None);
     let Step::Begin(run) = step else { panic!("{step:?}") };
     assert_eq!(
@@ -320,23 +316,23 @@ fn a_schedule_waits_for_a_while_and_leaves_a_run_out_with_the_reason() {
 #[test]
 fn each_run_takes_the_next_group_and_a_zone_is_away_for_less_than_its_grace() {
     let mut drill = object(json!({ "lose": "Zone", "schedule": "* * * * *" }));
-    let mut standing = calm();
-    standing.zone_loss_grace = crate::api::Grace::After(Span::minutes(4));
+    let mut health = calm();
+    health.zone_loss_grace = crate::api::Grace::After(Span::minutes(4));
     let mut groups = Vec::new();
     for _ in 0..4 {
-        let due = drill::decide(&seen(&drill, &standing)).0;
+        let due = drill::decide(&input(&drill, &health)).0;
         drill.status = Some(due);
-        standing.now += 60_000;
-        standing.led = standing.now;
-        let seen = seen(&drill, &standing);
-        let Step::Begin(run) = drill::decide(&seen).1 else { panic!() };
+        health.now += 60_000;
+        health.leader_seen_at = health.now;
+        let input = input(&drill, &health);
+        let Step::Begin(run) = drill::decide(&input).1 else { panic!() };
         groups.push(run.group.clone());
         let length = |from: &str, to: &str| {
             let at = |text: &str| text.parse::<jiff::Timestamp>().unwrap().as_second();
             at(to) - at(from)
         };
         assert_eq!(length(&run.began, &run.back), 120);
-        let mut status = drill::begin(&seen, *run, Ok(DIGEST.into()));
+        let mut status = drill::begin(&input, *run, Ok(DIGEST.into()));
         status.runs[0].result = DrillResult::Passed;
         drill.status = Some(status);
     }
@@ -361,14 +357,14 @@ fn a_run_fails_when_it_takes_too_long_and_when_samples_are_missing() {
     });
     let mut drill = story.world.drill.clone().unwrap();
     drill.status.as_mut().unwrap().runs[0].result = DrillResult::Running;
-    let standing = story.world.standing.clone().unwrap();
-    let seen = seen(&drill, &standing);
+    let health = story.world.health.clone().unwrap();
+    let input = input(&drill, &health);
     let verified = |now: Ms, copies: Result<&str, &str>| {
         let copies = copies.map(str::to_owned).map_err(str::to_owned);
-        let run = drill::verify(&Seen { now, ..seen }, copies).runs.remove(0);
+        let run = drill::verify(&Input { now, ..input }, copies).runs.remove(0);
         (run.result, if run.result == DrillResult::Running { String::new() } else { run.reason })
     };
-    let now = standing.now;
+    let now = health.now;
     assert_eq!(verified(now, Ok(DIGEST)), (DrillResult::Passed, "Passed".into()));
     assert_eq!(verified(now, Ok("0100")), (DrillResult::Failed, "DataChanged".into()));
     assert_eq!(verified(now, Err("they differ")), (DrillResult::Running, String::new()));

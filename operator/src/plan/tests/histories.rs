@@ -24,7 +24,7 @@ const CALM_MAX: usize = 600;
 fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     let cached = if !careful && dice.one_in(4) { old.clone() } else { world.observe() };
     let mut decided = plan(&cached);
-    if decided.needs_certainty() {
+    if decided.needs_fresh_read() {
         // Like the real operator, base destructive actions on a fresh read.
         decided = plan(&world.observe());
     }
@@ -53,7 +53,7 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     let wanted: BTreeSet<Subject> = asked.chain(decided.held.iter().cloned()).collect();
     world.refusals.retain(|subject, _| wanted.contains(subject));
     if all_done {
-        decided.take_names_back(&done);
+        decided.release_unused_names(&done);
         world.status = decided.status;
     }
 }
@@ -238,11 +238,11 @@ fn history(seed: u64) {
         }
         operate(&mut world, &mut dice, &old, true);
         world.drill();
-        if moment > 5 && !world.is_drilled() && world.is_well().is_ok() {
+        if moment > 5 && !world.is_drilled() && world.is_healthy().is_ok() {
             return settle(&mut world, &mut dice, &old);
         }
     }
-    let why = world.is_well().unwrap_err();
+    let why = world.is_healthy().unwrap_err();
     let decided = plan(&world.observe());
     panic!("not well: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
@@ -273,7 +273,7 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
         world.tick(dice);
         operate(world, dice, old, true);
     }
-    world.is_well().expect("what is well stays well");
+    world.is_healthy().expect("what is well stays well");
     let decided = plan(&world.observe());
     assert!(decided.actions.is_empty(), "all is well, and yet: {:?}", decided.actions);
     assert_eq!(decided.status, world.status, "what is said does not settle");
@@ -287,7 +287,7 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
 }
 
 #[test]
-fn whatever_happens_nothing_is_lost_and_all_is_well_in_the_end() {
+fn random_histories_lose_no_data_and_end_healthy() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     // Use different seeds in each run, unless `SEED` is set.
     let first = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(1) >> 16);

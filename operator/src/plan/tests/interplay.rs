@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::spec;
-use super::story::{Seen, Story, commits, defers, is_quiet, newcomers, node};
+use super::story::{Input, Story, commits, defers, is_quiet, newcomers, node};
 use crate::api::{DeletePolicy, Grace, Span};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ fn without_heir(observed: &mut Observed) {
 }
 
 /// Returns a scenario in which a machine is off and its replacement is running but not yet committed.
-fn before_the_commit() -> Story {
+fn before_commit() -> Story {
     let mut story = Story::settled(spec(1), 3);
     story.power("db-b-1", false);
     story.seen = without_heir;
@@ -26,15 +26,15 @@ fn before_the_commit() -> Story {
 
 #[test]
 fn new_evidence_has_its_own_grace_before_the_commit_too() {
-    let mut story = before_the_commit();
+    let mut story = before_commit();
     story.destroy("db-b-1");
     assert_eq!(commits(&story.steps(3)), [true; 0]);
     assert_eq!(commits(&story.steps(1)), [true]);
 }
 
 #[test]
-fn a_newcomer_that_is_not_heard_takes_no_place() {
-    let mut story = before_the_commit();
+fn an_unreachable_replacement_is_not_committed() {
+    let mut story = before_commit();
     story.seen = |observed| {
         if let Some(node) = node(observed, "db-b-2") {
             node.health = Health::Suspect;
@@ -47,7 +47,7 @@ fn a_newcomer_that_is_not_heard_takes_no_place() {
 }
 
 #[test]
-fn one_that_answers_is_replaced_on_request_though_the_others_do_not_hold_enough() {
+fn a_reachable_instance_is_replaced_on_request_without_the_quorum_gate() {
     let mut story = Story::settled(spec(1), 2);
     story.seen = |observed| node(observed, "db-c-1").unwrap().health = Health::Suspect;
     story.claim("db-b-1").replace = true;
@@ -70,9 +70,9 @@ fn the_copies_of_a_zone_are_not_made_elsewhere_while_another_is_away_or_too_few_
             machine.ready &= !zones.contains(&machine.labels["zone"].as_str());
         }
         let node = node(observed, "db-b-1").unwrap();
-        (node.health, node.heard_by) = (Health::Down, Some((0, 2)));
+        (node.health, node.seen_by) = (Health::Down, Some((0, 2)));
     }
-    let table: [(Reason, Seen); 2] = [
+    let table: [(Reason, Input); 2] = [
         (Reason::ZoneAway, |observed| away(observed, &["b", "c"])),
         (Reason::QuorumLost, |observed| {
             away(observed, &["b"]);
@@ -111,7 +111,7 @@ fn one_instance_leaves_at_a_time_and_none_while_another_is_replaced_or_away() {
     story.step();
     story.world.spec.groups.iter_mut().for_each(|group| group.nodes = 1);
     let mut most = 0;
-    while story.world.is_well().is_err() {
+    while story.world.is_healthy().is_err() {
         story.step();
         let member = |name: &str| story.world.db.nodes.values().any(|member| member.instance == name);
         let leaving = |(name, claim): &(&String, &Claim)| claim.leaving.is_some() && member(name);
@@ -125,7 +125,7 @@ fn one_instance_leaves_at_a_time_and_none_while_another_is_replaced_or_away() {
     let mut story = Story::settled(spec(2), 3);
     story.seen = |observed| node(observed, "db-c-1").unwrap().health = Health::Suspect;
     story.world.spec.groups[0].nodes = 1;
-    assert!(!story.steps(20).iter().any(|action| matches!(action, Action::Ask(_))));
+    assert!(!story.steps(20).iter().any(|action| matches!(action, Action::Admin(_))));
     assert!(story.step().deferrals.iter().any(|deferral| deferral.reason == Reason::Busy));
 }
 
@@ -168,7 +168,7 @@ fn a_pod_is_not_ready_before_there_is_a_group_for_every_copy_and_while_it_lacks_
         node(observed, "db-c-1").unwrap().state = NodeState::Standby;
         observed.pods.values_mut().for_each(|pod| pod.gate = None);
     }
-    let table: [(Seen, usize); 3] = [(|_| {}, 0), (lacks, 1), (alone, 3)];
+    let table: [(Input, usize); 3] = [(|_| {}, 0), (lacks, 1), (alone, 3)];
     for (seen, closed) in table {
         let mut story = Story::settled(spec(1), 2);
         story.seen = seen;

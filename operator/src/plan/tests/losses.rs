@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::spec;
-use super::story::{Change, Seen, Story, commits, defers, deleted, deleted_pods, is_quiet, newcomers, node};
+use super::story::{Change, Input, Story, commits, defers, deleted, deleted_pods, is_quiet, newcomers, node};
 use super::world::TICK;
 use crate::api::{FailureMode, Grace, Span};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn machine(observed: &mut Observed) -> &mut Machine {
 /// Marks the victim's node as down. `by` is the number of other nodes that can reach it, and the number asked.
 fn unheard(observed: &mut Observed, by: Option<(u32, u32)>) {
     let node = node(observed, VICTIM).unwrap();
-    (node.health, node.heard_by) = (Health::Down, by);
+    (node.health, node.seen_by) = (Health::Down, by);
 }
 
 fn fails(observed: &mut Observed, kind: TroubleKind) {
@@ -128,7 +128,7 @@ fn every_kind_of_evidence_leads_to_a_replacement_after_its_grace_and_not_before(
 }
 
 #[test]
-fn evidence_that_changes_its_kind_begins_anew_and_what_was_back_does_too() {
+fn the_grace_period_restarts_when_evidence_changes_or_recurs() {
     let mut story = settled();
     story.power(VICTIM, false);
     story.steps(6);
@@ -143,8 +143,8 @@ fn evidence_that_changes_its_kind_begins_anew_and_what_was_back_does_too() {
 }
 
 #[test]
-fn what_is_no_loss_never_leads_to_a_replacement() {
-    let table: [(&str, Seen); 11] = [
+fn problems_other_than_a_loss_never_cause_a_replacement() {
+    let table: [(&str, Input); 11] = [
         ("a cordoned machine", |observed| machine(observed).cordoned = true),
         ("no room on a machine that exists", |observed| {
             cannot_be_placed(observed);
@@ -173,7 +173,7 @@ fn what_is_no_loss_never_leads_to_a_replacement() {
 }
 
 /// Asserts that no case in `table` counts as evidence of loss, however long it lasts.
-pub fn comes_to_nothing(settled: fn() -> Story, table: &[(&str, Seen)]) {
+pub fn comes_to_nothing(settled: fn() -> Story, table: &[(&str, Input)]) {
     for (what, seen) in table {
         let mut story = settled();
         story.seen = *seen;
@@ -204,7 +204,7 @@ pub const GATES: [(Reason, bool, Change); 9] = [
         story.seen = |observed| observed.database.as_mut().unwrap().has_leader = false
     }),
     (Reason::Lease, false, |story| {
-        story.seen = |observed| observed.database.as_mut().unwrap().lease_is_ours = false
+        story.seen = |observed| observed.database.as_mut().unwrap().holds_lease = false
     }),
     (Reason::ZoneAway, false, |story| {
         let silent = story.world.boxes.values_mut().filter(|on| on.zone == "b");
@@ -278,7 +278,7 @@ fn without_heir(observed: &mut Observed) {
 }
 
 #[test]
-fn a_persons_annotation_overrides_what_is_only_caution() {
+fn the_replace_annotation_overrides_precautionary_gates() {
     for (reason, overrides, setup) in GATES {
         let mut story = settled();
         story.destroy(VICTIM);
@@ -291,7 +291,7 @@ fn a_persons_annotation_overrides_what_is_only_caution() {
 }
 
 #[test]
-fn whoever_a_person_calls_lost_is_not_counted_among_those_that_are_away() {
+fn an_instance_declared_lost_does_not_count_as_an_unavailable_machine() {
     let mut story = Story::settled(spec(2), 4);
     story.destroy("db-b-1");
     story.destroy("db-b-2");
@@ -352,7 +352,7 @@ fn is_of(claims: &std::collections::BTreeMap<String, Claim>, instance: &str, nod
 }
 
 #[test]
-fn no_more_of_a_group_are_replaced_at_a_time_than_the_policy_says() {
+fn concurrent_replacements_in_a_group_are_limited_by_the_policy() {
     for max in [1, 2] {
         let mut spec = spec(2);
         spec.failure_policy.max_affected_nodes_percent = 100;
@@ -361,7 +361,7 @@ fn no_more_of_a_group_are_replaced_at_a_time_than_the_policy_says() {
         story.destroy("db-b-1");
         story.destroy("db-b-2");
         let mut most = 0;
-        while story.world.is_well().is_err() {
+        while story.world.is_healthy().is_err() {
             story.step();
             // A replacement that has finished copying no longer counts toward the limit, even if still annotated.
             let copying = |claim: &&Claim| {
@@ -399,7 +399,7 @@ fn a_newcomer_without_a_machine_or_a_node_is_waited_for() {
 }
 
 #[test]
-fn an_old_one_that_is_back_before_the_commit_makes_the_newcomer_go() {
+fn a_replacement_is_abandoned_if_the_old_instance_returns_before_the_commit() {
     let mut story = settled();
     story.power(VICTIM, false);
     story.until("a newcomer", |_, done| !newcomers(done).is_empty());
@@ -435,7 +435,7 @@ fn a_newcomer_that_is_lost_after_the_commit_is_replaced_like_any_other() {
 }
 
 #[test]
-fn an_old_one_that_dies_while_it_is_emptied_is_let_go_as_lost() {
+fn an_instance_that_dies_while_draining_is_removed_as_lost() {
     let mut story = settled();
     story.claim(VICTIM).replace = true;
     let done = story.until("the commit", |_, done| !commits(done).is_empty());
@@ -454,7 +454,7 @@ fn the_copies_of_a_zone_that_is_away_are_made_elsewhere_only_if_the_policy_says_
         };
         dark(&mut story, false);
         let heals =
-            |done: &[Action]| done.iter().any(|action| matches!(action, Action::Ask(Request::Heal { .. })));
+            |done: &[Action]| done.iter().any(|action| matches!(action, Action::Admin(Request::Heal { .. })));
         let done = story.steps(6);
         assert!(is_quiet(&done) && defers(&story.step(), "", Reason::ZoneAway), "{done:?}");
         let done = story.steps(30);

@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::spec;
-use super::story::{Seen, Story, defers, deleted, is_quiet, newcomers, node};
+use super::story::{Input, Story, defers, deleted, is_quiet, newcomers, node};
 use crate::api::{DeletePolicy, Storage};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -24,7 +24,7 @@ fn pods_are_changed_group_by_group_each_when_the_last_has_been_ready_for_long_en
     let mut story = Story::settled(spec, 2);
     story.world.version += 1;
     let mut order: Vec<String> = Vec::new();
-    while story.world.is_well().is_err() {
+    while story.world.is_healthy().is_err() {
         let ready = |story: &Story, name: &String| story.world.pods[name].ready;
         let done = story.step().actions;
         for name in changed(&done) {
@@ -70,12 +70,12 @@ fn a_rollout_that_is_paused_changes_nothing_and_a_loss_is_repaired_all_the_same(
 
 #[test]
 fn a_rollout_waits_until_shards_are_not_on_the_move_and_keep_a_majority() {
-    let moves: Seen = |observed| {
+    let moves: Input = |observed| {
         observed.database.as_mut().unwrap().shards.iter_mut().for_each(|copies| {
             copies.last_mut().unwrap().state = CopyState::Leaving;
         });
     };
-    let alone: Seen = |observed| {
+    let alone: Input = |observed| {
         observed.database.as_mut().unwrap().shards.iter_mut().for_each(|copies| copies.truncate(2));
     };
     for (seen, reason) in [(moves, Reason::Busy), (alone, Reason::QuorumLost)] {
@@ -105,7 +105,7 @@ fn a_specification_that_cannot_work_is_not_done_to_a_cluster_that_works() {
 
 #[test]
 fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them() {
-    let seen: Seen = |observed| {
+    let seen: Input = |observed| {
         for machine in Arc::make_mut(observed.machines.as_mut().unwrap()).values_mut() {
             machine.allocatable = [("memory", "8Gi"), ("cpu", "4")]
                 .map(|(resource, has)| (resource.to_owned(), Quantity(has.into())))
@@ -123,15 +123,15 @@ fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them(
         (
             Some(asks("17Gi", "4")),
             None,
-            "which has 8Gi of memory, and each node asks for 17Gi: ask for less in resources, or have it replaced on another machine: kubectl annotate pvc data-db-a-1 sarsen.dev/replace=true",
+            "which has 8Gi of memory, but each node requests 17Gi: lower spec.resources, or replace the instance on another machine: kubectl annotate pvc data-db-a-1 sarsen.dev/replace=true",
         ),
-        (Some(asks("1Gi", "4100m")), None, "has 4 of cpu, and each node asks for 4100m"),
+        (Some(asks("1Gi", "4100m")), None, "has 4 of cpu, but each node requests 4100m"),
         (
             None,
             Some("nowhere"),
-            "has not the label zone=nowhere of podTemplate.nodeSelector: correct that, or label the machine",
+            "lacks the label zone=nowhere of podTemplate.nodeSelector: correct that, or label the machine",
         ),
-        (None, Some("a"), "which has not the label zone=a of podTemplate.nodeSelector"),
+        (None, Some("a"), "which lacks the label zone=a of podTemplate.nodeSelector"),
         (None, None, ""),
     ];
     for (resources, selector, said) in changes {
@@ -150,16 +150,15 @@ fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them(
         assert!(valid.message.contains(said), "{}", valid.message);
     }
     // A new pod may use any machine in its zone.
-    for (memory, said) in [
-        ("8Gi", ""),
-        ("9Gi", "group a: no machine with zone=a would take a pod; the first has 8Gi of memory"),
-    ] {
+    for (memory, said) in
+        [("8Gi", ""), ("9Gi", "group a: no machine with zone=a can run a pod; the first has 8Gi of memory")]
+    {
         let mut story = Story::settled(spec(1), 2);
         story.seen = seen;
         story.world.spec.resources = Some(asks(memory, "1"));
         story.world.spec.groups[0].nodes = 2;
         let message = story.step().status.conditions[0].message.clone();
-        assert!(message.contains(said) && said.is_empty() == message.contains("can work"), "{message}");
+        assert!(message.contains(said) && said.is_empty() == message.contains("is valid"), "{message}");
     }
 }
 
@@ -170,7 +169,7 @@ fn volumes_grow_in_place_where_they_can_and_else_one_after_the_other_by_replacem
         story.world.expands = expands;
         story.world.spec.storage.size = Quantity("200Gi".into());
         let (mut made, mut at_once) = (Vec::new(), 0);
-        while story.world.is_well().is_err() {
+        while story.world.is_healthy().is_err() {
             let done = story.step().actions;
             made.extend(newcomers(&done).into_iter().map(|(_, old, why)| format!("{old} {why}")));
             let coming = story.world.claims.values().filter(|claim| claim.replaces.is_some()).count();
@@ -214,7 +213,7 @@ fn who_leaves_is_emptied_first_and_its_claim_stays_unless_it_is_to_go() {
         story.world.spec.storage.delete_policy = policy;
         story.world.spec.groups[0].nodes = 1;
         let done = story.until_well();
-        let gone = |action: &Action| matches!(action, Action::Ask(Request::Remove { lost: false, .. }));
+        let gone = |action: &Action| matches!(action, Action::Admin(Request::Remove { lost: false, .. }));
         assert!(done.iter().any(gone));
         assert_eq!(deleted(&done).len(), usize::from(policy == DeletePolicy::Delete), "{policy:?}");
     }

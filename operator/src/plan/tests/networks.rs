@@ -3,7 +3,7 @@
 use super::super::*;
 use super::losses::{GATES, VICTIM, comes_to_nothing};
 use super::spec;
-use super::story::{Change, Seen, Story, commits, defers, deleted, is_quiet, newcomers, node};
+use super::story::{Change, Input, Story, commits, defers, deleted, is_quiet, newcomers, node};
 use super::world::{TICK, World};
 use crate::api::ClusterSpec;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn settled() -> Story {
 fn freed(done: &[Action]) -> Vec<(&str, bool)> {
     done.iter()
         .filter_map(|action| match action {
-            Action::DeletePod { instance, end, .. } => Some((instance.as_str(), *end == End::Force)),
+            Action::DeletePod { instance, end, .. } => Some((instance.as_str(), *end == Deletion::Force)),
             _ => None,
         })
         .collect()
@@ -38,7 +38,7 @@ fn cut_off(story: &mut Story, instance: &str, is_off: bool) {
 
 fn unheard(observed: &mut Observed) {
     let node = node(observed, VICTIM).unwrap();
-    (node.health, node.heard_by) = (Health::Down, Some((0, 2)));
+    (node.health, node.seen_by) = (Health::Down, Some((0, 2)));
 }
 
 fn machine(observed: &mut Observed) -> &mut Machine {
@@ -54,7 +54,7 @@ fn gone(observed: &mut Observed) {
 
 #[test]
 fn a_pod_is_freed_from_a_lost_machine_after_its_grace_and_nothing_else_is_done() {
-    let table: [(&str, i64, Seen); 4] = [
+    let table: [(&str, i64, Input); 4] = [
         ("NodeNotReady", 120, |_| {}),
         ("NodeGone", 60, gone),
         ("NodeGone", 60, |observed| machine(observed).machine = "another".into()),
@@ -71,7 +71,11 @@ fn a_pod_is_freed_from_a_lost_machine_after_its_grace_and_nothing_else_is_done()
             let degraded = plan.status.conditions.iter().find(|condition| condition.type_ == "Degraded");
             since = since.or(degraded.filter(|found| found.reason == word).map(|_| story.world.now));
             if freed(&plan.actions) == [(VICTIM, true)] {
-                assert!(plan.told.iter().any(|told| told.reason == "PodFreed"), "row {row}: {:?}", plan.told);
+                assert!(
+                    plan.events.iter().any(|event| event.reason == "PodFreed"),
+                    "row {row}: {:?}",
+                    plan.events
+                );
                 break;
             }
             assert!(is_quiet(&plan.actions), "row {row}: {:?}", plan.actions);
@@ -108,7 +112,7 @@ fn a_machine_that_is_cut_off_loses_the_volume_before_another_gets_it_and_may_com
 
 #[test]
 fn a_pod_whose_process_answers_or_whose_machine_does_is_not_freed() {
-    let table: [(&str, Seen); 7] = [
+    let table: [(&str, Input); 7] = [
         ("a silent kubelet", |observed| machine(observed).ready = false),
         ("a Node object that is gone", gone),
         ("a process not heard for a moment", |observed| {
@@ -119,7 +123,7 @@ fn a_pod_whose_process_answers_or_whose_machine_does_is_not_freed() {
         ("a silent machine that half of the others hear", |observed| {
             machine(observed).ready = false;
             unheard(observed);
-            node(observed, VICTIM).unwrap().heard_by = Some((1, 2));
+            node(observed, VICTIM).unwrap().seen_by = Some((1, 2));
         }),
         ("a process that is not heard on a machine that is well", unheard),
         ("another machine by that name, which starts the pod itself", |observed| {
@@ -131,7 +135,7 @@ fn a_pod_whose_process_answers_or_whose_machine_does_is_not_freed() {
 }
 
 #[test]
-fn a_volume_that_could_be_used_on_both_machines_is_left_to_a_person() {
+fn a_volume_that_cannot_be_fenced_is_left_to_the_user() {
     let mut story = settled_with(spec(1), 3, false);
     cut_off(&mut story, VICTIM, true);
     let done = story.steps(60);
@@ -198,7 +202,7 @@ fn machines_of_one_group_are_freed_one_after_the_other() {
 }
 
 #[test]
-fn a_person_who_asks_for_it_and_a_volume_that_is_lost_still_lead_to_a_replacement() {
+fn a_request_or_a_lost_network_volume_still_causes_a_replacement() {
     let table: [(&str, Change); 3] = [
         ("Requested", |story| {
             story.power(VICTIM, false);
@@ -256,6 +260,6 @@ fn who_leaves_is_freed_to_be_emptied_and_not_given_up() {
     story.power(&leaves, false);
     let done = story.until_well();
     assert_eq!(freed(&done).first(), Some(&(leaves.as_str(), true)));
-    let lost = |action: &Action| matches!(action, Action::Ask(Request::Remove { lost: true, .. }));
+    let lost = |action: &Action| matches!(action, Action::Admin(Request::Remove { lost: true, .. }));
     assert!(!done.iter().any(lost), "{done:?}");
 }

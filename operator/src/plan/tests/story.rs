@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 const MOMENTS_MAX: usize = 400;
 
 /// A function that alters the operator's observation.
-pub type Seen = fn(&mut Observed);
+pub type Input = fn(&mut Observed);
 /// A function that changes the scenario.
 pub type Change = fn(&mut Story);
 
@@ -18,7 +18,7 @@ pub struct Story {
     pub world: World,
     dice: Dice,
     /// Alters each observation, to model states that the world does not simulate.
-    pub seen: Seen,
+    pub seen: Input,
 }
 
 impl Story {
@@ -50,7 +50,7 @@ impl Story {
         self.world.tick(&mut self.dice);
         let plan = plan(&self.observe());
         // Heal requests are exempt, because they remove nothing from a reachable node.
-        let heals = |action: &&Action| matches!(action, Action::Ask(Request::Heal { .. }));
+        let heals = |action: &&Action| matches!(action, Action::Admin(Request::Heal { .. }));
         let destructive = plan.actions.iter().filter(|action| action.is_destructive() && !heals(action));
         assert!(destructive.count() <= 1, "more than one thing is taken away: {:?}", plan.actions);
         for action in &plan.actions {
@@ -86,11 +86,11 @@ impl Story {
             let plan = self.step();
             let nothing = plan.actions.is_empty();
             done.extend(plan.actions);
-            if nothing && self.world.is_well().is_ok() {
+            if nothing && self.world.is_healthy().is_ok() {
                 return done;
             }
         }
-        panic!("never well: {:?}\n{:#?}", self.world.is_well(), plan(&self.observe()).deferrals);
+        panic!("never well: {:?}\n{:#?}", self.world.is_healthy(), plan(&self.observe()).deferrals);
     }
 
     /// Returns the name of the instance's machine.
@@ -134,9 +134,9 @@ pub fn newcomers(done: &[Action]) -> Vec<(&str, &str, &str)> {
 
 /// Returns whether `done` contains no action that creates an instance, removes something or calls the database.
 pub fn is_quiet(done: &[Action]) -> bool {
-    !done
-        .iter()
-        .any(|action| action.needs_certainty() || matches!(action, Action::Note { note: Note::Leave(_), .. }))
+    !done.iter().any(|action| {
+        action.needs_fresh_read() || matches!(action, Action::Note { note: Note::Leave(_), .. })
+    })
 }
 
 /// Returns whether the plan has a deferral for `instance` with `reason`.
@@ -147,7 +147,7 @@ pub fn defers(plan: &Plan, instance: &str, reason: Reason) -> bool {
 /// Returns the `lost` flag of each replacement that was committed to the placement.
 pub fn commits(done: &[Action]) -> Vec<bool> {
     let lost = |action: &Action| match action {
-        Action::Ask(Request::Replace { lost, .. }) => Some(*lost),
+        Action::Admin(Request::Replace { lost, .. }) => Some(*lost),
         _ => None,
     };
     done.iter().filter_map(lost).collect()

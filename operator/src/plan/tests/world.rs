@@ -100,9 +100,9 @@ pub struct World {
     pub disturbed: BTreeMap<String, String>,
     pub may_look: bool,
     pub expands: bool,
-    /// The drill, if any. It uses `standing`, the health summary from the last reconcile.
+    /// The drill, if any. It uses the health summary from the last reconcile.
     pub drill: Option<SarsenDrill>,
-    pub standing: Option<drill::Standing>,
+    pub health: Option<drill::HealthSummary>,
     /// Whether to print every step.
     pub is_told: bool,
 }
@@ -136,7 +136,7 @@ impl World {
             may_look: true,
             expands: false,
             drill: None,
-            standing: None,
+            health: None,
             is_told: std::env::var_os("SEED").is_some(),
         };
         for zone in ["a", "b", "c"] {
@@ -188,7 +188,7 @@ impl World {
         on.power && pod.containers_ready && disk.is_usable_at(&on.machine)
     }
 
-    pub fn hears(&self, node: &str) -> bool {
+    pub fn is_up(&self, node: &str) -> bool {
         let Some(member) = self.db.nodes.get(node) else { return false };
         self.disk_of(&member.instance).is_some_and(|disk| disk.data.as_deref() == Some(node))
             && self.writers(&member.instance).iter().any(|on| on.network)
@@ -246,16 +246,16 @@ impl World {
     }
 
     pub fn has_leader(&self) -> bool {
-        2 * self.db.voters.iter().filter(|node| self.hears(node)).count() > self.db.voters.len()
+        2 * self.db.voters.iter().filter(|node| self.is_up(node)).count() > self.db.voters.len()
     }
 
-    fn is_heard(&self) -> bool {
-        self.db.nodes.keys().any(|node| self.hears(node))
+    fn responds(&self) -> bool {
+        self.db.nodes.keys().any(|node| self.is_up(node))
     }
 
     fn choose_voters(&mut self) {
         let heard = |(id, member): &(&String, &Member)| {
-            member.state != NodeState::Standby && self.hears(id) && self.is_intact(id)
+            member.state != NodeState::Standby && self.is_up(id) && self.is_intact(id)
         };
         let chosen: BTreeSet<String> =
             self.db.nodes.iter().filter(heard).take(5).map(|(id, _)| id.clone()).collect();
@@ -266,7 +266,7 @@ impl World {
 
     /// Returns the operator's view of the world.
     pub fn observe(&self) -> Observed {
-        let answers = self.is_heard();
+        let answers = self.responds();
         let machines = self.boxes.iter().filter(|(_, on)| on.object).map(|(name, on)| {
             let labels = [("zone", &on.zone), ("kubernetes.io/hostname", name)];
             let machine = Machine {
@@ -298,9 +298,9 @@ impl World {
             paused: self.paused,
             spec: Some(self.spec.clone()),
             status: self.status.clone(),
-            wanted: Wanted {
+            wanted: Desired {
                 hashes: groups.map(|group| (group, format!("v{}", self.version))).collect(),
-                ..Wanted::default()
+                ..Desired::default()
             },
             claims: self.claims.clone(),
             pods: self.seen_pods(),
@@ -323,13 +323,13 @@ impl World {
                 (pod.containers_ready, pod.ready) = (false, None);
             }
             // As in the real operator, nodes report their own membership only while there is no leader.
-            if self.runs(name) && !(self.is_heard() && self.has_leader()) {
+            if self.runs(name) && !(self.responds() && self.has_leader()) {
                 pod.answer = Some(match self.disk_of(name).and_then(|disk| disk.data.as_ref()) {
-                    Some(node) if !self.db.nodes.contains_key(node) => Answer::Belongs("another".into()),
-                    Some(_) => Answer::Belongs(self.db.id.clone()),
+                    Some(node) if !self.db.nodes.contains_key(node) => Membership::Joined("another".into()),
+                    Some(_) => Membership::Joined(self.db.id.clone()),
                     // An empty node has learned of the cluster from the other nodes.
-                    None if self.is_heard() => Answer::Belongs(self.db.id.clone()),
-                    None => Answer::Waiting,
+                    None if self.responds() => Membership::Joined(self.db.id.clone()),
+                    None => Membership::Waiting,
                 });
             }
             (name.clone(), pod)
@@ -338,14 +338,14 @@ impl World {
     }
 
     fn seen_database(&self) -> Database {
-        let others = self.db.nodes.keys().filter(|node| self.hears(node)).count() as u32;
+        let others = self.db.nodes.keys().filter(|node| self.is_up(node)).count() as u32;
         let node = |(id, member): (&String, &Member)| {
-            let heard = self.hears(id);
+            let heard = self.is_up(id);
             let node = Node {
                 instance: member.instance.clone(),
                 state: member.state,
                 health: if heard { Health::Up } else { Health::Down },
-                heard_by: Some(if heard { (others - 1, others - 1) } else { (0, others) }),
+                seen_by: Some(if heard { (others - 1, others - 1) } else { (0, others) }),
                 ..Node::default()
             };
             (id.clone(), node)
@@ -374,7 +374,7 @@ impl World {
             gone: self.db.gone.clone(),
             shards: self.db.shards.clone(),
             jobs: remove.chain(replace).collect(),
-            lease_is_ours: true,
+            holds_lease: true,
         }
     }
 
@@ -509,7 +509,7 @@ impl World {
         let now = self.now;
         let gone = self.db.gone.contains(name);
         // A wiped disk is detected only if a leader can tell that the instance had a node before.
-        let is_decided_in = self.is_heard() && self.has_leader();
+        let is_decided_in = self.responds() && self.has_leader();
         let Some(disk) = self.disks.get_mut(&volume) else { return };
         if disk.network.is_some() {
             // The disk is not attached to this machine yet.
@@ -575,7 +575,7 @@ impl World {
         self.choose_voters();
         let ids: Vec<String> = self.db.nodes.keys().cloned().collect();
         for id in &ids {
-            if self.db.nodes[id].state == NodeState::Lost && self.hears(id) {
+            if self.db.nodes[id].state == NodeState::Lost && self.is_up(id) {
                 self.db.nodes.get_mut(id).unwrap().state = NodeState::Up;
             }
         }
@@ -594,7 +594,7 @@ impl World {
     fn moves(&mut self, dice: &mut Dice) {
         for shard in 0..self.db.shards.len() {
             let copies = self.db.shards[shard].clone();
-            let live = |copy: &&Copy| copy.state != CopyState::Initializing && self.hears(&copy.node);
+            let live = |copy: &&Copy| copy.state != CopyState::Initializing && self.is_up(&copy.node);
             let complete = copies.iter().filter(|copy| copy.state != CopyState::Initializing).count();
             let enough = copies.iter().filter(live).count() >= self.majority().min(complete);
             let up = |node: &str| self.db.nodes.get(node).is_some_and(|member| member.state == NodeState::Up);
@@ -605,7 +605,7 @@ impl World {
                 if !up(&copies[coming].node) {
                     self.db.shards[shard].remove(coming);
                     self.db.epoch += 1;
-                } else if enough && self.hears(&copies[coming].node) && dice.one_in(2) {
+                } else if enough && self.is_up(&copies[coming].node) && dice.one_in(2) {
                     self.db.shards[shard][coming].state = CopyState::Available;
                     self.db.epoch += 1;
                 }
@@ -622,12 +622,12 @@ impl World {
                     .count()
                     > 1;
                 let rest =
-                    copies.iter().filter(|other| other.node != copy.node && self.hears(&other.node)).count();
+                    copies.iter().filter(|other| other.node != copy.node && self.is_up(&other.node)).count();
                 (!up(&copy.node) || (twice && domains.len() >= self.full())) && rest >= self.majority()
             };
             let surplus = (0..copies.len())
                 .filter(|n| is_surplus(&copies[*n]))
-                .min_by_key(|n| self.hears(&copies[*n].node));
+                .min_by_key(|n| self.is_up(&copies[*n].node));
             if domains.len() >= self.full() && placed.len() >= self.full() {
                 if let Some(surplus) = surplus.filter(|_| copies.len() > self.full()) {
                     self.db.shards[shard].remove(surplus);
@@ -638,7 +638,7 @@ impl World {
             // Add a missing replica, in an unused group if possible.
             let load = |node: &str| self.db.shards.iter().flatten().filter(|copy| copy.node == node).count();
             let free = |node: &&String| {
-                up(node) && self.hears(node) && !copies.iter().any(|copy| copy.node == **node)
+                up(node) && self.is_up(node) && !copies.iter().any(|copy| copy.node == **node)
             };
             let all_domains: BTreeSet<String> =
                 self.db.nodes.keys().filter(|node| up(node)).map(|node| group(node)).collect();
@@ -676,10 +676,10 @@ impl World {
     }
 
     /// Returns whether every shard on the node `without` has a majority of live, complete replicas on other nodes.
-    fn others_hold(&self, without: &str) -> bool {
+    fn keeps_quorum(&self, without: &str) -> bool {
         self.db.shards.iter().filter(|copies| copies.iter().any(|copy| copy.node == without)).all(|copies| {
             let live = copies.iter().filter(|copy| {
-                copy.node != without && copy.state != CopyState::Initializing && self.hears(&copy.node)
+                copy.node != without && copy.state != CopyState::Initializing && self.is_up(&copy.node)
             });
             live.count() >= self.majority()
         })
@@ -726,12 +726,12 @@ impl World {
                     Note::Retire => claim.retired = Some(now),
                     Note::Settle => claim.replaces = None,
                     Note::Create => claim.creates = true,
-                    Note::Facts(facts) => {
-                        claim.node_id = facts.node_id.clone().or(claim.node_id.take());
-                        if let Some(id) = &facts.cluster_id {
+                    Note::Identity(identity) => {
+                        claim.node_id = identity.node_id.clone().or(claim.node_id.take());
+                        if let Some(id) = &identity.cluster_id {
                             claim.contents = Contents::Of(id.clone());
                         }
-                        claim.host = facts.host.clone().or(claim.host.take());
+                        claim.host = identity.host.clone().or(claim.host.take());
                     }
                 }
             }
@@ -772,21 +772,21 @@ impl World {
                 pod.gate = Some(*open);
                 self.let_in |= *open;
             }
-            Action::Ask(request) => self.ask(request),
+            Action::Admin(request) => self.ask(request),
         }
     }
 
-    fn delete_pod(&mut self, instance: &str, uid: &str, end: End) {
-        let force = end == End::Force;
+    fn delete_pod(&mut self, instance: &str, uid: &str, end: Deletion) {
+        let force = end == Deletion::Force;
         let Some(pod) = self.pods.get(instance).filter(|pod| pod.uid == *uid).cloned() else { return };
         let node =
             self.db.nodes.iter().find(|(_, member)| member.instance == *instance).map(|(id, _)| id.clone());
         if let Some(node) = node.filter(|node| {
             // A zombie may keep the node reachable from another machine after this pod has terminated.
-            end != End::Over && self.let_in && self.hears(node) && !pod.deleting
+            end != Deletion::Finished && self.let_in && self.is_up(node) && !pod.deleting
         }) {
             assert!(
-                self.others_hold(&node) || self.db.shards.is_empty(),
+                self.keeps_quorum(&node) || self.db.shards.is_empty(),
                 "{instance} was needed: {:?}",
                 self.db
             );
@@ -812,10 +812,10 @@ impl World {
             }
             let member = self.db.nodes.iter().find(|(_, member)| member.instance == *instance);
             if let Some((id, _)) = member.filter(|_| self.let_in) {
-                assert!(self.others_hold(id), "{instance} is freed and is needed: {:?}", self.db);
+                assert!(self.keeps_quorum(id), "{instance} is freed and is needed: {:?}", self.db);
             }
             self.remove_pod(instance);
-        } else if end == End::Over {
+        } else if end == Deletion::Finished {
             assert!(pod.ended.is_some(), "{instance} is taken for ended, and lives");
             self.pods.remove(instance);
         } else {
@@ -827,7 +827,7 @@ impl World {
     pub fn refuse(&mut self, action: &Action) {
         self.tell(format_args!("refused: {action}"));
         let refusal =
-            Refusal { generation: 1, message: "no".into(), again: self.now + 3 * TICK, lasts: true };
+            Refusal { generation: 1, message: "no".into(), again: self.now + 3 * TICK, is_permanent: true };
         self.refusals.insert(action.subject(), refusal);
     }
 
@@ -886,14 +886,14 @@ impl World {
                     return;
                 }
                 assert_ne!(self.db.nodes[old].state, NodeState::Standby, "nothing is to be replaced");
-                assert!(!*lost || self.others_hold(old), "{old} is needed: {:?}", self.db);
+                assert!(!*lost || self.keeps_quorum(old), "{old} is needed: {:?}", self.db);
                 assert!(
                     !*lost || !self.is_needlessly_lost(old),
                     "{old} is called lost, and its disk is no machine's"
                 );
                 self.db.nodes.get_mut(new).unwrap().state = NodeState::Up;
                 if *lost {
-                    assert!(!self.hears(old), "{old} answers and is called lost");
+                    assert!(!self.is_up(old), "{old} answers and is called lost");
                     self.forget(old);
                 } else {
                     self.db.nodes.get_mut(old).unwrap().state = NodeState::Draining;
@@ -910,8 +910,8 @@ impl World {
                 if member.state == NodeState::Standby {
                     self.forget(node);
                 } else if *lost {
-                    assert!(!self.hears(node), "{node} answers and is called lost");
-                    assert!(self.others_hold(node), "{node} is needed");
+                    assert!(!self.is_up(node), "{node} answers and is called lost");
+                    assert!(self.keeps_quorum(node), "{node} is needed");
                     assert!(
                         !self.is_needlessly_lost(node),
                         "{node} is called lost, and its disk is no machine's"
@@ -941,7 +941,7 @@ impl World {
                 {
                     return;
                 }
-                assert!(!self.hears(node), "{node} answers and is called lost");
+                assert!(!self.is_up(node), "{node} answers and is called lost");
                 if let Some(member) = self.db.nodes.get_mut(node) {
                     member.state = NodeState::Lost;
                     self.db.epoch += 1;
@@ -951,7 +951,7 @@ impl World {
     }
 
     /// Checks that the cluster has reached its desired state. The error describes the first difference.
-    pub fn is_well(&self) -> Result<(), String> {
+    pub fn is_healthy(&self) -> Result<(), String> {
         for group in &self.spec.groups {
             let there: Vec<&String> = self
                 .claims
@@ -981,7 +981,7 @@ impl World {
         for (shard, copies) in self.db.shards.iter().enumerate() {
             let live = copies
                 .iter()
-                .filter(|copy| copy.state == CopyState::Available && self.hears(&copy.node))
+                .filter(|copy| copy.state == CopyState::Available && self.is_up(&copy.node))
                 .count();
             if live != self.full() || copies.len() != self.full() {
                 return Err(format!("shard {shard} has {copies:?}"));

@@ -49,7 +49,7 @@ impl Kubernetes {
     /// Starts the cluster with its files under `dir`, and returns when all nodes are ready.
     pub fn start(dir: &Path, parameters: Parameters) -> Kubernetes {
         let network = Network::new();
-        let control = ControlPlane::start(&dir.join("control"), GATEWAY, parameters.patience());
+        let control = ControlPlane::start(&dir.join("control"), GATEWAY, parameters.timeouts());
         let hosts = hosts(dir, &parameters);
         for host in &hosts {
             fs::create_dir_all(host.disk()).expect("a host's disk can be made");

@@ -78,7 +78,7 @@ impl Controller {
         loop {
             let (world, hosts) = (self.shared.world.snapshot(), self.hosts());
             for action in volumes.step(Instant::now(), &world, &hosts, &self.shared.parameters) {
-                report("volumes", self.carry_out(action, &world).await);
+                report("volumes", self.execute(action, &world).await);
             }
             self.shared.wait(&mut news).await;
         }
@@ -88,7 +88,7 @@ impl Controller {
         let machines = self.shared.machines.lock();
         let mut hosts = Hosts::default();
         for host in &machines.hosts {
-            if host.is_in_touch() {
+            if host.is_connected() {
                 hosts.living.insert(host.name.clone());
             }
             let mounted = host.records.values().filter(|record: &&Record| record.sandbox.is_some());
@@ -98,7 +98,7 @@ impl Controller {
         hosts
     }
 
-    async fn carry_out(&self, action: volumes::Action, world: &Snapshot) -> Result<()> {
+    async fn execute(&self, action: volumes::Action, world: &Snapshot) -> Result<()> {
         use volumes::Action;
         let params = PatchParams::default();
         let all: Api<PersistentVolume> = Api::all(self.client.clone());
@@ -173,7 +173,7 @@ impl Controller {
             let node = node.unwrap_or_default();
             let machines = self.shared.machines.lock();
             let host = machines.hosts.iter().find(|host| host.name == node);
-            let Some(host) = host.filter(|host| host.is_in_touch()) else { return Ok(()) };
+            let Some(host) = host.filter(|host| host.is_connected()) else { return Ok(()) };
             let folder = host.disk().join(&name);
             volume["spec"]["local"] = json!({"path": folder});
             volume["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [

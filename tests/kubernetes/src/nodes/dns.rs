@@ -15,7 +15,7 @@ pub fn hosts(world: &Snapshot) -> String {
     for service in &world.services {
         let (Some(spec), Some(namespace)) = (&service.spec, &service.metadata.namespace) else { continue };
         let name = format!("{}.{namespace}.svc", service.name_any());
-        let selected = world.pods.iter().filter(|pod| is_behind(pod, service));
+        let selected = world.pods.iter().filter(|pod| is_selected_by(pod, service));
         for pod in selected {
             let Some(ip) = ip_of(pod) else { continue };
             if spec.publish_not_ready_addresses != Some(true) && !is_condition_true(pod, "Ready") {
@@ -39,7 +39,7 @@ pub fn hosts(world: &Snapshot) -> String {
     })
 }
 
-fn is_behind(pod: &Pod, service: &Service) -> bool {
+fn is_selected_by(pod: &Pod, service: &Service) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone());
     let Some(labels) = selector.filter(|labels| !labels.is_empty()) else { return false };
     let selector = LabelSelector { match_labels: Some(labels), match_expressions: None };

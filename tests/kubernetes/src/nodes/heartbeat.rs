@@ -27,7 +27,7 @@ struct Condition {
 /// Returns a host's current conditions, with the real kubelet's reasons and messages.
 fn conditions(host: &Host, now: Instant) -> [Condition; 3] {
     let condition = |kind, is_true, reason, message| Condition { kind, is_true, reason, message };
-    let (pressure, of_memory) = match host.is_pressed(now) {
+    let (pressure, of_memory) = match host.is_under_pressure(now) {
         true => ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
         false => ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
     };
@@ -36,7 +36,7 @@ fn conditions(host: &Host, now: Instant) -> [Condition; 3] {
         None => ("KubeletReady", "kubelet is posting ready status"),
     };
     [
-        condition("MemoryPressure", host.is_pressed(now), pressure, of_memory),
+        condition("MemoryPressure", host.is_under_pressure(now), pressure, of_memory),
         condition("DiskPressure", false, "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         condition("Ready", host.shutdown.is_none(), readiness, of_node),
     ]
@@ -62,12 +62,12 @@ impl Agent {
         let mut registered = None;
         loop {
             interval.tick().await;
-            let (is_in_touch, boot) = {
+            let (is_connected, boot) = {
                 let machines = self.shared.machines.lock();
                 let host = &machines.hosts[self.index];
-                (host.is_in_touch(), host.boot)
+                (host.is_connected(), host.boot)
             };
-            if !is_in_touch {
+            if !is_connected {
                 continue;
             }
             // A deleted Node object is registered again only after the machine reboots.
@@ -130,7 +130,7 @@ impl Agent {
         let (world, conditions) = (self.shared.world.snapshot(), self.conditions());
         let node = world.node(&self.name);
         let is_known = |condition: &Condition| condition.since(node.map(AsRef::as_ref)).is_some();
-        if node.is_some() && !conditions.iter().all(is_known) && self.is_in_touch() {
+        if node.is_some() && !conditions.iter().all(is_known) && self.is_connected() {
             self.say(&conditions).await?;
         }
         if let Some(Shutdown { is_told, .. }) = &mut self.shared.machines.lock().hosts[self.index].shutdown {

@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Minimum time between SIGTERM and SIGKILL, even if the preStop hook used up the grace period.
 const TERM_MIN: Duration = Duration::from_secs(2);
 /// Extra time after the pods' grace period for a machine that is shutting down to report their final status.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const FINAL_STATUS_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of a kubelet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub struct Host {
 }
 
 /// The external inputs of [`Host::step`].
-pub struct Surroundings<'a> {
+pub struct Environment<'a> {
     /// Monotonic time.
     pub now: Instant,
     /// Wall clock time.
@@ -140,12 +140,12 @@ impl Host {
     }
 
     /// Returns whether the kubelet can reach the API server.
-    pub fn is_in_touch(&self) -> bool {
+    pub fn is_connected(&self) -> bool {
         self.kubelet == Kubelet::Working && self.is_plugged
     }
 
     /// Returns whether the host reports memory pressure.
-    pub fn is_pressed(&self, now: Instant) -> bool {
+    pub fn is_under_pressure(&self, now: Instant) -> bool {
         self.pressure_until.is_some_and(|until| now < until)
     }
 
@@ -154,9 +154,8 @@ impl Host {
         let quality = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
         match &self.shutdown {
             Some(_) => Some(Termination::refused_by_shutdown()),
-            None => {
-                (self.is_pressed(now) && quality == Some("BestEffort")).then(Termination::refused_by_pressure)
-            }
+            None => (self.is_under_pressure(now) && quality == Some("BestEffort"))
+                .then(Termination::refused_by_pressure),
         }
     }
 
@@ -183,11 +182,11 @@ impl Host {
     }
 
     /// Reconciles all of the host's pods once, and returns the requests to make.
-    pub fn step(&mut self, network: &mut Network, around: &Surroundings) -> Vec<Effect> {
+    pub fn step(&mut self, network: &mut Network, around: &Environment) -> Vec<Effect> {
         if self.kubelet == Kubelet::Off {
             return vec![];
         }
-        let (is_in_touch, is_plugged, ip) = (self.is_in_touch(), self.is_plugged, self.ip());
+        let (is_connected, is_plugged, ip) = (self.is_connected(), self.is_plugged, self.ip());
         let mut effects = vec![];
         let mut over = vec![];
         for (uid, record) in &mut self.records {
@@ -196,7 +195,7 @@ impl Host {
             let is_deleted = record.pod.metadata.deletion_timestamp.is_some();
             if is_deleted || record.is_gone || record.is_over() {
                 effects.extend(end(record, around));
-                let status = (is_in_touch && !record.is_gone)
+                let status = (is_connected && !record.is_gone)
                     .then(|| status::report(record, &ip, around.clock))
                     .flatten();
                 let is_told = status.is_none();
@@ -217,7 +216,7 @@ impl Host {
                     let _ = fs::remove_dir_all(&scratch);
                     over.push(uid.clone());
                 } else if is_deleted
-                    && is_in_touch
+                    && is_connected
                     && is_told
                     && let Some(ending) = &mut record.ending
                     && ending.remove_at.is_none_or(|at| around.now >= at)
@@ -229,7 +228,7 @@ impl Host {
             }
             if record.facts.is_none() {
                 let is_due = record.retry_at.is_none_or(|at| around.now >= at);
-                if is_in_touch && is_due && !record.is_talking {
+                if is_connected && is_due && !record.is_talking {
                     record.is_talking = true;
                     record.retry_at = Some(around.now + RETRY / 4);
                     effects.push(Effect::Resolve(record.pod.clone()));
@@ -241,7 +240,7 @@ impl Host {
             if is_plugged {
                 effects.extend(ask(uid, record, around));
             }
-            if is_in_touch
+            if is_connected
                 && !record.is_talking
                 && let Some(status) = status::report(record, &ip, around.clock)
             {
@@ -264,7 +263,7 @@ impl Host {
 
     /// Starts a graceful shutdown. Pods get at most `grace` to terminate, and then the machine powers off.
     pub fn shut_down(&mut self, now: Instant, grace: Duration) {
-        self.shutdown = Some(Shutdown { off_at: now + grace + LAST_WORDS, is_told: false });
+        self.shutdown = Some(Shutdown { off_at: now + grace + FINAL_STATUS_GRACE, is_told: false });
         for record in self.records.values_mut().filter(|record| !record.is_over()) {
             record.terminate(Termination::shut_down(grace), now);
         }
@@ -277,7 +276,7 @@ impl Host {
         };
         let is_told = |record: &Record| record.has_failed() || is_over(&record.pod) || record.is_gone;
         self.records.values().all(is_ended)
-            && (!self.is_in_touch() || shutdown.is_told && self.records.values().all(is_told))
+            && (!self.is_connected() || shutdown.is_told && self.records.values().all(is_told))
     }
 
     /// Handles a probe result. Results for an earlier process of the container are ignored.
@@ -302,7 +301,7 @@ impl Host {
                 container.is_ready = spec.readiness_probe.is_none();
             }
             (Kind::Liveness, true) => {}
-            (Kind::Startup | Kind::Liveness, false) => tell_to_end(process, now + grace),
+            (Kind::Startup | Kind::Liveness, false) => signal_stop(process, now + grace),
         }
     }
 
@@ -322,7 +321,7 @@ impl Host {
 }
 
 /// Kills processes that are past their deadline, records exits, and schedules restarts.
-fn reap(record: &mut Record, around: &Surroundings) {
+fn reap(record: &mut Record, around: &Environment) {
     let policy = record
         .pod
         .spec
@@ -369,7 +368,7 @@ fn reap(record: &mut Record, around: &Surroundings) {
     }
 }
 
-fn tell_to_end(process: &mut Process, deadline: Instant) {
+fn signal_stop(process: &mut Process, deadline: Instant) {
     if process.kill_at.is_none() {
         process.kill_at = Some(deadline);
         // The process may have exited already, but its pid cannot be reused until it is reaped.
@@ -378,7 +377,7 @@ fn tell_to_end(process: &mut Process, deadline: Instant) {
 }
 
 /// Advances a pod's termination: preStop hooks, then SIGTERM, then SIGKILL.
-fn end(record: &mut Record, around: &Surroundings) -> Vec<Effect> {
+fn end(record: &mut Record, around: &Environment) -> Vec<Effect> {
     let Some(ending) = &mut record.ending else {
         let grace = record.grace();
         let requests: Vec<(String, String)> = if record.is_running() { hooks(record) } else { vec![] };
@@ -398,7 +397,7 @@ fn end(record: &mut Record, around: &Surroundings) -> Vec<Effect> {
         let deadline = ending.deadline.max(around.now + TERM_MIN);
         for container in record.containers.values_mut() {
             if let Some(process) = &mut container.process {
-                tell_to_end(process, deadline);
+                signal_stop(process, deadline);
             }
         }
     }
@@ -422,7 +421,7 @@ fn begin(
     is_plugged: bool,
     scratch: &Path,
     network: &mut Network,
-    around: &Surroundings,
+    around: &Environment,
 ) -> Result<(), String> {
     let policy = record.pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()).unwrap_or("Always");
     let is_to_start = |container: &Container| {
@@ -444,7 +443,7 @@ fn begin(
         if let Some(process) = &mut container.process
             && Some(&process.image) != spec.image.as_ref()
         {
-            tell_to_end(process, around.now + grace);
+            signal_stop(process, around.now + grace);
         }
     }
     if due.is_empty() {
@@ -482,7 +481,7 @@ fn start(
     facts: &Facts,
     namespace: &str,
     scratch: &Path,
-    around: &Surroundings,
+    around: &Environment,
 ) -> Result<(), (String, String)> {
     let launch = launch(pod, spec, facts, &around.parameters.images)?;
     let is_again = container.end.is_some() || container.last.is_some();
@@ -515,7 +514,7 @@ fn start(
 }
 
 /// Returns the probes that are due.
-fn ask(uid: &str, record: &mut Record, around: &Surroundings) -> Vec<Effect> {
+fn ask(uid: &str, record: &mut Record, around: &Environment) -> Vec<Effect> {
     let specs = record.specs();
     let Some(ip) = record.sandbox.as_ref().map(|sandbox| sandbox.ip.clone()) else { return vec![] };
     let mut effects = vec![];

@@ -1,9 +1,9 @@
 //! The I/O side of a kubelet: executes the effects returned by the host's `step` and feeds back the results.
 
-use super::host::{Effect, Surroundings};
+use super::host::{Effect, Environment};
 use super::launch::{Facts, config_data, field_of, files, needs, projections, secret_data};
 use super::shared::Shared;
-use super::volumes::{attached, is_of_network, path_of};
+use super::volumes::{attached, is_network_volume, path_of};
 use super::world::Snapshot;
 use super::{probe, record::Record};
 use anyhow::Result;
@@ -59,7 +59,7 @@ impl Agent {
 
     fn pass(&self) {
         let pods = self.shared.world.pods_of(&self.name);
-        let around = Surroundings {
+        let around = Environment {
             now: Instant::now(),
             clock: Timestamp::now(),
             parameters: &self.shared.parameters,
@@ -70,7 +70,7 @@ impl Agent {
             let mut machines = self.shared.machines.lock();
             let machines = &mut *machines;
             let host = &mut machines.hosts[self.index];
-            if host.is_in_touch() {
+            if host.is_connected() {
                 host.hear(&pods, around.now);
             }
             host.step(&mut machines.network, &around)
@@ -157,12 +157,12 @@ impl Agent {
     }
 
     /// Returns whether the kubelet can currently reach the API server.
-    pub(super) fn is_in_touch(&self) -> bool {
-        self.shared.machines.lock().hosts[self.index].is_in_touch()
+    pub(super) fn is_connected(&self) -> bool {
+        self.shared.machines.lock().hosts[self.index].is_connected()
     }
 
     async fn report(&self, pod: &Pod, status: &Value) -> Result<()> {
-        anyhow::ensure!(self.is_in_touch(), "cut off");
+        anyhow::ensure!(self.is_connected(), "cut off");
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
         // The uid prevents updating a newer pod with the same name.
         let mut patch = json!({"metadata": {"uid": pod.uid()}, "status": status});
@@ -274,7 +274,7 @@ impl Agent {
             world.claim(&namespace, claim).and_then(|claim| claim.spec.as_ref()?.volume_name.clone());
         let volume = volume.and_then(|name| world.volume(&name)).ok_or(Obstacle::Awaited)?;
         let name = volume.name_any();
-        if is_of_network(volume) {
+        if is_network_volume(volume) {
             let attachments =
                 world.attachments.iter().filter(|attachment| attached(attachment) == Some(&name));
             let mut places = attachments.map(|attachment| attachment.spec.node_name.as_str());

@@ -1,6 +1,6 @@
 //! The size and timeouts of a test cluster.
 
-use crate::control::Patience;
+use crate::control::Timeouts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Default for Parameters {
 
 impl Parameters {
     /// Returns the timeouts that the real control plane enforces.
-    pub(super) fn patience(&self) -> Patience {
-        Patience { node: self.node_grace, toleration: self.toleration, volume: self.bind_timeout }
+    pub(super) fn timeouts(&self) -> Timeouts {
+        Timeouts { node: self.node_grace, toleration: self.toleration, volume: self.bind_timeout }
     }
 }

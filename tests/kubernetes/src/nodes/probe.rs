@@ -130,7 +130,7 @@ mod tests {
         assert!(tally.ask(start + Duration::from_secs(5)));
         assert_eq!(tally.answer(true, &probe, start), Some(true));
         assert_eq!(tally.answer(false, &probe, start), None);
-        assert_eq!(tally.answer(true, &probe, start), None, "counted anew");
+        assert_eq!(tally.answer(true, &probe, start), None, "the count restarts");
         assert_eq!(tally.answer(false, &probe, start), None);
         assert_eq!(tally.answer(false, &probe, start), Some(false));
     }

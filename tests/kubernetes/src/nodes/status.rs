@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_twice_unless_somebody_changed_it() {
+    fn a_status_is_sent_again_only_after_an_external_change() {
         let mut record = record();
         let sent = report(&record, "", clock()).expect("never sent");
         record.sent = Some(sent.clone());

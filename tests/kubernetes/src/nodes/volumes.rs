@@ -144,7 +144,7 @@ impl Volumes {
         parameters: &Parameters,
         actions: &mut Vec<Action>,
     ) {
-        for volume in world.volumes.iter().filter(|volume| is_of_network(volume)) {
+        for volume in world.volumes.iter().filter(|volume| is_network_volume(volume)) {
             let is_attached = world
                 .attachments
                 .iter()
@@ -190,7 +190,7 @@ fn volume_action(volume: &PersistentVolume, world: &Snapshot, hosts: &Hosts) -> 
     let is_ours =
         volume.annotations().get(PROVISIONED_BY).is_some_and(|by| [LOCAL, NETWORK].contains(&by.as_str()));
     let is_kept = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
-    let is_reachable = is_of_network(volume)
+    let is_reachable = is_network_volume(volume)
         || world
             .nodes
             .iter()
@@ -206,7 +206,7 @@ fn is_reachable(volume: &PersistentVolume, node: &k8s_openapi::api::core::v1::No
 }
 
 /// Returns whether this is a network volume, which any host can attach.
-pub fn is_of_network(volume: &PersistentVolume) -> bool {
+pub fn is_network_volume(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()).is_some_and(|csi| csi.driver == NETWORK)
 }
 
@@ -360,7 +360,7 @@ mod tests {
         let mut case = Case::new().with(None, Some(volume("Released")), None);
         assert_eq!(case.at(0), ["Reclaim"]);
         case.hosts.living.remove("a1");
-        assert!(case.at(0).is_empty(), "nobody is there to remove the folder");
+        assert!(case.at(0).is_empty(), "no host can remove the folder");
         let mut kept = volume("Released");
         kept["spec"]["persistentVolumeReclaimPolicy"] = json!("Retain");
         let mut case = Case::new().with(None, Some(kept), None);

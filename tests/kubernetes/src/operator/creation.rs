@@ -1,13 +1,13 @@
 //! The operator automatically recreates a database that is lost before it has accepted writes.
 
-use super::losses::go_on;
+use super::losses::await_more_writes;
 use super::*;
 use crate::nodes::Disk;
 use tests::namespaces::inside;
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_database_that_loses_its_creator_before_it_is_complete_is_begun_anew() {
+fn a_database_that_loses_its_creator_before_it_is_complete_is_recreated() {
     if !inside() {
         return;
     }
@@ -22,7 +22,7 @@ fn a_database_that_loses_its_creator_before_it_is_complete_is_begun_anew() {
     let has_joined =
         |status: &Value| status["clusterId"].is_string() && case.full_members() == ["db-a-1", "db-b-1"];
     let first = case.await_status("two of three to be members", has_joined)["clusterId"].clone();
-    assert!(case.clients().is_empty(), "somebody is let write to a database of two: {}", case.story());
+    assert!(case.clients().is_empty(), "clients can write to a two-node database: {}", case.diagnostics());
 
     let creator = case.creator();
     let machine = case.machine(&creator);
@@ -35,11 +35,11 @@ fn a_database_that_loses_its_creator_before_it_is_complete_is_begun_anew() {
     case.await_status("another database", is_new);
     case.report("creator lost before the database was complete, another one of two", began.elapsed());
     let gone = ["db-a-1", "db-b-1"].map(|name| case.claims().contains_key(name));
-    assert_eq!(gone, [false; 2], "something of the first is left: {}", case.story());
+    assert_eq!(gone, [false; 2], "something of the first is left: {}", case.diagnostics());
 
     zone_c.iter().for_each(|machine| case.kubernetes.cordon(machine, false));
     case.report("complete after there was room", case.await_ready());
-    case.under_load(|loads| go_on(loads, 5));
+    case.under_load(|loads| await_more_writes(loads, 5));
     let events = case.events();
     assert!(events.iter().any(|event| event == "InstanceAbandoned"), "{events:?}");
 }

@@ -46,10 +46,10 @@ fn one_pod_at_a_time_is_evicted_and_a_cordoned_machine_is_waited_for() {
         case.kubernetes.cordon(&machine, true);
         until("an eviction to be allowed", HEALED, || case.evict("db-b-1").map_err(|code| code.to_string()));
         let way_out = format!(
-            "db-b-1 waits for machine {machine}, which is cordoned and has its volume: kubectl uncordon {machine}, or, if it does not come back, \
+            "db-b-1 waits for machine {machine}, which holds its volume and is cordoned: kubectl uncordon {machine}, or, if it does not come back, \
              kubectl annotate pvc data-db-b-1 sarsen.dev/replace=true"
         );
-        case.await_status("the way out to be told", |status| status["message"] == way_out.as_str());
+        case.await_status("the suggested fix", |status| status["message"] == way_out.as_str());
         assert_eq!(case.evict("db-c-1"), Err(429), "while db-b-1 is away");
         case.kubernetes.cordon(&machine, false);
         case.await_ready();
@@ -66,7 +66,7 @@ fn no_machine_is_drained_while_copies_are_missing() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        losses::go_on(loads, 50);
+        losses::await_more_writes(loads, 50);
         case.destroy("db-b-1");
         // Throttle the transfer so that the test can act while it runs.
         case.kubernetes.slow(NAMESPACE, "db-b-3", 512);
@@ -83,7 +83,7 @@ fn no_machine_is_drained_while_copies_are_missing() {
                 if case.is_whole().is_ok() {
                     break;
                 }
-                assert_eq!(answer, Err(429), "{name}: {}", case.story());
+                assert_eq!(answer, Err(429), "{name}: {}", case.diagnostics());
                 refused += 1;
             }
         }

@@ -1,6 +1,6 @@
 //! Failure drills: the operator takes down a node and then a zone, and reports how the database coped.
 
-use super::losses::go_on;
+use super::losses::await_more_writes;
 use super::*;
 use tests::manual::{Page, Terminal};
 use tests::namespaces::inside;
@@ -37,17 +37,17 @@ impl Case {
             let drill = self.drill(name);
             let status = &drill.data["status"];
             let result = status["runs"][0]["result"].as_str().unwrap_or("none");
-            assert!(["none", "Running", "Passed"].contains(&result), "{status:#}\n{}", self.story());
+            assert!(["none", "Running", "Passed"].contains(&result), "{status:#}\n{}", self.diagnostics());
             match condition(status, "Passed") == "True" && drill.finalizers().is_empty() {
                 true => Ok(status["runs"][0].clone()),
-                false => Err(format!("{status:#}\n{}", self.story())),
+                false => Err(format!("{status:#}\n{}", self.diagnostics())),
             }
         })
     }
 }
 
 /// Waits until the loads have written past the time range that a drill compares, so that the range no longer changes.
-fn pass_the_range(loads: &[Load]) {
+fn await_range_written(loads: &[Load]) {
     until("the range to be written", HEALED, || {
         let written = |load: &Load| load.start + (load.acknowledged() - 1) * load.step;
         match loads.iter().all(|load| written(load) > now_ms() - DAY_MS + 10_000) {
@@ -67,7 +67,7 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
     case.await_ready();
     let check = json!({"age": "1d", "span": "1h"});
     case.under_load(|loads| {
-        pass_the_range(loads);
+        await_range_written(loads);
         // Run the manual's example, adapted to this database and to the range that has samples.
         let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/drills.md"));
         case.kubernetes.control.kubeconfig(&terminal.path("kubeconfig"));
@@ -93,12 +93,12 @@ fn a_node_and_then_a_zone_are_lost_on_purpose_and_the_report_says_how_that_went(
         until("the zone to be away", HEALED, || {
             match case.pods().keys().any(|name| name.starts_with("db-c-")) {
                 false => Ok(()),
-                true => Err(case.story()),
+                true => Err(case.diagnostics()),
             }
         });
         // A restarted operator resumes the drill once the old lease has expired.
         case.restart_operator();
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let run = case.await_passed("zone");
         println!("REPORT drill of a zone: {run:#}");
         assert_eq!((&run["copiesMin"], &run["hadMajority"]), (&json!(2), &json!(true)));

@@ -16,7 +16,7 @@ fn a_database_comes_from_nothing_and_is_ready_when_every_shard_has_its_copies() 
     assert_eq!(pods, ["db-a-1", "db-a-2", "db-b-1", "db-b-2", "db-c-1", "db-c-2"]);
     let status = case.status();
     assert_eq!((&status["ready"], &status["shards"]), (&json!("6/6"), &json!("64/64")), "{status:#}");
-    until("Events to say so", HEALED, || match case.events() {
+    until("the Events", HEALED, || match case.events() {
         events if ["Created", "Ready"].iter().all(|word| events.iter().any(|event| event == word)) => Ok(()),
         events => Err(format!("{events:?}")),
     });
@@ -65,7 +65,7 @@ fn a_database_at_rest_is_left_alone() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(20) {
         thread::park_timeout(Duration::from_millis(500));
-        assert_eq!(case.writes(), [], "nothing is to be changed: {}", case.story());
+        assert_eq!(case.writes(), [], "unexpected writes: {}", case.diagnostics());
     }
     let ours = |request: &Request| request.user_agent.starts_with("sarsen-operator");
     let requests = case.kubernetes.control.requests().into_iter().filter(ours).count();

@@ -29,8 +29,8 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     let kubeconfig = terminal.path("kubeconfig");
     kubernetes.control.kubeconfig(&kubeconfig);
     let done = |line: &str| {
-        let (is_content, text) = kubectl(&kubeconfig, line, "");
-        assert!(is_content, "kubectl {line}: {text}");
+        let (succeeded, text) = kubectl(&kubeconfig, line, "");
+        assert!(succeeded, "kubectl {line}: {text}");
         text
     };
     let operator = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");

@@ -10,18 +10,18 @@ const SAMPLE: &str = include_str!("../../../../operator/deploy/sample.yaml");
 impl Case {
     /// Runs kubectl, and masks the parts of its output that vary between runs.
     fn kubectl(&self, line: &str, input: &str) -> (bool, String) {
-        let (is_content, text) = kubectl(&self.dir.path().join("kubeconfig"), line, input);
-        (is_content, steady(&text))
+        let (succeeded, text) = kubectl(&self.dir.path().join("kubeconfig"), line, input);
+        (succeeded, mask_variable_parts(&text))
     }
 
     fn done(&self, line: &str, input: &str) -> String {
-        let (is_content, text) = self.kubectl(line, input);
-        assert!(is_content, "kubectl {line}: {text}");
+        let (succeeded, text) = self.kubectl(line, input);
+        assert!(succeeded, "kubectl {line}: {text}");
         text
     }
 }
 
-fn steady(text: &str) -> String {
+fn mask_variable_parts(text: &str) -> String {
     let mut text = text.to_owned();
     for (pattern, with) in [
         (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID"),
@@ -40,7 +40,7 @@ fn steady(text: &str) -> String {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn the_sample_is_applied_refused_corrected_and_ready_and_all_of_it_is_told_well() {
+fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
     if !inside() {
         return;
     }

@@ -6,7 +6,7 @@ use crate::nodes::Disk;
 use tests::namespaces::inside;
 
 /// Waits until every load has had `more` further writes acknowledged.
-pub fn go_on(loads: &[Load], more: i64) {
+pub fn await_more_writes(loads: &[Load], more: i64) {
     let before: Vec<i64> = loads.iter().map(Load::acknowledged).collect();
     until("writes to go on", HEALED, || {
         let done = loads.iter().zip(&before).all(|(load, before)| load.acknowledged() >= before + more);
@@ -54,10 +54,10 @@ fn a_machine_whose_node_object_is_deleted_is_replaced() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         case.destroy("db-b-1");
         case.report("node object deleted, machine lost", case.await_replaced("db-b-1"));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     assert_eq!(case.members(), ["db-a-1", "db-a-2", "db-b-2", "db-b-3", "db-c-1", "db-c-2"]);
     let events = case.events();
@@ -75,14 +75,14 @@ fn a_machine_that_is_not_ready_is_replaced_when_the_others_do_not_hear_it_either
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         // A silent kubelet must not cause a replacement while the database process still works.
         let quiet = case.machine("db-c-1");
         case.kubernetes.cut_kubelet(&quiet);
         case.await_status("the pod not to be ready", |status| status["ready"] == "5/6");
-        go_on(loads, 40);
-        assert!(case.pods().contains_key("db-c-1"), "{}", case.story());
-        assert_eq!(case.pods().len(), 6, "{}", case.story());
+        await_more_writes(loads, 40);
+        assert!(case.pods().contains_key("db-c-1"), "{}", case.diagnostics());
+        assert_eq!(case.pods().len(), 6, "{}", case.diagnostics());
         case.kubernetes.restore(&quiet);
         case.await_ready();
         let machine = case.machine("db-a-2");
@@ -90,7 +90,7 @@ fn a_machine_that_is_not_ready_is_replaced_when_the_others_do_not_hear_it_either
         case.report("machine silent, processes too", case.await_replaced("db-a-2"));
         // The machine returns with the disk of an instance that has been removed.
         case.kubernetes.restore(&machine);
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     case.await_ready();
 }
@@ -104,7 +104,7 @@ fn a_zombie_acknowledges_nothing_after_its_place_is_taken() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let machine = case.machine("db-b-2");
         let address = case.kubernetes.address(NAMESPACE, "db-b-2").expect("the pod has an address");
         // Freeze the process on a machine that Kubernetes considers gone.
@@ -112,7 +112,7 @@ fn a_zombie_acknowledges_nothing_after_its_place_is_taken() {
         case.kubernetes.cut_kubelet(&machine);
         case.kubernetes.delete_node_object(&machine);
         case.report("zombie replaced", case.await_replaced("db-b-2"));
-        assert!(!case.kubernetes.pids(NAMESPACE, "db-b-2").is_empty(), "the process is to live");
+        assert!(!case.kubernetes.pids(NAMESPACE, "db-b-2").is_empty(), "the process must still run");
         // The process resumes and still believes that it is a member.
         case.kubernetes.freeze(NAMESPACE, "db-b-2", false);
         let zombie = Client::at(&format!("{address}:7420"));
@@ -127,7 +127,7 @@ fn a_zombie_acknowledges_nothing_after_its_place_is_taken() {
             true => Ok(()),
             false => Err(case.kubernetes.output("db-b-2").lines().last().unwrap_or_default().to_owned()),
         });
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
 }
 
@@ -140,10 +140,10 @@ fn a_disk_that_is_wiped_under_a_living_machine_is_replaced() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         case.kubernetes.kill_and_wipe(NAMESPACE, "db-c-2", "data-db-c-2");
         case.report("wiped disk", case.await_replaced("db-c-2"));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     let found = case.events();
     assert!(found.iter().any(|event| event == "ReplacementCompleted"), "{found:?}");
@@ -158,14 +158,14 @@ fn a_volume_whose_folder_is_gone_from_a_living_machine_is_named_and_replaced() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         case.kubernetes.remove_folder(NAMESPACE, "data-db-c-2");
         case.delete_pod("db-c-2");
         case.await_status("the volume to be named", |status| {
             message(status, "Degraded").starts_with("its volume is not on the machine: MountVolume")
         });
         case.report("folder of a volume gone", case.await_replaced("db-c-2"));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
 }
 
@@ -180,15 +180,15 @@ fn a_disk_that_fails_under_a_process_is_replaced() {
     case.create(NAME, spec());
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let machine = case.machine("db-b-2");
         let (_, disk) = disks.iter().find(|(host, _)| *host == machine).expect("it is in zone b");
         disk.fail();
         case.await_status("the disk to be the reason", |status| {
-            message(status, "Degraded").starts_with("its disk fails: ")
+            message(status, "Degraded").starts_with("its disk has failed: ")
         });
         case.report("disk that fails", case.await_replaced("db-b-2"));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     let before = case.members();
     assert_eq!(before, ["db-a-1", "db-a-2", "db-b-1", "db-b-3", "db-c-1", "db-c-2"]);
@@ -205,7 +205,7 @@ fn a_newcomer_that_is_lost_while_it_gets_its_copies_is_replaced_too() {
     let case = Case::with(spec);
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 50);
+        await_more_writes(loads, 50);
         case.destroy("db-a-1");
         let began = Instant::now();
         // Throttle the transfer so that the test can act while it runs.
@@ -219,7 +219,7 @@ fn a_newcomer_that_is_lost_while_it_gets_its_copies_is_replaced_too() {
         case.destroy("db-a-2");
         case.await_replaced("db-a-2");
         case.report("two machines one after the other", began.elapsed());
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     assert_eq!(case.members(), ["db-a-3", "db-b-1", "db-b-2", "db-c-1", "db-c-2"]);
 }
@@ -233,7 +233,7 @@ fn an_operator_that_is_killed_again_and_again_goes_on_where_it_was() {
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         case.destroy("db-b-1");
         let began = Instant::now();
         let mut steps = Vec::new();
@@ -269,10 +269,10 @@ fn a_zone_without_power_is_waited_for_heals_in_the_others_and_is_welcome_back() 
     case.await_ready();
     let before = case.claims().into_keys().collect::<Vec<_>>();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         case.kubernetes.power("b", false);
         let began = Instant::now();
-        case.await_status("the outage to be told", |status| {
+        case.await_status("the outage to be reported", |status| {
             condition(status, "ReplacementBlocked") == "True"
         });
         // Two zones still have at least three nodes, so each shard gets three replicas again.
@@ -283,12 +283,12 @@ fn a_zone_without_power_is_waited_for_heals_in_the_others_and_is_welcome_back() 
             case.clients().iter().filter_map(status).any(|status| status["shards"]["min_copies"] == 3)
         });
         case.report("zone lost, healed in the others", began.elapsed());
-        assert_eq!(case.claims().into_keys().collect::<Vec<_>>(), before, "{}", case.story());
-        go_on(loads, 5);
+        assert_eq!(case.claims().into_keys().collect::<Vec<_>>(), before, "{}", case.diagnostics());
+        await_more_writes(loads, 5);
         case.kubernetes.power("b", true);
         case.report("zone back", case.await_ready());
     });
-    assert_eq!(case.claims().into_keys().collect::<Vec<_>>(), before, "{}", case.story());
+    assert_eq!(case.claims().into_keys().collect::<Vec<_>>(), before, "{}", case.diagnostics());
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn a_loss_in_the_middle_of_a_rolling_change_is_replaced_and_the_change_goes_on()
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let began = Instant::now();
         case.change(json!({"image": "sarsen:2"}));
         case.await_status("the first pod to be changed", |status| status["groups"][0]["updated"] == 1);
@@ -308,7 +308,7 @@ fn a_loss_in_the_middle_of_a_rolling_change_is_replaced_and_the_change_goes_on()
         case.await_replaced("db-c-1");
         case.await_ready();
         case.report("rolling change with a loss in it", began.elapsed());
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     for (name, pod) in case.pods() {
         let image = pod.spec.and_then(|spec| spec.containers[0].image.clone());

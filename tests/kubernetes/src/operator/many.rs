@@ -4,7 +4,7 @@
 //! machine cannot run 1,200 real nodes.
 
 use super::*;
-use crate::control::Patience;
+use crate::control::Timeouts;
 use futures_util::StreamExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -236,7 +236,7 @@ async fn run_pods(client: kube::Client, fleet: Arc<Fleet>) {
 }
 
 /// Creates Nodes with practically unlimited capacity, and the storage class.
-async fn furnish(client: &kube::Client) -> Result<(), kube::Error> {
+async fn create_nodes(client: &kube::Client) -> Result<(), kube::Error> {
     let nodes: Api<Node> = Api::all(client.clone());
     for name in ["a1", "a2", "b1", "b2", "c1", "c2"] {
         let labels = json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": &name[..1]});
@@ -269,13 +269,13 @@ fn many_databases_at_rest_cost_next_to_nothing() {
     prepare();
     // Adding a subnet to the loopback interface makes all its addresses local.
     run(&format!("ip addr add {ADDRESS}/16 dev lo"));
-    let patience = Patience { node: Duration::from_secs(86_400), toleration: HEALED, volume: HEALED };
+    let patience = Timeouts { node: Duration::from_secs(86_400), toleration: HEALED, volume: HEALED };
     let control = ControlPlane::start(&dir.path().join("control"), ADDRESS, patience);
     let runtime = Runtime::new().expect("a runtime");
     let _entered = runtime.enter();
     let client = control.client("many-test");
     let token = runtime.block_on(async {
-        furnish(&client).await?;
+        create_nodes(&client).await?;
         install(&client).await?;
         token(&client).await
     });

@@ -161,7 +161,7 @@ impl Case {
     }
 
     /// Returns diagnostics for a failure message: the status, the pods, and the end of the operator's log.
-    fn story(&self) -> String {
+    fn diagnostics(&self) -> String {
         let log = self.operator.lock().as_ref().map(Process::output).unwrap_or_default();
         let tail: Vec<&str> = log.lines().rev().take(40).collect();
         let tail: Vec<&str> = tail.into_iter().rev().collect();
@@ -189,7 +189,7 @@ impl Case {
             if so(&status) {
                 return status;
             }
-            assert!(began.elapsed() < HEALED, "{what} took too long: {}", self.story());
+            assert!(began.elapsed() < HEALED, "{what} took too long: {}", self.diagnostics());
             thread::park_timeout(Duration::from_millis(200));
         }
     }
@@ -269,7 +269,7 @@ impl Case {
                 worker
                     .join()
                     .expect("no worker panics")
-                    .unwrap_or_else(|failure| panic!("{failure}\n{}", self.story()));
+                    .unwrap_or_else(|failure| panic!("{failure}\n{}", self.diagnostics()));
             }
         });
         let end = loads.iter().map(Load::end).max().expect("there are loads");

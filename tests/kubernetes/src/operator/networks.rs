@@ -1,7 +1,7 @@
 //! Network volumes survive the loss of a machine, so an instance moves to another machine with its data instead of
 //! being replaced.
 
-use super::losses::go_on;
+use super::losses::await_more_writes;
 use super::*;
 use crate::nodes::{CLASS_NETWORK, Disk};
 use tests::namespaces::inside;
@@ -46,18 +46,18 @@ fn a_silent_machine_gives_up_its_pod_which_goes_on_elsewhere_with_its_volume() {
     let case = case();
     let before = case.claim_uids();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let machine = case.machine("db-b-1");
         case.kubernetes.lose(&machine, Disk::Kept);
         case.report("machine silent, volume of the network", case.await_moved("db-b-1", &machine));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         // The machine returns after its pod has moved away.
         case.kubernetes.restore(&machine);
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
     case.await_ready();
-    assert_eq!(case.claim_uids(), before, "{}", case.story());
-    assert_eq!(case.deleted_pods(), ["db-b-1"], "{}", case.story());
+    assert_eq!(case.claim_uids(), before, "{}", case.diagnostics());
+    assert_eq!(case.deleted_pods(), ["db-b-1"], "{}", case.diagnostics());
     let events = case.events();
     for (reason, told) in [("InstanceSuspect", true), ("PodFreed", true), ("ReplacementStarted", false)] {
         assert_eq!(events.iter().any(|event| event == reason), told, "{reason} in {events:?}");
@@ -73,14 +73,14 @@ fn a_machine_whose_node_object_is_deleted_gives_up_its_pod_too() {
     let case = case();
     let before = case.claim_uids();
     case.under_load(|loads| {
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
         let machine = case.machine("db-c-2");
         case.kubernetes.lose(&machine, Disk::Gone);
         case.kubernetes.delete_node_object(&machine);
         case.report("node object deleted, volume of the network", case.await_moved("db-c-2", &machine));
-        go_on(loads, 5);
+        await_more_writes(loads, 5);
     });
-    assert_eq!(case.claim_uids(), before, "{}", case.story());
+    assert_eq!(case.claim_uids(), before, "{}", case.diagnostics());
     let events = case.events();
     assert!(!events.iter().any(|event| event == "ReplacementStarted"), "{events:?}");
 }

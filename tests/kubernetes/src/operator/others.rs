@@ -9,7 +9,7 @@ use tests::namespaces::inside;
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn what_others_change_is_put_right_and_orphans_are_taken_back() {
+fn external_changes_are_reverted_and_orphaned_pods_are_adopted() {
     if !inside() {
         return;
     }
@@ -33,7 +33,7 @@ fn what_others_change_is_put_right_and_orphans_are_taken_back() {
     case.kubernetes.must(services.patch(NAME, &merge, &Patch::Merge(unlabelled)));
     until("the label to be back", HEALED, || {
         let service = case.kubernetes.must(services.get(NAME));
-        service.labels().contains_key("sarsen.dev/cluster").then_some(()).ok_or_else(|| case.story())
+        service.labels().contains_key("sarsen.dev/cluster").then_some(()).ok_or_else(|| case.diagnostics())
     });
 
     // Recreate the cluster object while its orphaned pods keep running. It must adopt them, so that they are deleted
@@ -50,7 +50,7 @@ fn what_others_change_is_put_right_and_orphans_are_taken_back() {
     case.await_ready();
     until("the pods to be owned", HEALED, || {
         let is_owned = |pod: &Pod| !pod.owner_references().is_empty();
-        case.pods().values().all(is_owned).then_some(()).ok_or_else(|| case.story())
+        case.pods().values().all(is_owned).then_some(()).ok_or_else(|| case.diagnostics())
     });
     assert_eq!(case.uids(), before, "no pod was touched");
     case.delete_cluster();

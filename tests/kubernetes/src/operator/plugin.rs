@@ -33,7 +33,7 @@ impl Case {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_an_operator() {
+fn the_plugin_shows_status_replaces_an_instance_and_removes_a_finalizer() {
     if !inside() {
         return;
     }
@@ -51,7 +51,7 @@ fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_
     );
     assert_eq!(status["instances"].as_array().map(Vec::len), Some(6), "{status}");
     case.refused("status other", "there are db");
-    case.refused("--namespace other status db", "no other");
+    case.refused("--namespace other status db", "which has none");
     case.refused("--context other status", "kubectl config get-contexts");
 
     let wish = |case: &Case| case.claims()["db-a-1"].annotations().get("sarsen.dev/replace").cloned();
@@ -69,7 +69,7 @@ fn a_person_sees_a_database_replaces_an_instance_and_lets_the_object_go_without_
         why["events"].as_array().expect("Events").iter().filter_map(|one| one["reason"].as_str()).collect();
     assert!(reasons.contains(&"ReplacementCompleted"), "{why}");
 
-    case.refused("remove-finalizer db --yes", "looks after namespace default");
+    case.refused("remove-finalizer db --yes", "manages namespace default");
     if let Some(mut operator) = case.operator.lock().take() {
         operator.kill();
     }

@@ -18,14 +18,14 @@ impl Case {
     fn await_repair(&self, name: &str) {
         let before = self.uids();
         self.kubernetes.evict_for_memory(NAMESPACE, name);
-        until(&format!("{name} to be made anew"), HEALED, || {
+        until(&format!("{name} to be recreated"), HEALED, || {
             let is_new = self.uids().get(name).is_some_and(|uid| *uid != before[name]);
-            if is_new { Ok(()) } else { Err(self.story()) }
+            if is_new { Ok(()) } else { Err(self.diagnostics()) }
         });
     }
 
     fn await_refusal(&self, why: &str) {
-        self.await_status("the refusal to be told", |status| {
+        self.await_status("the refusal to be reported", |status| {
             condition(status, "RequestRefused") == "True" && message(status, "RequestRefused").contains(why)
         });
     }
@@ -33,14 +33,14 @@ impl Case {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn what_is_refused_holds_up_nothing_else() {
+fn a_rejected_request_blocks_no_other_work() {
     if !inside() {
         return;
     }
     let case = Case::start();
     case.await_ready();
     case.under_load(|loads| {
-        losses::go_on(loads, 5);
+        losses::await_more_writes(loads, 5);
         let before = case.uids();
 
         // The operator tries the new pod in a dry run before it deletes the working pod.
@@ -51,7 +51,7 @@ fn what_is_refused_holds_up_nothing_else() {
         case.change(json!({"podTemplate": {"priorityClassName": "vital"}}));
         case.await_refusal("no PriorityClass with name vital was found");
         for name in ["urgent", "vital"] {
-            until("an Event to say so", HEALED, || {
+            until("the Event", HEALED, || {
                 let notes = case.notes("Refused");
                 let is_told = notes.iter().any(|note| note.contains(&format!("with name {name} was found")));
                 if is_told { Ok(()) } else { Err(format!("{notes:?}")) }
@@ -72,14 +72,14 @@ fn what_is_refused_holds_up_nothing_else() {
         assert_eq!(told, 3, "one Event for each refusal: {:?}", case.events());
         case.quota(json!({"persistentvolumeclaims": "7"}));
         case.await_ready();
-        losses::go_on(loads, 5);
+        losses::await_more_writes(loads, 5);
     });
     assert!(case.pods().contains_key("db-c-3"), "{:?}", case.uids());
 }
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn an_operator_that_loses_its_sight_works_on_and_says_so() {
+fn an_operator_without_its_cluster_role_keeps_working_and_reports_it() {
     if !inside() {
         return;
     }
@@ -88,13 +88,15 @@ fn an_operator_that_loses_its_sight_works_on_and_says_so() {
     let bindings: Api<ClusterRoleBinding> = Api::all(case.kubernetes.client());
     let binding = format!("sarsen-operator-{NAMESPACE}");
     case.kubernetes.must(async move { bindings.delete(&binding, &DeleteParams::default()).await });
-    case.await_status("the blindness to be told", |status| condition(status, "MachinesVisible") == "False");
+    case.await_status("the missing permission to be reported", |status| {
+        condition(status, "MachinesVisible") == "False"
+    });
     // The operator can no longer see whether volumes can expand, so it tries and the API server refuses.
     case.change(json!({"storage": {"size": "2Gi"}}));
     case.await_refusal("only dynamically provisioned pvc can be resized");
     case.await_repair("db-b-1");
     case.install();
-    case.await_status("the sight to come back", |status| condition(status, "MachinesVisible") == "True");
+    case.await_status("the permission to return", |status| condition(status, "MachinesVisible") == "True");
     // The operator now sees that the storage class cannot expand, and replaces the volumes instead.
     case.await_status("a larger volume to take the place of one", |status| {
         condition(status, "RequestRefused") == "False"

@@ -1,7 +1,7 @@
 //! Rolling updates: a new image or configuration reaches every pod, group by group, and a bad update stops at the first
 //! pod.
 
-use super::watching::Away;
+use super::watching::Unavailability;
 use super::*;
 use k8s_openapi::api::core::v1::ConfigMap;
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ fn settings_and_an_image_reach_every_pod_group_by_group_under_load() {
             ("settings", json!({"config": {"repair_interval": "3s"}})),
             ("an image", json!({"image": "sarsen:2"})),
         ] {
-            let (pods, away) = (case.uids(), Away::watch(&case));
+            let (pods, away) = (case.uids(), Unavailability::watch(&case));
             case.kubernetes.control.forget_requests();
             case.change(change);
             let took = case.await_changed(&format!("{what} to be everywhere"), &pods);
@@ -67,7 +67,7 @@ fn settings_and_an_image_reach_every_pod_group_by_group_under_load() {
                 away.gone(),
                 gone,
                 "{what}: pods, and who else was away when they went:\n{}",
-                away.story()
+                away.diagnostics()
             );
         }
     });
@@ -102,8 +102,8 @@ fn an_image_that_does_not_exist_stops_at_the_first_pod_and_a_better_one_goes_on(
         });
         let said = message(&status, "RolloutPaused");
         assert!(
-            said.starts_with("db-a-1: its image cannot be had: ")
-                && said.ends_with("no more pods are changed: correct the specification"),
+            said.starts_with("db-a-1: its image cannot be pulled: ")
+                && said.ends_with("the rollout is stopped: correct the spec"),
             "{said}"
         );
         assert_eq!(

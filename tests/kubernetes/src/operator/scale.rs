@@ -36,7 +36,7 @@ impl Case {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_group_grows_and_shrinks_under_load_and_the_claim_of_who_left_stays() {
+fn a_group_grows_and_shrinks_under_load_and_its_claims_are_retained() {
     if !inside() {
         return;
     }

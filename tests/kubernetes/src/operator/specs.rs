@@ -20,13 +20,13 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
         (json!({"groups": [groups[0], groups[1]]}), "set its nodes to 0 first"),
         (
             json!({"groups": [groups[0], groups[1], {"name": "c", "nodes": 0, "topology": {"values": ["c"]}}]}),
-            "add groups or nodes to them",
+            "add groups, or add nodes to empty groups",
         ),
         (json!({"storage": {"size": "100Mi"}}), "storage cannot shrink"),
         (json!({"replicationFactor": 5}), "sarsen cluster replication-factor"),
         (
             json!({"groups": [groups[0], groups[1], {"name": "c", "nodes": 2, "topology": {"values": ["a"]}}]}),
-            "add a group with the new one",
+            "add a group with the new topology",
         ),
     ] {
         let refusal = case.try_change(change.clone()).expect_err(&change.to_string());
@@ -41,8 +41,8 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
     let too_large = ["a", "b", "c"].map(|zone| {
         let (instance, machine) = (format!("db-{zone}-1"), case.machine(&format!("db-{zone}-1")));
         format!(
-            "group {zone}: the volume of {instance} is on machine {machine}, which has 8Gi of memory, and each node asks for 1Ti: ask for less in resources, \
-             or have it replaced on another machine: kubectl annotate pvc data-{instance} sarsen.dev/replace=true"
+            "group {zone}: the volume of {instance} is on machine {machine}, which has 8Gi of memory, but each node requests 1Ti: lower spec.resources, \
+             or replace the instance on another machine: kubectl annotate pvc data-{instance} sarsen.dev/replace=true"
         )
     });
     let too_large = too_large.join("; ");
@@ -61,7 +61,7 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
         (
             with(many.clone()),
             none(many),
-            "group d: each node needs a machine of its own, 4 are wanted and 3 have topology.kubernetes.io/zone=a: add machines, or want fewer nodes",
+            "group d: each node needs its own machine, but 4 are wanted and 3 have topology.kubernetes.io/zone=a: add machines, or reduce nodes",
         ),
         (
             with(astray(1, "aa")),
@@ -78,8 +78,8 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
     ] {
         change["image"] = json!("sarsen:2");
         case.change(change);
-        let status =
-            case.await_status("the mistake to be told", |status| condition(status, "SpecValid") == "False");
+        let status = case
+            .await_status("the mistake to be reported", |status| condition(status, "SpecValid") == "False");
         assert_eq!(
             (&status["phase"], message(&status, "SpecValid").as_str()),
             (&json!("Invalid"), said),

@@ -35,7 +35,7 @@ impl Tsbench {
     /// Returns a fleet whose first scrape is at `start_ms`, or `None` if `TSBENCH` is not set.
     pub fn from_environment(start_ms: i64, seed: u64) -> Option<Tsbench> {
         let program = PathBuf::from(std::env::var_os("TSBENCH")?);
-        assert!(program.is_file(), "TSBENCH is to be the path of the program tsbench: {}", program.display());
+        assert!(program.is_file(), "TSBENCH must be the path of tsbench: {}", program.display());
         Some(Tsbench {
             program,
             seed: seed.to_string(),
@@ -122,11 +122,14 @@ impl Tsbench {
                     return Err(format!("{} lacks {lost:?} of {labels:?}, and has {found:?}", client.base()));
                 }
                 if let Some(other) = found.iter().find(|sample| !sent.contains(sample)) {
-                    return Err(format!("{} has {other:?} of {labels:?}, which nobody sent", client.base()));
+                    return Err(format!(
+                        "{} has {other:?} of {labels:?}, which was never sent",
+                        client.base()
+                    ));
                 }
             }
             if let Some(other) = found.keys().find(|labels| !sent.contains_key(*labels)) {
-                return Err(format!("{} has {other:?}, which nobody sent", client.base()));
+                return Err(format!("{} has {other:?}, which was never sent", client.base()));
             }
         }
         Ok(())

@@ -20,11 +20,11 @@ struct Change {
 }
 
 /// The history of unavailable pods: not ready, terminating or missing.
-pub struct Away(Arc<Mutex<Vec<Change>>>);
+pub struct Unavailability(Arc<Mutex<Vec<Change>>>);
 
-impl Away {
+impl Unavailability {
     /// Starts recording. All pods must be ready at this point.
-    pub fn watch(case: &Case) -> Away {
+    pub fn watch(case: &Case) -> Unavailability {
         let api: Api<Pod> = Api::namespaced(case.kubernetes.client(), NAMESPACE);
         let ours = format!("sarsen.dev/cluster={NAME}");
         let (list, of) = (api.clone(), ListParams::default().labels(&ours));
@@ -61,7 +61,7 @@ impl Away {
                         "{} {pod} is_there={is_there} is_going={is_going} {conditions:?}",
                         Timestamp::now()
                     );
-                    written.lock().expect("nobody panicked with it").push(Change {
+                    written.lock().expect("the lock is not poisoned").push(Change {
                         pod,
                         uid,
                         is_going,
@@ -71,13 +71,13 @@ impl Away {
                 }
             }
         });
-        Away(seen)
+        Unavailability(seen)
     }
 
     /// Returns each pod deletion in order, with the other pods that were unavailable when it began.
     pub fn gone(&self) -> Vec<(String, BTreeSet<String>)> {
         let (mut gone, mut last) = (Vec::new(), BTreeMap::new());
-        for change in self.0.lock().expect("nobody panicked with it").iter() {
+        for change in self.0.lock().expect("the lock is not poisoned").iter() {
             if change.is_going
                 && last.insert(change.pod.clone(), change.uid.clone()) != Some(change.uid.clone())
             {
@@ -90,8 +90,8 @@ impl Away {
     }
 
     /// Formats the history for diagnostics.
-    pub fn story(&self) -> String {
-        let seen = self.0.lock().expect("nobody panicked with it");
+    pub fn diagnostics(&self) -> String {
+        let seen = self.0.lock().expect("the lock is not poisoned");
         seen.iter().map(|change| format!("{:?} after {}\n", change.away, change.what)).collect()
     }
 }

@@ -14,19 +14,19 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: What goes on, in a word
+    - description: Summary of the state
       jsonPath: .status.phase
       name: Phase
       type: string
-    - description: Instances that are ready, of those wanted
+    - description: Ready and desired instances
       jsonPath: .status.ready
       name: Ready
       type: string
-    - description: Shards that have all their copies, of all
+    - description: Fully replicated and total shards
       jsonPath: .status.shards
       name: Shards
       type: string
-    - description: Instances that take the place of others now
+    - description: Number of replacements in progress
       jsonPath: .status.replacing
       name: Replacing
       type: string
@@ -43,30 +43,28 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "A Sarsen database: nodes in groups, one group for each failure domain, and what happens when one of them is lost."
+        description: A replicated Sarsen database, with one group of nodes in each failure domain.
         properties:
           spec:
-            description: "A Sarsen database: nodes in groups, one group for each failure domain, and what happens when one of them is lost."
+            description: The desired state of a Sarsen database.
             properties:
               config:
                 description: >-
-                  Settings of the database, as in its configuration file. Changing them changes
-                  one pod after the other, group by group.
+                  Database settings, as in its configuration file. Changing them starts a rolling
+                  update.
                 maxProperties: 64
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               disruptionBudget:
                 default:
                   enabled: true
-                description: >-
-                  Whether voluntary disruptions, such as draining a machine, are held back while
-                  copies are missing.
+                description: Protection against voluntary disruptions, such as draining a machine.
                 properties:
                   enabled:
                     default: true
                     description: >-
-                      Whether there is a PodDisruptionBudget that lets one pod go at a time, and none
-                      while copies are missing.
+                      Creates a PodDisruptionBudget that allows one eviction at a time, and none
+                      while shards are under-replicated.
                     type: boolean
                 type: object
               failurePolicy:
@@ -79,27 +77,29 @@ spec:
                   pendingVolumeGrace: 5m
                   retainLostVolumes: 1d
                   zoneLossGrace: 1h
-                description: When a node counts as lost, and what is done then.
+                description: When an instance counts as lost, and how it is replaced.
                 properties:
                   maxAffectedNodesPercent:
                     default: 30
                     description: >-
-                      If more machines than this share are away, it is the infrastructure, and
-                      nothing is replaced.
+                      Percentage of unavailable machines above which the operator assumes a network
+                      failure and replaces nothing.
                     maximum: 100.0
                     minimum: 1.0
                     type: integer
                   maxConcurrentReplacements:
                     default: 1
                     description: >-
-                      How many instances of one group may be replaced at a time. Never those of two
-                      groups.
+                      Maximum number of concurrent replacements in a group. Only one group is
+                      repaired at a time.
                     maximum: 10.0
                     minimum: 1.0
                     type: integer
                   mode:
                     default: Automatic
-                    description: Whether the operator replaces instances by itself.
+                    description: >-
+                      Automatic replaces lost instances after a grace period, Manual only those whose
+                      claim has the annotation `sarsen.dev/replace`, and Off none.
                     enum:
                     - Automatic
                     - Manual
@@ -107,59 +107,65 @@ spec:
                     type: string
                   nodeGoneGrace:
                     default: 1m
-                    description: After the Node object is gone, or is another machine's, or the volume is lost.
+                    description: >-
+                      Grace period after an instance's volume is lost, or its Node object is deleted
+                      or taken over by another machine.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   nodeNotReadyGrace:
                     default: 15m
                     description: >-
-                      After the node is not ready and the other nodes of the database do not hear the
-                      instance.
+                      Grace period while a machine is not ready and the other database nodes cannot
+                      reach its instance.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   pendingVolumeGrace:
                     default: 5m
                     description: >-
-                      After the pod cannot be scheduled since its volume is on a machine that does
-                      not exist.
+                      Grace period while a pod is unschedulable because its volume is on a machine
+                      that does not exist.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   retainLostVolumes:
                     default: 1d
-                    description: How long the claim of a lost instance is kept if its machine may come back.
+                    description: >-
+                      How long to keep the claim of a replaced instance whose machine may still come
+                      back.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   zoneLossGrace:
                     default: 1h
                     description: >-
-                      After a whole group is away, its copies are made inside of the others; `Never`
-                      waits for it.
+                      How long a whole group may be unavailable before its copies are rebuilt in the
+                      other groups, or `Never`.
                     maxLength: 32
                     pattern: ^(Never|0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                 type: object
               groups:
-                description: "Groups of nodes. A group is a failure domain, mostly a zone: it holds at most one copy of a shard."
+                description: >-
+                  Groups of nodes. A group is a failure domain, usually a zone, and holds at most
+                  one copy of each shard.
                 items:
                   description: The nodes of one failure domain.
                   properties:
                     name:
-                      description: Its name, which is the failure domain that the database knows.
+                      description: Name of the group. The database uses it as the zone of the group's nodes.
                       maxLength: 15
                       minLength: 1
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     nodes:
-                      description: How many nodes.
+                      description: Number of database nodes in the group.
                       maximum: 100.0
                       minimum: 0.0
                       type: integer
                     resources:
-                      description: Compute resources of each node, if others than the cluster's.
+                      description: Overrides `spec.resources` for this group.
                       properties:
                         limits:
                           additionalProperties:
@@ -183,40 +189,40 @@ spec:
                           type: object
                       type: object
                     storage:
-                      description: The volume of each node, if another one than the cluster's.
+                      description: Overrides `spec.storage` for this group.
                       properties:
                         deletePolicy:
                           default: Retain
                           description: >-
-                            What becomes of the claims of nodes that are taken away, and of all of them
-                            when the cluster object is deleted.
+                            Whether to Retain or Delete the claims of removed nodes, and all claims when
+                            the SarsenCluster is deleted.
                           enum:
                           - Retain
                           - Delete
                           type: string
                         size:
-                          description: "How large. It may grow: in place if the storage class can, else one node after the other is replaced by one with a larger volume."
+                          description: "Volume size. It can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                           maxLength: 32
                           pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
                           type: string
                         storageClassName:
-                          description: Of which storage class; the default one if it is left out.
+                          description: Name of the StorageClass. Defaults to the default class.
                           maxLength: 253
                           type: string
                       required:
                       - size
                       type: object
                     topology:
-                      description: "Where its nodes stand: only on machines whose label has one of these values."
+                      description: Restricts the group's pods to machines with a matching label.
                       properties:
                         key:
                           default: topology.kubernetes.io/zone
-                          description: The label.
+                          description: Key of a Kubernetes Node label.
                           maxLength: 317
                           minLength: 1
                           type: string
                         values:
-                          description: Any of these values.
+                          description: Accepted values of the label.
                           items:
                             maxLength: 63
                             type: string
@@ -237,21 +243,19 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               image:
-                description: >-
-                  The container image of the database. Changing it changes one pod after the
-                  other, group by group.
+                description: Container image of the database. Changing it starts a rolling update.
                 maxLength: 512
                 minLength: 1
                 type: string
               imagePullPolicy:
-                description: "When the image is pulled: Always, IfNotPresent or Never."
+                description: "Image pull policy: Always, IfNotPresent or Never."
                 enum:
                 - Always
                 - IfNotPresent
                 - Never
                 type: string
               imagePullSecrets:
-                description: Secrets for the registry of the image.
+                description: Secrets for pulling the image.
                 items:
                   properties:
                     name:
@@ -266,41 +270,41 @@ spec:
                 default:
                   interval: 30s
                   serviceMonitor: true
-                description: How the database is watched.
+                description: Scraping of the database's own metrics.
                 properties:
                   interval:
                     default: 30s
-                    description: How often it is scraped.
+                    description: Scrape interval.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels of the ServiceMonitor, by which a Prometheus selects it.
+                    description: Additional ServiceMonitor labels, for Prometheus to select it by.
                     maxProperties: 64
                     type: object
                   serviceMonitor:
                     default: true
-                    description: Whether there is a ServiceMonitor, if the cluster knows that kind.
+                    description: Creates a ServiceMonitor, if that CRD is installed.
                     type: boolean
                 type: object
               paused:
                 default: false
-                description: The operator does nothing while this is true.
+                description: Stops the operator from making any changes to this cluster.
                 type: boolean
               podTemplate:
                 default: {}
-                description: Additions to the pods.
+                description: Customizations of the database pods.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations.
+                    description: Additional pod annotations.
                     maxProperties: 64
                     type: object
                   env:
-                    description: More environment variables of the database.
+                    description: Additional environment variables of the database container.
                     items:
                       properties:
                         name:
@@ -358,34 +362,34 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: "variables that begin with SARSEN_ are settings: write them into spec.config; POD_NAME and POD_IP are set by the operator"
+                    - message: "variables that begin with SARSEN_ are database settings: write them into spec.config; POD_NAME and POD_IP are set by the operator"
                       rule: >-
                         self.all(v, !v.name.startsWith('SARSEN_') && v.name != 'POD_NAME' && v.name !=
                         'POD_IP')
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels.
+                    description: Additional pod labels.
                     maxProperties: 64
                     type: object
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels that the machines must have.
+                    description: Labels that a machine must have to run the pods.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: The priority class.
+                    description: Name of the pods' PriorityClass.
                     maxLength: 253
                     minLength: 1
                     type: string
                   serviceAccountName:
-                    description: The service account.
+                    description: Name of the pods' ServiceAccount.
                     maxLength: 253
                     minLength: 1
                     type: string
                   tolerations:
-                    description: Taints that the pods stand.
+                    description: Tolerations of the pods.
                     items:
                       properties:
                         effect:
@@ -414,16 +418,18 @@ spec:
                 type: object
               replicationFactor:
                 default: 3
-                description: Copies of every shard, each in another group. It cannot be changed here.
+                description: >-
+                  Number of copies of each shard, each in a different group. Must be odd.
+                  Immutable.
                 maximum: 7.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: "replicationFactor must be odd: a majority of an even number of copies needs one more and survives no more losses"
+                - message: "replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"
                   rule: self % 2 == 1
                 - message: >-
                     replicationFactor cannot be changed here; use `sarsen cluster
-                    replication-factor` and make a cluster object anew around the same claims
+                    replication-factor` and recreate the SarsenCluster, keeping its claims
                   rule: self == oldSelf
               resources:
                 description: Compute resources of each node.
@@ -455,27 +461,29 @@ spec:
                   minReadySeconds: 30
                   paused: false
                   progressDeadline: 2h
-                description: How pods are changed when the image or the configuration changes.
+                description: Settings for rolling updates.
                 properties:
                   maxUnavailableInGroup:
                     default: 1
-                    description: How many pods of one group may be away at a time. Never those of two groups.
+                    description: >-
+                      Maximum number of unavailable pods in a group during an update. Only one group
+                      is updated at a time.
                     maximum: 10.0
                     minimum: 1.0
                     type: integer
                   minReadySeconds:
                     default: 30
-                    description: How long a changed pod must be ready before the next one is changed.
+                    description: Seconds that an updated pod must be ready before the next pod is updated.
                     maximum: 86400.0
                     minimum: 0.0
                     type: integer
                   paused:
                     default: false
-                    description: No pods are changed while this is true; losses are repaired all the same.
+                    description: Pauses rolling updates. Lost instances are still replaced.
                     type: boolean
                   progressDeadline:
                     default: 2h
-                    description: If a changed pod is not ready after so long, no more are changed.
+                    description: The rollout stops if an updated pod is not ready within this time.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
@@ -486,14 +494,13 @@ spec:
                 properties:
                   authentication:
                     description: >-
-                      Clients need a token of the Secret NAME-credentials, which the operator makes
-                      if it is missing.
+                      Requires clients to send a token from the Secret NAME-credentials. The operator
+                      creates the Secret if it is missing.
                     properties:
                       anonymousRoles:
                         default: []
-                        description: What a client without a token may do.
+                        description: Roles granted to clients without a token.
                         items:
-                          description: A role that needs no token.
                           enum:
                           - read
                           - write
@@ -502,15 +509,17 @@ spec:
                         type: array
                     type: object
                   joinToken:
-                    description: Another join token than the one that the operator has made.
+                    description: Replaces the join token that the operator generates.
                     properties:
                       previousSecretName:
-                        description: The token before it. Needed until every pod has the new one.
+                        description: >-
+                          Name of the Secret with the previous join token. Required until every pod has
+                          the current token.
                         maxLength: 253
                         minLength: 1
                         type: string
                       secretName:
-                        description: The token in force.
+                        description: Name of the Secret with the current join token, under the key `token`.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -518,23 +527,29 @@ spec:
                     - secretName
                     type: object
                   networkPolicy:
-                    description: A NetworkPolicy lets only the database's pods reach the port between nodes.
+                    description: >-
+                      Creates a NetworkPolicy that restricts the cluster port to the database's own
+                      pods.
                     properties:
                       clients:
                         default: []
-                        description: The pods that reach the HTTP API, besides the operator. Without any, all do.
+                        description: >-
+                          Pods that may reach the HTTP API, in addition to the operator. If empty, all
+                          pods may.
                         items:
-                          description: Pods that reach the HTTP API.
+                          description: A selector for client pods.
                           properties:
                             namespace:
-                              description: Their namespace, if it is not that of the database.
+                              description: Namespace of the client pods. Defaults to the database's namespace.
                               maxLength: 63
                               minLength: 1
                               type: string
                             podLabels:
                               additionalProperties:
                                 type: string
-                              description: "Labels that they have. Without any: all pods of the namespace."
+                              description: >-
+                                Labels that the client pods must have. If empty, all pods in the namespace
+                                match.
                               maxProperties: 32
                               type: object
                           type: object
@@ -543,28 +558,28 @@ spec:
                     type: object
                   tls:
                     description: >-
-                      The HTTP API speaks TLS. Without `secretName` and `issuerRef` the operator
-                      makes a certificate.
+                      Enables TLS for the HTTP API. Without `secretName` or `issuerRef`, the operator
+                      generates a certificate.
                     properties:
                       allowPlainHttp:
                         default: false
-                        description: Clients without TLS are served too, while they move to it.
+                        description: Also accepts plain HTTP, so that clients can migrate to TLS.
                         type: boolean
                       issuerRef:
-                        description: An issuer of cert-manager, which then makes and renews the certificate.
+                        description: The cert-manager issuer that issues and renews the certificate.
                         properties:
                           group:
-                            description: Its API group, if that is not cert-manager.io.
+                            description: API group of the issuer. Defaults to cert-manager.io.
                             maxLength: 253
                             minLength: 1
                             type: string
                           kind:
-                            description: Its kind, if that is not Issuer.
+                            description: Kind of the issuer. Defaults to Issuer.
                             maxLength: 63
                             minLength: 1
                             type: string
                           name:
-                            description: Its name.
+                            description: Name of the issuer.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -573,35 +588,35 @@ spec:
                         type: object
                       secretName:
                         description: >-
-                          A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must have the
-                          name NAME.NAMESPACE.svc.
+                          Name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must
+                          be valid for NAME.NAMESPACE.svc.
                         maxLength: 253
                         minLength: 1
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: a certificate comes from secretName or from issuerRef; remove one
+                    - message: secretName and issuerRef are mutually exclusive; remove one
                       rule: "!has(self.secretName) || !has(self.issuerRef)"
                 type: object
               storage:
-                description: The volume of each node.
+                description: Persistent volume of each node.
                 properties:
                   deletePolicy:
                     default: Retain
                     description: >-
-                      What becomes of the claims of nodes that are taken away, and of all of them
-                      when the cluster object is deleted.
+                      Whether to Retain or Delete the claims of removed nodes, and all claims when
+                      the SarsenCluster is deleted.
                     enum:
                     - Retain
                     - Delete
                     type: string
                   size:
-                    description: "How large. It may grow: in place if the storage class can, else one node after the other is replaced by one with a larger volume."
+                    description: "Volume size. It can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                     maxLength: 32
                     pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
                     type: string
                   storageClassName:
-                    description: Of which storage class; the default one if it is left out.
+                    description: Name of the StorageClass. Defaults to the default class.
                     maxLength: 253
                     type: string
                 required:
@@ -613,21 +628,21 @@ spec:
             - storage
             type: object
             x-kubernetes-validations:
-            - message: "there are fewer groups with nodes than copies: every copy of a shard needs a group of its own; add groups or nodes to them"
+            - message: "there are fewer groups with nodes than replicationFactor, and each copy of a shard needs its own group: add groups, or add nodes to empty groups"
               rule: >-
                 self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor ||
                 self.paused
             - message: "storage cannot shrink: a volume that is too small for its data would lose it; add a group with smaller volumes, and set the nodes of the old one to 0"
               rule: "oldSelf.groups.all(o, self.groups.all(n, n.name != o.name || (has(n.storage) ? quantity(n.storage.size) : quantity(self.storage.size)).compareTo(has(o.storage) ? quantity(o.storage.size) : quantity(oldSelf.storage.size)) >= 0))"
           status:
-            description: What the operator says of a cluster.
+            description: The observed state of the database.
             properties:
               clusterId:
-                description: The database's own id.
+                description: The database's cluster ID.
                 type: string
               conditions:
                 default: []
-                description: What is so, and why.
+                description: Standard Kubernetes conditions, such as `Ready` and `Available`.
                 items:
                   properties:
                     lastTransitionTime:
@@ -663,48 +678,47 @@ spec:
                 x-kubernetes-list-type: map
               groups:
                 default: []
-                description: Group by group.
+                description: Instance counts of each group.
                 items:
-                  description: One group.
                   properties:
                     desired:
                       default: 0
-                      description: Nodes wanted.
+                      description: Desired number of instances.
                       minimum: 0.0
                       type: integer
                     initializingShards:
                       default: 0
-                      description: Copies that are being made on it.
+                      description: Number of shard copies that the group is still receiving.
                       minimum: 0.0
                       type: integer
                     instances:
                       default: 0
-                      description: Instances that exist and are to stay.
+                      description: Number of existing instances, excluding those that are being removed.
                       minimum: 0.0
                       type: integer
                     lastSerial:
                       default: 0
-                      description: The highest number that an instance of it was ever named with.
+                      description: Highest serial number ever used in an instance name of this group.
                       minimum: 0.0
                       type: integer
                     leaving:
                       default: 0
-                      description: Instances that are to go and have not gone yet.
+                      description: Number of instances that are being removed.
                       minimum: 0.0
                       type: integer
                     name:
                       default: ""
-                      description: Its name.
+                      description: Name of the group.
                       maxLength: 63
                       type: string
                     ready:
                       default: 0
-                      description: Pods that are ready.
+                      description: Number of ready pods.
                       minimum: 0.0
                       type: integer
                     updated:
                       default: 0
-                      description: Pods as the specification says.
+                      description: Number of pods that match the current spec.
                       minimum: 0.0
                       type: integer
                   type: object
@@ -712,95 +726,94 @@ spec:
                 type: array
               message:
                 default: ""
-                description: The same in a sentence.
+                description: Human-readable explanation of the phase.
                 type: string
               observedGeneration:
                 default: 0
-                description: The specification that this is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 type: integer
               phase:
                 default: ""
-                description: What goes on, in a word, for people.
+                description: One-word summary of the state, for display.
                 type: string
               placementEpoch:
                 default: 0
-                description: The epoch of the placement.
+                description: Version of the shard placement. It increases with every change.
                 minimum: 0.0
                 type: integer
               ready:
                 default: ""
-                description: "Instances that are ready, of those wanted: `6/6`."
+                description: Ready and desired instances, such as `6/6`.
                 type: string
               replacements:
-                description: Instances that take the place of others.
+                description: Replacements in progress, and instances that may need one.
                 items:
-                  description: One instance that takes the place of another.
                   properties:
                     bytesDone:
                       default: 0
-                      description: Copied so far.
+                      description: Bytes copied so far.
                       minimum: 0.0
                       type: integer
                     bytesTotal:
                       default: 0
-                      description: Of so many.
+                      description: Total bytes to copy.
                       minimum: 0.0
                       type: integer
                     etaSeconds:
-                      description: How long it will take, if that is known.
+                      description: Estimated seconds remaining, if known.
                       minimum: 0.0
                       type: integer
                     message:
-                      description: What it waits for.
+                      description: The reason for a delay, if any.
                       type: string
                     new:
-                      description: Who comes; empty before it is made.
+                      description: Name of the new instance. Empty until it is created.
                       type: string
                     old:
                       default: ""
-                      description: Who goes.
+                      description: Name of the instance being replaced.
                       type: string
                     reason:
                       default: ""
-                      description: Why.
+                      description: Machine-readable reason for the replacement.
                       type: string
                     startedAt:
                       default: ""
-                      description: Since when (RFC 3339).
+                      description: Start time (RFC 3339).
                       type: string
                     step:
                       default: ""
-                      description: How far it is.
+                      description: "Current step: Suspect, Placing, Starting, Committing, Bootstrapping or Verifying."
                       type: string
                   type: object
                 type: array
               replacing:
-                description: Instances that take the place of others now.
+                description: Number of replacements in progress.
                 type: string
               shards:
                 default: ""
-                description: "Shards that have all their copies, of all: `64/64`."
+                description: Fully replicated and total shards, such as `64/64`.
                 type: string
               version:
                 default: ""
-                description: The version that all nodes run; while it changes, both.
+                description: Software version of the nodes. Lists all versions during an upgrade.
                 type: string
               waiting:
-                description: What the operator would do, and waits with.
+                description: Work that the operator has deferred.
                 items:
-                  description: Something that the operator would do, and waits with.
+                  description: Deferred work, with the reason.
                   properties:
                     about:
-                      description: "The instance, the group or the object that it is about; empty: the cluster."
+                      description: Name of the affected instance, group or object. Empty for the whole cluster.
                       type: string
                     message:
                       default: ""
-                      description: Why, and what would help.
+                      description: Human-readable explanation, with a suggested fix if there is one.
                       type: string
                     reason:
                       default: ""
-                      description: Why, in a word that never changes.
+                      description: Stable, machine-readable reason.
                       type: string
                   type: object
                 type: array
@@ -810,9 +823,13 @@ spec:
         title: SarsenCluster
         type: object
         x-kubernetes-validations:
-        - message: "a cluster's name has at most 40 characters: pods and services are named after it; choose a shorter metadata.name"
+        - message: >-
+            metadata.name must have at most 40 characters, because pod and service names
+            are derived from it
           rule: size(self.metadata.name) <= 40
-        - message: "a cluster's name begins with a letter and has no dots: services are named after it; choose another metadata.name"
+        - message: >-
+            metadata.name must be a valid service name, which begins with a letter and has
+            no dots
           rule: "!self.metadata.name.contains('.') && self.metadata.name >= 'a'"
         - fieldPath: .spec.groups
           message: "a group that has nodes cannot be removed: set its nodes to 0 first, and remove it when they are gone"
@@ -825,7 +842,7 @@ spec:
           message: "the storage class of a group cannot be changed: add a group with the new class, and set the nodes of this one to 0"
           rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.storage) ? (has(n.storage.storageClassName) ? n.storage.storageClassName : '-') : (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '-')) == (has(o.storage) ? (has(o.storage.storageClassName) ? o.storage.storageClassName : '-') : (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '-'))))"
         - fieldPath: .spec.groups
-          message: "the topology of a group cannot be changed: add a group with the new one, and set the nodes of this one to 0"
+          message: "the topology of a group cannot be changed: add a group with the new topology, and set the nodes of this one to 0"
           rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.topology) == has(o.topology) && (!has(n.topology) || n.topology == o.topology))))"
     served: true
     storage: true

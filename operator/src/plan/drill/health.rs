@@ -11,24 +11,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A snapshot of a database's health.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Standing {
+pub struct HealthSummary {
     /// Time of the snapshot.
     pub now: Ms,
     /// Last time that the database was seen with a leader.
-    pub led: Ms,
+    pub leader_seen_at: Ms,
     /// The reason that no run may start, if any.
-    pub unrest: Option<String>,
+    pub blocker: Option<String>,
     /// The reason that active runs must stop, if any.
     pub end: Option<String>,
     pub is_paused: bool,
     /// Instances that may be lost, each with the reason.
     pub troubles: BTreeMap<String, String>,
     /// Instances marked by a drill, each with the drill's name.
-    pub taken: BTreeMap<String, String>,
+    pub marked: BTreeMap<String, String>,
     /// Marked instances that have no pod.
     pub podless: BTreeSet<String>,
     /// Groups that have instances, in spec order.
-    pub places: Vec<Place>,
+    pub groups: Vec<GroupHealth>,
     /// The replication factor.
     pub factor: usize,
     /// Number of shards.
@@ -43,7 +43,7 @@ pub struct Standing {
 
 /// A group that a drill can target.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Place {
+pub struct GroupHealth {
     pub group: String,
     /// Names of the members, oldest first.
     pub instances: Vec<String>,
@@ -51,16 +51,16 @@ pub struct Place {
     pub needed: Option<String>,
 }
 
-impl Standing {
+impl HealthSummary {
     /// Carries over the last time with a leader from the previous snapshot.
-    pub fn after(mut self, before: Option<&Standing>) -> Standing {
-        self.led = self.led.max(before.map_or(0, |before| before.led));
+    pub fn after(mut self, before: Option<&HealthSummary>) -> HealthSummary {
+        self.leader_seen_at = self.leader_seen_at.max(before.map_or(0, |before| before.leader_seen_at));
         self
     }
 
     /// Returns whether `instance` is a member of any group.
     pub fn has(&self, instance: &str) -> bool {
-        self.places.iter().any(|place| place.instances.iter().any(|name| name == instance))
+        self.groups.iter().any(|place| place.instances.iter().any(|name| name == instance))
     }
 
     /// Returns whether every shard has a majority of live replicas.
@@ -70,93 +70,101 @@ impl Standing {
 }
 
 /// Returns the current health summary, or `None` if no node responds.
-pub fn standing(draft: &Draft, status: &ClusterStatus) -> Option<Standing> {
+pub fn health(draft: &Draft, status: &ClusterStatus) -> Option<HealthSummary> {
     let (observed, spec) = (draft.observed, draft.spec);
     let database = observed.database.as_ref()?;
     let there = || draft.instances.all.values().filter(|instance| instance.role != Role::Retired);
-    let live = |copies: &Vec<Copy>, is_live: &dyn Fn(&Copy) -> bool| {
-        copies.iter().filter(|copy| copy.state != CopyState::Initializing && is_live(copy)).count()
-    };
     // A suspect node counts as live, because it usually still responds.
-    let answers =
-        |copy: &Copy| database.nodes.get(&copy.node).is_some_and(|node| node.health != Health::Down);
-    let hears = |copy: &Copy| database.hears(&copy.node);
-    let taken = |instance: &Instance| {
-        Some((instance.name.to_owned(), instance.claim?.drill.as_ref().map(|taken| taken.by.clone())?))
+    let responds = |copy: &&Copy| {
+        let is_down = database.nodes.get(&copy.node).is_none_or(|node| node.health == Health::Down);
+        copy.state != CopyState::Initializing && !is_down
+    };
+    let marked = |instance: &Instance| {
+        Some((instance.name.to_owned(), instance.claim?.drill.as_ref().map(|marked| marked.by.clone())?))
     };
     let is_paused = observed.paused || spec.paused;
-    let mut standing = Standing {
+    let mut health = HealthSummary {
         now: observed.now,
-        led: if database.has_leader { observed.now } else { 0 },
-        unrest: None,
+        leader_seen_at: if database.has_leader { observed.now } else { 0 },
+        blocker: None,
         end: None,
         is_paused,
         troubles: there().filter_map(|instance| trouble(draft, instance)).collect(),
-        taken: there().filter_map(taken).collect(),
+        marked: there().filter_map(marked).collect(),
         podless: there()
             .filter(|instance| super::is_away(instance) && instance.pod.is_none())
             .map(|instance| instance.name.to_owned())
             .collect(),
-        places: spec.groups.iter().filter_map(|group| place(draft, database, &group.name)).collect(),
+        groups: spec.groups.iter().filter_map(|group| place(draft, database, &group.name)).collect(),
         factor: database.factor,
         shards: database.shards.len(),
-        copies_min: database.shards.iter().map(|copies| live(copies, &answers)).min().unwrap_or(0),
-        is_whole: database.shards.iter().all(|copies| live(copies, &hears) >= database.factor),
+        copies_min: database
+            .shards
+            .iter()
+            .map(|copies| copies.iter().filter(responds).count())
+            .min()
+            .unwrap_or(0),
+        is_whole: database.shards.iter().all(|copies| database.live(copies).count() >= database.factor),
         zone_loss_grace: spec.failure_policy.zone_loss_grace,
     };
-    standing.end = if observed.deleting {
-        Some("the cluster is deleted".into())
+    health.end = if observed.deleting {
+        Some("the cluster is being deleted".into())
     } else if is_paused {
         Some("the cluster is paused".into())
     } else if spec.failure_policy.mode != FailureMode::Automatic {
-        Some("failurePolicy.mode is not Automatic: nothing that is lost would be replaced".into())
+        Some("failurePolicy.mode is not Automatic, so a lost instance would not be replaced".into())
     } else {
         None
     };
-    standing.unrest = unrest(draft, status, database, &standing);
-    Some(standing)
+    health.blocker = blocker(draft, status, database, &health);
+    Some(health)
 }
 
 fn trouble(draft: &Draft, instance: &Instance) -> Option<(String, String)> {
-    let is_down = instance.has_part() && instance.is_silent();
+    let is_down = instance.is_placed() && instance.is_down();
     let found = draft.evidence.get(instance.name).map(|found| found.message.clone());
-    let message = found.or(is_down.then(|| "it does not answer".into()))?;
+    let message = found.or(is_down.then(|| "it is unreachable".into()))?;
     Some((instance.name.to_owned(), message))
 }
 
-fn place(draft: &Draft, database: &Database, group: &str) -> Option<Place> {
+fn place(draft: &Draft, database: &Database, group: &str) -> Option<GroupHealth> {
     let members: Vec<&Instance> = draft.instances.members(group).collect();
     let mut instances: Vec<String> = members.iter().map(|member| member.name.to_owned()).collect();
     instances.sort_by_key(|name| serial_of(name));
-    let nodes = members.iter().filter_map(|member| member.node.map(|(id, _)| id)).collect();
+    let nodes = members.iter().filter_map(|member| member.node_id()).collect();
     let needed = gates::quorum(database, &nodes).err().map(|(_, message)| message);
-    (!instances.is_empty()).then(|| Place { group: group.to_owned(), instances, needed })
+    (!instances.is_empty()).then(|| GroupHealth { group: group.to_owned(), instances, needed })
 }
 
-fn unrest(draft: &Draft, status: &ClusterStatus, database: &Database, standing: &Standing) -> Option<String> {
-    if standing.end.is_some() {
-        return standing.end.clone();
+fn blocker(
+    draft: &Draft,
+    status: &ClusterStatus,
+    database: &Database,
+    health: &HealthSummary,
+) -> Option<String> {
+    if health.end.is_some() {
+        return health.end.clone();
     }
     if let Err((_, message)) = gates::database(draft.observed) {
         return Some(message);
     }
-    if let Some(by) = standing.taken.values().next() {
-        return Some(format!("drill {by} is at work"));
+    if let Some(by) = health.marked.values().next() {
+        return Some(format!("drill {by} is running"));
     }
-    if let Some((name, message)) = standing.troubles.iter().next() {
+    if let Some((name, message)) = health.troubles.iter().next() {
         return Some(format!("{name}: {message}"));
     }
     if !is_ready(status) {
         return Some(format!("the cluster is not ready: {}", status.message));
     }
     if let Some(job) = database.jobs.first() {
-        return Some(format!("job {} ({}) of the database is at work", job.id, job.kind));
+        return Some(format!("job {} ({}) of the database is running", job.id, job.kind));
     }
     let is_settled = |copies: &Vec<Copy>| {
         copies.len() == database.factor && copies.iter().all(|copy| copy.state == CopyState::Available)
     };
-    if !standing.is_whole || !database.shards.iter().all(is_settled) {
-        return Some("shards lack copies, or are on the move".into());
+    if !health.is_whole || !database.shards.iter().all(is_settled) {
+        return Some("some shards are under-replicated or moving".into());
     }
-    draft.actions.first().map(|action| format!("the operator has something else to do: {action}"))
+    draft.plan.actions.first().map(|action| format!("the operator has pending work: {action}"))
 }

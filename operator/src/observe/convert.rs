@@ -2,7 +2,7 @@
 
 use crate::api::{Lose, names};
 use crate::plan::{
-    Claim, ClaimPhase, Contents, Host, Leaving, Machine, Ms, Pod, Replaces, Suspect, Taken, Trouble,
+    Claim, ClaimPhase, Contents, DrillMark, Host, Leaving, Machine, Ms, Pod, Replaces, Suspect, Trouble,
     TroubleKind, bytes, instant,
 };
 use k8s_openapi::api::core::v1 as core;
@@ -56,13 +56,10 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         },
         creates: note(names::CREATES).is_some(),
         replace: note(names::REPLACE).is_some_and(|text| text != "false"),
-        drill: note(names::DRILL).map(|by| Taken {
+        drill: note(names::DRILL).map(|by| DrillMark {
             by,
             // An unknown value must not cause the volume to be treated as lost.
-            lose: match note(names::DRILL_LOSES) {
-                Some(word) if word == Lose::Node.to_string() => Lose::Node,
-                _ => Lose::Zone,
-            },
+            lose: if note(names::DRILL_LOSES).as_deref() == Some("Node") { Lose::Node } else { Lose::Zone },
         }),
         host: note(names::HOST).map(|name| Host {
             name,
@@ -259,14 +256,14 @@ mod tests {
             contents: Contents::Of("cd34".into()),
             creates: true,
             replace: true,
-            drill: Some(Taken { by: "weekly".into(), lose: Lose::Node }),
+            drill: Some(DrillMark { by: "weekly".into(), lose: Lose::Node }),
             host: Some(Host { name: "machine-1".into(), uid: "machine-uid".into(), machine: "0f0f".into() }),
         };
         assert_eq!(claim(&object), Some(("metrics-a-1".into(), wanted)));
     }
 
     #[test]
-    fn what_is_not_on_a_claim_is_nothing_and_what_is_none_of_ours_is_none() {
+    fn missing_annotations_default_and_foreign_claims_are_ignored() {
         let mut object =
             json!({ "metadata": { "name": "x", "uid": "claim-1", "labels": labels() }, "spec": {} });
         let wanted = Claim { uid: "claim-1".into(), group: "a".into(), ..Claim::default() };
@@ -330,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_waits_for_a_machine_says_why_and_only_if_there_is_none_for_it() {
+    fn only_an_unschedulable_pod_reports_the_scheduler_message() {
         let waits = |reason: &str| {
             let mut object = ready();
             object["spec"].as_object_mut().unwrap().remove("nodeName");
@@ -395,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_kubernetes_has_ended_is_of_no_use_any_more_whatever_else_it_says() {
+    fn a_terminated_pod_is_never_ready_and_has_no_address() {
         for (phase, reason, message, said) in [
             (
                 "Failed",
@@ -417,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_cannot_be_had_is_no_crash() {
+    fn a_failed_image_pull_is_not_a_crash() {
         let waits = |reason: &str| json!({ "waiting": { "reason": reason, "message": "no such image" } });
         for reason in ["ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"] {
             let message = format!("{reason}: no such image");
@@ -428,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_read_with_what_people_have_said_of_it() {
+    fn a_machine_is_read_with_its_taints_and_cordon() {
         let object = |taint: &str, ready: &str| {
             of(json!({
                 "metadata": { "name": "machine-1", "uid": "machine-uid", "labels": { "topology.kubernetes.io/zone": "eu-1a" } },

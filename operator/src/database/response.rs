@@ -3,8 +3,10 @@
 //! A response may come from another version of the database, so parsing is defensive: optional fields may be missing,
 //! and unknown values get the conservative interpretation.
 
-use super::client::{Error, Said};
-use crate::plan::{Answer, Copy, CopyState, Database, Health, Job, Node, NodeState, Trouble, TroubleKind};
+use super::client::{ApiResult, Error};
+use crate::plan::{
+    Copy, CopyState, Database, Health, Job, Membership, Node, NodeState, Trouble, TroubleKind,
+};
 use crate::render::names::instance_of_address;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -23,44 +25,44 @@ pub struct Placement {
 pub type Settings = BTreeMap<String, String>;
 
 /// Returns the `data` field of a successful response, or the error of a failed response.
-pub fn understand(url: &str, status: StatusCode, body: &[u8]) -> Said {
-    let nonsense = |what: String| Error::Nonsense { url: url.to_owned(), what };
+pub fn parse_response(url: &str, status: StatusCode, body: &[u8]) -> ApiResult {
+    let invalid = |what: String| Error::InvalidResponse { url: url.to_owned(), what };
     let answer: Value = match serde_json::from_slice(body) {
         Ok(answer) => answer,
         Err(_) if !status.is_success() => Value::Null,
-        Err(error) => return Err(nonsense(error.to_string())),
+        Err(error) => return Err(invalid(error.to_string())),
     };
     if !status.is_success() {
-        let said = answer["error"]
+        let response = answer["error"]
             .as_str()
             .map_or_else(|| String::from_utf8_lossy(body).trim().to_owned(), str::to_owned);
-        let message = said.chars().take(500).collect();
+        let message = response.chars().take(500).collect();
         return Err(Error::Refused { url: url.to_owned(), status, message });
     }
     match answer {
         Value::Object(mut fields) => Ok(fields.remove("data").unwrap_or_default()),
-        _ => Err(nonsense("no object".into())),
+        _ => Err(invalid("expected a JSON object".into())),
     }
 }
 
 /// Parses a node's cluster membership from its `/api/v1/status/node` response.
-pub fn reply(said: &Value) -> Option<Answer> {
-    let status = api::NodeStatus::deserialize(said).ok()?;
+pub fn reply(response: &Value) -> Option<Membership> {
+    let status = api::NodeStatus::deserialize(response).ok()?;
     if let Some(cluster) = status.cluster.filter(|id| !id.is_empty()) {
-        return Some(Answer::Belongs(cluster));
+        return Some(Membership::Joined(cluster));
     }
-    (status.state == api::Phase::Waiting).then_some(Answer::Waiting)
+    (status.state == api::Phase::Waiting).then_some(Membership::Waiting)
 }
 
 /// Detects a disk failure in a node's status. After such a failure the process keeps serving reads and does not exit.
-pub fn failed_disk(said: &Value) -> Option<Trouble> {
-    let api::NodeStatus { state, reason, .. } = api::NodeStatus::deserialize(said).ok()?;
+pub fn failed_disk(response: &Value) -> Option<Trouble> {
+    let api::NodeStatus { state, reason, .. } = api::NodeStatus::deserialize(response).ok()?;
     (state == api::Phase::DiskFailed).then_some(Trouble { kind: TroubleKind::DiskFailed, message: reason })
 }
 
 impl Placement {
     /// Parses a `/api/v1/status/placement` response.
-    pub fn read(said: &Value) -> Option<Placement> {
+    pub fn read(response: &Value) -> Option<Placement> {
         let copy = |replica: api::Replica| {
             let state = match replica.state {
                 api::ReplicaState::Available => CopyState::Available,
@@ -71,7 +73,7 @@ impl Placement {
             };
             Copy { node: replica.node, state }
         };
-        let api::Placement { epoch, shards, .. } = api::Placement::deserialize(said).ok()?;
+        let api::Placement { epoch, shards, .. } = api::Placement::deserialize(response).ok()?;
         let shards = shards.into_iter().map(|shard| shard.replicas.into_iter().map(copy).collect());
         Some(Placement { epoch, shards: shards.collect() })
     }
@@ -79,8 +81,8 @@ impl Placement {
 
 /// Parses a `/api/v1/status/cluster` response. `placement` must be from the same epoch. `me` is this operator's name as
 /// a lease holder.
-pub fn database(said: &Value, placement: &Placement, me: &str) -> Option<Database> {
-    let status = api::ClusterStatus::deserialize(said).ok()?;
+pub fn database(response: &Value, placement: &Placement, me: &str) -> Option<Database> {
+    let status = api::ClusterStatus::deserialize(response).ok()?;
     let gone = status.gone.iter().filter_map(|gone| instance_of_address(&gone.address));
     Some(Database {
         cluster_id: status.cluster,
@@ -92,7 +94,7 @@ pub fn database(said: &Value, placement: &Placement, me: &str) -> Option<Databas
         gone: gone.map(str::to_owned).collect(),
         shards: placement.shards.clone(),
         jobs: status.jobs.into_iter().filter_map(job).collect(),
-        lease_is_ours: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
+        holds_lease: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
     })
 }
 
@@ -114,7 +116,7 @@ fn node(member: api::Member) -> Option<(String, Node)> {
         instance: instance_of_address(&member.address)?.to_owned(),
         state,
         health,
-        heard_by: member.seen_by.map(|seen| (seen.count, seen.of)),
+        seen_by: member.seen_by.map(|seen| (seen.count, seen.of)),
         bytes_left: filling.bytes,
         eta_s: filling.eta_s,
         version: member.version.unwrap_or_default(),
@@ -124,16 +126,16 @@ fn node(member: api::Member) -> Option<(String, Node)> {
 
 /// Parses a `GET /api/v1/admin/namespaces` response. Settings are kept as a map, because the operator compares them by
 /// name.
-pub fn namespaces(said: &Value) -> Option<BTreeMap<String, Settings>> {
-    let namespace = |said: &Value| {
-        let mut settings: Settings = said
+pub fn namespaces(response: &Value) -> Option<BTreeMap<String, Settings>> {
+    let namespace = |response: &Value| {
+        let mut settings: Settings = response
             .as_object()?
             .iter()
             .filter_map(|(setting, value)| Some((setting.clone(), value.as_str()?.to_owned())))
             .collect();
         Some((settings.remove("name")?, settings))
     };
-    said.as_array()?.iter().map(namespace).collect()
+    response.as_array()?.iter().map(namespace).collect()
 }
 
 /// Converts a job, or returns `None` if it is no longer active.
@@ -204,14 +206,14 @@ mod tests {
         let placement = Placement::read(&placement()).unwrap();
         let read = database(&status(), &placement, "sarsen-operator/db").unwrap();
         assert_eq!((read.cluster_id.as_str(), read.epoch), ("00112233445566778899aabbccddeeff", 42));
-        assert_eq!((read.has_leader, read.factor, read.lease_is_ours), (true, 3, true));
+        assert_eq!((read.has_leader, read.factor, read.holds_lease), (true, 3, true));
         assert!(!read.has_data);
         assert_eq!(read.gone, ["metrics-a-0".to_owned()].into());
         let a = Node {
             instance: "metrics-a-1".into(),
             state: NodeState::Up,
             health: Health::Up,
-            heard_by: Some((2, 2)),
+            seen_by: Some((2, 2)),
             bytes_left: 0,
             eta_s: None,
             version: "0.1.0".into(),
@@ -221,7 +223,7 @@ mod tests {
             // Taken from `member_state`, not from `state`, which also reflects the node's health.
             state: NodeState::Draining,
             health: Health::Down,
-            heard_by: Some((0, 1)),
+            seen_by: Some((0, 1)),
             ..Node::default()
         };
         let c = Node {
@@ -258,9 +260,9 @@ mod tests {
     #[test]
     fn a_lease_is_ours_only_if_it_is() {
         let lease = |holder: Value| {
-            let mut said = status();
-            said["autopilot"]["lease"] = holder;
-            database(&said, &Placement::default(), "me").unwrap().lease_is_ours
+            let mut response = status();
+            response["autopilot"]["lease"] = holder;
+            database(&response, &Placement::default(), "me").unwrap().holds_lease
         };
         assert!(lease(json!({ "holder": "me" })));
         assert!(!lease(json!({ "holder": "another" })));
@@ -268,40 +270,40 @@ mod tests {
     }
 
     #[test]
-    fn only_who_says_that_there_is_no_data_has_none() {
+    fn a_missing_has_data_field_means_that_there_is_data() {
         for (says, has_data) in [(json!(false), false), (json!(true), true), (Value::Null, true)] {
-            let mut said = status();
-            said["has_data"] = says;
-            assert_eq!(database(&said, &Placement::default(), "me").unwrap().has_data, has_data);
+            let mut response = status();
+            response["has_data"] = says;
+            assert_eq!(database(&response, &Placement::default(), "me").unwrap().has_data, has_data);
         }
     }
 
     #[test]
-    fn without_what_decisions_need_there_is_no_database() {
+    fn a_status_without_required_fields_is_rejected() {
         for field in ["cluster", "epoch", "replication_factor", "nodes"] {
-            let mut said = status();
-            said.as_object_mut().unwrap().remove(field);
-            assert_eq!(database(&said, &Placement::default(), "me"), None, "{field}");
+            let mut response = status();
+            response.as_object_mut().unwrap().remove(field);
+            assert_eq!(database(&response, &Placement::default(), "me"), None, "{field}");
         }
-        let mut said = status();
-        said["leader"] = Value::Null;
-        assert!(!database(&said, &Placement::default(), "me").unwrap().has_leader);
+        let mut response = status();
+        response["leader"] = Value::Null;
+        assert!(!database(&response, &Placement::default(), "me").unwrap().has_leader);
         for broken in [json!({}), json!({ "epoch": 1 }), json!({ "epoch": 1, "shards": [{}] })] {
             assert!(Placement::read(&broken).is_none(), "{broken}");
         }
     }
 
     #[test]
-    fn what_a_node_says_of_itself() {
+    fn membership_and_disk_failure_are_parsed_from_the_node_status() {
         let waiting =
             json!({ "state": "waiting", "reason": "no cluster yet", "node": "a1", "cluster": null });
-        assert_eq!(reply(&waiting), Some(Answer::Waiting));
+        assert_eq!(reply(&waiting), Some(Membership::Waiting));
         let starting = json!({ "state": "starting", "cluster": "00ff", "epoch": 4 });
-        assert_eq!(reply(&starting), Some(Answer::Belongs("00ff".into())));
+        assert_eq!(reply(&starting), Some(Membership::Joined("00ff".into())));
         // A node that has found a cluster will not create another.
         assert_eq!(
             reply(&json!({ "state": "waiting", "cluster": "00ff" })),
-            Some(Answer::Belongs("00ff".into()))
+            Some(Membership::Joined("00ff".into()))
         );
         assert_eq!(reply(&json!({ "state": "starting", "cluster": null })), None);
 
@@ -312,8 +314,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_told_in_the_node_s_own_words() {
-        let refused = |status: u16, body: &str| match understand(
+    fn a_rejection_keeps_the_message_of_the_node() {
+        let refused = |status: u16, body: &str| match parse_response(
             "http://x/y",
             StatusCode::from_u16(status).unwrap(),
             body.as_bytes(),
@@ -329,18 +331,18 @@ mod tests {
 
     #[test]
     fn only_an_object_is_an_answer() {
-        let ok = |body: &str| understand("http://x/y", StatusCode::OK, body.as_bytes());
+        let ok = |body: &str| parse_response("http://x/y", StatusCode::OK, body.as_bytes());
         assert_eq!(ok(r#"{"status":"success","data":[1]}"#).unwrap(), json!([1]));
         assert_eq!(ok("{}").unwrap(), Value::Null);
-        for nonsense in ["", "[1]", "<html>"] {
-            assert!(matches!(ok(nonsense), Err(Error::Nonsense { .. })), "{nonsense}");
+        for invalid in ["", "[1]", "<html>"] {
+            assert!(matches!(ok(invalid), Err(Error::InvalidResponse { .. })), "{invalid}");
         }
     }
 
     #[test]
     fn the_list_of_namespaces_is_read() {
-        let said = json!([{ "name": "default", "retention": "90d", "durability": "fsync", "shards": 3 }]);
-        let all = namespaces(&said).unwrap();
+        let response = json!([{ "name": "default", "retention": "90d", "durability": "fsync", "shards": 3 }]);
+        let all = namespaces(&response).unwrap();
         assert_eq!((all["default"]["retention"].as_str(), all["default"].len()), ("90d", 2));
         assert_eq!(namespaces(&json!([{ "retention": "90d" }])), None);
         assert_eq!(namespaces(&json!({})), None);
@@ -397,14 +399,14 @@ mod tests {
             bytes in any::<Vec<u8>>(),
             code in 200u16..600,
         ) {
-            for said in [&any, &status, &placement] {
-                let read = Placement::read(said);
-                database(said, &read.unwrap_or_default(), "me");
-                reply(said);
-                failed_disk(said);
-                namespaces(said);
+            for response in [&any, &status, &placement] {
+                let read = Placement::read(response);
+                database(response, &read.unwrap_or_default(), "me");
+                reply(response);
+                failed_disk(response);
+                namespaces(response);
             }
-            let _ = understand("http://x/y", StatusCode::from_u16(code).unwrap(), &bytes);
+            let _ = parse_response("http://x/y", StatusCode::from_u16(code).unwrap(), &bytes);
         }
     }
 }

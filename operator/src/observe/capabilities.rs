@@ -14,7 +14,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 
 /// The cluster-scoped kinds that the operator's ClusterRole lets it read, and the optional CRDs that are installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct Capabilities {
     /// Whether Nodes, PersistentVolumes and StorageClasses are readable.
     pub machines: bool,
     /// Whether CSIDrivers are readable.
@@ -23,12 +23,12 @@ pub struct Sight {
     pub monitors: bool,
 }
 
-impl Sight {
+impl Capabilities {
     /// Probes the API server.
-    pub async fn look(client: &Client) -> anyhow::Result<Sight> {
+    pub async fn probe(client: &Client) -> anyhow::Result<Capabilities> {
         let machines = may_list::<Node>(client).await?;
         let drivers = may_list::<CSIDriver>(client).await?;
-        Ok(Sight { machines, drivers, monitors: has_monitors(client).await? })
+        Ok(Capabilities { machines, drivers, monitors: has_monitors(client).await? })
     }
 
     /// Polls until the result differs from `self`.
@@ -36,24 +36,24 @@ impl Sight {
         loop {
             tokio::time::sleep(AGAIN).await;
             // A failed probe does not count as a change.
-            if Sight::look(client).await.is_ok_and(|now| now != self) {
+            if Capabilities::probe(client).await.is_ok_and(|now| now != self) {
                 return;
             }
         }
     }
 
     /// Logs a warning about missing permissions and their consequences.
-    pub fn tell(self) {
+    pub fn warn_if_limited(self) {
         if !self.machines {
             tracing::warn!(
-                "machines and volumes cannot be read: losses are known from pods and claims only, and a node that is lost is replaced when a person says so; \
-                 apply the ClusterRole of `sarsen-operator manifests --cluster-scoped` to change that"
+                "no permission to read Nodes and PersistentVolumes: instances on lost machines must be replaced manually; \
+                 apply the ClusterRole from `sarsen-operator manifests --cluster-scoped`"
             );
         }
         if self.machines && !self.drivers {
             tracing::warn!(
-                "drivers of volumes cannot be read: the pod of a lost machine whose volume is of a network is freed by a person; \
-                 apply the ClusterRole of `sarsen-operator manifests --cluster-scoped`, which is newer than the one that is there"
+                "no permission to read CSIDrivers: pods with network volumes must be deleted manually when their machine is lost; \
+                 update the ClusterRole with `sarsen-operator manifests --cluster-scoped`"
             );
         }
     }
@@ -67,7 +67,7 @@ where
     match Api::<K>::all(client.clone()).list_metadata(&ListParams::default().limit(1)).await {
         Ok(_) => Ok(true),
         Err(kube::Error::Api(status)) if status.is_forbidden() => Ok(false),
-        Err(error) => Err(error).with_context(|| format!("asking Kubernetes for its {}", K::plural(&()))),
+        Err(error) => Err(error).with_context(|| format!("listing {}", K::plural(&()))),
     }
 }
 
@@ -75,6 +75,6 @@ async fn has_monitors(client: &Client) -> anyhow::Result<bool> {
     match client.list_api_group_resources("monitoring.coreos.com/v1").await {
         Ok(list) => Ok(list.resources.iter().any(|resource| resource.kind == "ServiceMonitor")),
         Err(kube::Error::Api(status)) if status.code < 500 => Ok(false),
-        Err(error) => Err(error).context("asking Kubernetes for the kind ServiceMonitor"),
+        Err(error) => Err(error).context("checking for the ServiceMonitor CRD"),
     }
 }

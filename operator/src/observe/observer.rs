@@ -1,8 +1,9 @@
 //! Observes one cluster: reads its Kubernetes objects, from the caches or the API server, and queries its database.
 
-use super::caches::{Caches, Key, Wide};
-use super::wanted::Rendered;
-use super::{changes, mounts, seen, volumes};
+use super::caches::{Caches, Key};
+use super::desired::Rendered;
+use super::index::Index;
+use super::{changes, convert, mounts, volumes};
 use crate::api::{SarsenCluster, names};
 use crate::database::{self, Client as Database, Placement};
 use crate::plan::{self, Observed, Pod, Shared};
@@ -10,27 +11,28 @@ use crate::render;
 use k8s_openapi::api::core::v1 as core;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Duration of the database lease. The database's own autopilot stands by while the operator holds it.
 const LEASE: Duration = Duration::from_secs(60);
 /// Maximum number of nodes queried concurrently for the cluster status.
-const ASKED_MAX: usize = 4;
+const CONCURRENT_REQUESTS_MAX: usize = 4;
 
 /// The source of an observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum Freshness {
     /// The watch caches, which may be stale.
     Cached,
     /// A fresh read from the API server.
-    Anew,
+    Fresh,
 }
 
-/// The observer: the clients and caches needed to build an [`Observed`].
-pub struct Eyes {
+/// The clients and caches needed to build an [`Observed`].
+pub struct Observer {
     pub client: Client,
     pub caches: Caches,
     pub database: Database,
@@ -38,12 +40,12 @@ pub struct Eyes {
     /// Whether the ServiceMonitor CRD is installed.
     pub has_monitors: bool,
     /// Cached results by cluster. Losing them only costs extra requests.
-    pub memory: Mutex<HashMap<Key, Memory>>,
+    pub memory: Mutex<HashMap<Key, ClusterCache>>,
 }
 
 /// Results cached between the reconciles of one cluster, to avoid repeated requests.
 #[derive(Clone, Default)]
-pub struct Memory {
+pub struct ClusterCache {
     /// The last placement read. It is immutable for a given database and epoch.
     placement: Placement,
     /// Cluster ID of the database that `placement` belongs to.
@@ -58,50 +60,57 @@ pub struct Memory {
     pub(super) secrets: BTreeSet<String>,
     pub(super) rendered: Option<Arc<Rendered>>,
     /// Objects with a name conflict, each with its error message.
-    pub(super) taken: BTreeMap<Shared, String>,
+    pub(super) conflicts: BTreeMap<Shared, String>,
     /// Software version by pod UID.
     versions: BTreeMap<String, String>,
 }
 
-impl Eyes {
+impl Observer {
     /// Returns the current state of a cluster. The caller fills in `refusals`.
-    pub async fn observe(&self, cluster: &SarsenCluster, look: Look) -> Result<Observed, kube::Error> {
+    pub async fn observe(
+        &self,
+        cluster: &SarsenCluster,
+        freshness: Freshness,
+    ) -> Result<Observed, kube::Error> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let key = Key { namespace: namespace.clone(), name: name.clone() };
         let ours = ListParams::default().labels(&format!("{}={name}", names::CLUSTER));
-        let (pods, claims) = match look {
-            Look::Cached => (self.caches.pods_of(&key), self.caches.claims_of(&key)),
-            Look::Anew => {
+        let (pods, claims) = match freshness {
+            Freshness::Cached => (self.caches.pods.list(&key), self.caches.claims.list(&key)),
+            Freshness::Fresh => {
                 let pods = Api::<core::Pod>::namespaced(self.client.clone(), &namespace);
                 let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &namespace);
                 (shared(pods.list(&ours).await?.items), shared(claims.list(&ours).await?.items))
             }
         };
-        let machines = self.wide(self.caches.machines.as_ref(), seen::machine, look).await?;
-        let volumes = self.wide(self.caches.volumes.as_ref(), volumes::volume, look).await?;
-        let attachless = self.wide(self.caches.attachless.as_ref(), volumes::attachless, look).await?;
+        let machines =
+            self.cluster_scoped(self.caches.machines.as_ref(), convert::machine, freshness).await?;
+        let volumes = self.cluster_scoped(self.caches.volumes.as_ref(), volumes::volume, freshness).await?;
+        let attachless =
+            self.cluster_scoped(self.caches.attachless.as_ref(), volumes::attachless, freshness).await?;
         let objects = pods;
-        let mut pods: BTreeMap<String, Pod> = objects.iter().filter_map(|pod| seen::pod(pod)).collect();
-        let claims: BTreeMap<_, _> = claims.iter().filter_map(|claim| seen::claim(claim)).collect();
+        let mut pods: BTreeMap<String, Pod> = objects.iter().filter_map(|pod| convert::pod(pod)).collect();
+        let claims: BTreeMap<_, _> = claims.iter().filter_map(|claim| convert::claim(claim)).collect();
         let of_claims = claims.values().filter_map(|claim| claim.volume.as_ref());
         let volumes = volumes.map(|known| {
             let read = |name: &String| Some((name.clone(), known.get(name)?.volume(attachless.as_deref())));
             of_claims.filter_map(read).collect()
         });
-        let mut memory = self.remember(&key);
+        // Taking the cached results avoids cloning a large placement. If they are not put back, they are fetched again.
+        let mut memory = self.memory.lock().remove(&key).unwrap_or_default();
         let nodes = &self.database.of(&objects);
-        let mut database = self.ask(nodes, cluster, &pods, &mut memory).await;
+        let mut database = self.fetch_database(nodes, cluster, &pods, &mut memory).await;
         let decides = database.as_ref().is_some_and(|database| database.has_leader);
-        Eyes::ask_each(nodes, &mut pods, !decides).await;
+        Observer::fetch_node_status(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
-            Eyes::versions(nodes, database, &pods, &mut memory).await;
+            Observer::versions(nodes, database, &pods, &mut memory).await;
         }
         let now = jiff::Timestamp::now().as_millisecond();
-        mounts::ask(&self.client, &namespace, now, &mut pods, &claims).await;
+        mounts::detect(&self.client, &namespace, now, &mut pods, &claims).await;
         let budget = plan::budget(&claims, &pods, database.as_ref());
         let wanted = self.wanted(cluster, &key, budget, &objects, &mut memory).await;
-        differ(cluster, &objects, &wanted, &mut pods);
-        self.memory.lock().expect("BUG: a holder panicked").insert(key, memory);
+        describe_changes(cluster, &objects, &wanted, &mut pods);
+        self.memory.lock().insert(key, memory);
         let secret = Api::<core::Secret>::namespaced(self.client.clone(), &namespace);
         // The Secret is read only until the first pod exists. Pods mount it, so they imply that it was created.
         let has_token =
@@ -120,7 +129,7 @@ impl Eyes {
             pods,
             machines,
             volumes,
-            classes: self.caches.classes.as_ref().map(Wide::all),
+            classes: self.caches.classes.as_ref().map(Index::all),
             has_token,
             database,
             refusals: BTreeMap::new(),
@@ -129,41 +138,42 @@ impl Eyes {
 
     /// Returns a database client with the credentials for the cluster's pods.
     pub fn nodes(&self, key: &Key) -> Database {
-        self.database.of(&self.caches.pods_of(key))
+        self.database.of(&self.caches.pods.list(key))
+    }
+
+    /// Returns the IP addresses of the cluster's ready pods, from the cache.
+    pub fn ready_ips(&self, key: &Key) -> Vec<String> {
+        let pods: Vec<Pod> =
+            self.caches.pods.list(key).iter().filter_map(|pod| Some(convert::pod(pod)?.1)).collect();
+        ready_ips(&pods).into_iter().map(str::to_owned).collect()
     }
 
     /// Drops the cached results of a deleted cluster.
     pub fn forget(&self, key: &Key) {
-        self.memory.lock().expect("BUG: a holder panicked").remove(key);
+        self.memory.lock().remove(key);
     }
 
     /// Records a name conflict and returns whether it is new.
-    pub fn is_taken(&self, key: &Key, what: &Shared, why: &str) -> bool {
-        let mut memory = self.memory.lock().expect("BUG: a holder panicked");
-        memory.entry(key.clone()).or_default().taken.insert(what.clone(), why.to_owned()).is_none()
-    }
-
-    /// Removes and returns the cluster's cached results, which avoids cloning a large placement. If the caller does not
-    /// put them back, the next reconcile fetches them again.
-    fn remember(&self, key: &Key) -> Memory {
-        self.memory.lock().expect("BUG: a holder panicked").remove(key).unwrap_or_default()
+    pub fn record_conflict(&self, key: &Key, what: &Shared, why: &str) -> bool {
+        let mut memory = self.memory.lock();
+        memory.entry(key.clone()).or_default().conflicts.insert(what.clone(), why.to_owned()).is_none()
     }
 
     /// Reads all objects of a cluster-scoped kind. Returns `None` if the operator may not read them.
-    async fn wide<K, V>(
+    async fn cluster_scoped<K, V>(
         &self,
-        cache: Option<&Wide<V>>,
+        cache: Option<&Index<V>>,
         read: fn(&K) -> Option<(String, V)>,
-        look: Look,
+        freshness: Freshness,
     ) -> Result<Option<Arc<BTreeMap<String, V>>>, kube::Error>
     where
         K: Resource<DynamicType = (), Scope = kube::core::ClusterResourceScope>,
         K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
     {
         let Some(cache) = cache else { return Ok(None) };
-        Ok(Some(match look {
-            Look::Cached => cache.all(),
-            Look::Anew => match Api::<K>::all(self.client.clone()).list(&ListParams::default()).await {
+        Ok(Some(match freshness {
+            Freshness::Cached => cache.all(),
+            Freshness::Fresh => match Api::<K>::all(self.client.clone()).list(&ListParams::default()).await {
                 Ok(list) => Arc::new(list.items.iter().filter_map(read).collect()),
                 // The ClusterRole was revoked. Behave as if it had never been granted.
                 Err(kube::Error::Api(status)) if status.is_forbidden() => return Ok(None),
@@ -174,12 +184,12 @@ impl Eyes {
 
     /// Fetches the database's status and placement, and renews the database lease. Tries the node that responded last
     /// before the others.
-    async fn ask(
+    async fn fetch_database(
         &self,
         nodes: &Database,
         cluster: &SarsenCluster,
         pods: &BTreeMap<String, Pod>,
-        memory: &mut Memory,
+        memory: &mut ClusterCache,
     ) -> Option<plan::Database> {
         let mut ips: Vec<&str> = ready_ips(pods.values());
         let rest = pods
@@ -195,51 +205,53 @@ impl Eyes {
         let mut at_a_time = 1;
         while !rest.is_empty() {
             let (now, after) = rest.split_at(at_a_time.min(rest.len()));
-            (rest, at_a_time) = (after, ASKED_MAX);
+            (rest, at_a_time) = (after, CONCURRENT_REQUESTS_MAX);
             let ask = now.iter().map(|ip| async move {
-                nodes.get(ip, "/api/v1/status/cluster").await.ok().map(|said| (said, *ip))
+                nodes.get(ip, "/api/v1/status/cluster").await.ok().map(|response| (response, *ip))
             });
-            for (said, ip) in futures_util::future::join_all(ask).await.into_iter().flatten() {
+            for (response, ip) in futures_util::future::join_all(ask).await.into_iter().flatten() {
                 // Prefer a node that knows a leader. A node without a leader may be partitioned and have stale state.
-                let rank = |said: &Value| (said["leader"].is_string(), said["epoch"].as_u64());
-                if best.as_ref().is_none_or(|(other, _)| rank(other) < rank(&said)) {
-                    best = Some((said, ip));
+                let rank = |response: &Value| (response["leader"].is_string(), response["epoch"].as_u64());
+                if best.as_ref().is_none_or(|(other, _)| rank(other) < rank(&response)) {
+                    best = Some((response, ip));
                 }
             }
-            if best.as_ref().is_some_and(|(said, _)| said["leader"].is_string()) {
+            if best.as_ref().is_some_and(|(response, _)| response["leader"].is_string()) {
                 break;
             }
         }
-        let (mut said, ip) = best?;
+        let (mut response, ip) = best?;
         memory.answered = Some(ip.to_owned());
-        let epoch = said["epoch"].as_u64();
-        let is_known = Some(memory.placement.epoch) == epoch && memory.placed == said["cluster"];
+        let epoch = response["epoch"].as_u64();
+        let is_known = Some(memory.placement.epoch) == epoch && memory.placed == response["cluster"];
         if !is_known || memory.placement.shards.is_empty() {
-            memory.placed = said["cluster"].clone();
+            memory.placed = response["cluster"].clone();
             memory.placement = Placement::read(&nodes.get(ip, "/api/v1/status/placement").await.ok()?)?;
             // The epoch changed between the two requests. The status and the placement must be from the same epoch.
             if Some(memory.placement.epoch) != epoch {
-                said = nodes.get(ip, "/api/v1/status/cluster").await.ok()?;
+                response = nodes.get(ip, "/api/v1/status/cluster").await.ok()?;
             }
-            if Some(memory.placement.epoch) != said["epoch"].as_u64() || memory.placed != said["cluster"] {
+            if Some(memory.placement.epoch) != response["epoch"].as_u64()
+                || memory.placed != response["cluster"]
+            {
                 memory.placement = Placement::default();
                 return None;
             }
         }
-        let holder = said["autopilot"]["lease"]["holder"].as_str().map(str::to_owned);
+        let holder = response["autopilot"]["lease"]["holder"].as_str().map(str::to_owned);
         let ours = holder.as_deref() == Some(self.me.as_str());
         let due = memory.lease.is_none_or(|at| at.elapsed() > LEASE / 3) || !ours;
         let wanted = cluster.spec.failure_policy.mode != crate::api::FailureMode::Off
             && cluster.metadata.deletion_timestamp.is_none();
         // If another operator holds the lease, wait for it to expire.
-        if due && wanted && (ours || holder.is_none()) && said["leader"].is_string() {
+        if due && wanted && (ours || holder.is_none()) && response["leader"].is_string() {
             let body = json!({ "holder": self.me, "ttl_s": LEASE.as_secs() });
-            if let Ok(told) = nodes.post(ip, "/api/v1/admin/cluster/lease", &body).await {
+            if let Ok(autopilot) = nodes.post(ip, "/api/v1/admin/cluster/lease", &body).await {
                 memory.lease = Some(Instant::now());
-                said["autopilot"] = told;
+                response["autopilot"] = autopilot;
             }
         }
-        database::database(&said, &memory.placement, &self.me)
+        database::database(&response, &memory.placement, &self.me)
     }
 
     /// Fills in each node's software version. Each pod is queried once, because an upgrade creates a new pod.
@@ -247,18 +259,18 @@ impl Eyes {
         nodes: &Database,
         database: &mut plan::Database,
         pods: &BTreeMap<String, Pod>,
-        memory: &mut Memory,
+        memory: &mut ClusterCache,
     ) {
         let versions = &mut memory.versions;
         versions.retain(|uid, _| pods.values().any(|pod| pod.uid == *uid));
         let new = pods.values().filter(|pod| pod.containers_ready && !versions.contains_key(&pod.uid));
         let ask =
             new.filter_map(|pod| Some((pod.uid.clone(), pod.ip.as_deref()?))).map(|(uid, ip)| async move {
-                let said = nodes.get(ip, "/api/v1/status/node").await.ok()?;
-                Some((uid, said["version"].as_str()?.to_owned()))
+                let response = nodes.get(ip, "/api/v1/status/node").await.ok()?;
+                Some((uid, response["version"].as_str()?.to_owned()))
             });
-        let told: Vec<_> = futures_util::future::join_all(ask).await;
-        versions.extend(told.into_iter().flatten());
+        let answers = futures_util::future::join_all(ask).await;
+        versions.extend(answers.into_iter().flatten());
         for node in database.nodes.values_mut() {
             let version = pods.get(&node.instance).and_then(|pod| versions.get(&pod.uid));
             node.version = version.cloned().unwrap_or_default();
@@ -267,24 +279,24 @@ impl Eyes {
 
     /// Queries the node status of the unready pods, or of all pods if `all` is true. `all` is set while the database is
     /// unreachable or has no leader.
-    async fn ask_each(nodes: &Database, pods: &mut BTreeMap<String, Pod>, all: bool) {
+    async fn fetch_node_status(nodes: &Database, pods: &mut BTreeMap<String, Pod>, all: bool) {
         let asked = pods.values_mut().filter(|pod| all || !pod.containers_ready);
         let ask = asked.filter_map(|pod| Some((pod.ip.clone()?, pod)));
         let ask = ask.map(|(ip, pod)| async move {
-            let Ok(said) = nodes.get(&ip, "/api/v1/status/node").await else { return };
-            pod.answer = database::reply(&said).filter(|_| all);
+            let Ok(response) = nodes.get(&ip, "/api/v1/status/node").await else { return };
+            pod.answer = database::reply(&response).filter(|_| all);
             // The node's current report takes precedence over the container's last exit status.
-            pod.trouble = database::failed_disk(&said).or(pod.trouble.take());
+            pod.trouble = database::failed_disk(&response).or(pod.trouble.take());
         });
         futures_util::future::join_all(ask).await;
     }
 }
 
 /// Fills in `changes` for each outdated pod.
-fn differ(
+fn describe_changes(
     cluster: &SarsenCluster,
     objects: &[Arc<core::Pod>],
-    wanted: &plan::Wanted,
+    wanted: &plan::Desired,
     pods: &mut BTreeMap<String, Pod>,
 ) {
     for object in objects {

@@ -2,10 +2,10 @@
 //! delete, and name conflicts.
 
 use super::caches::Key;
-use super::look::{Eyes, Memory};
+use super::observer::{ClusterCache, Observer};
 use crate::api::{Group, SarsenCluster, names};
-use crate::plan::{Budget, Shared, Wanted};
-use crate::render::security::{self, Needed, Origin};
+use crate::plan::{Budget, Desired, Shared};
+use crate::render::security::{self, Origin, RequiredSecret};
 use crate::render::{self, APPLIED_HASH};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::{DynamicObject, PartialObjectMeta};
@@ -51,7 +51,7 @@ impl Rendered {
     }
 }
 
-impl Eyes {
+impl Observer {
     /// Returns the cluster's desired state, and how the shared objects differ from it.
     pub(super) async fn wanted(
         &self,
@@ -59,8 +59,8 @@ impl Eyes {
         key: &Key,
         budget: Budget,
         pods: &[Arc<core::Pod>],
-        memory: &mut Memory,
-    ) -> Wanted {
+        memory: &mut ClusterCache,
+    ) -> Desired {
         let of = (cluster.uid(), cluster.metadata.generation, budget);
         let known = memory.rendered.take().filter(|rendered| rendered.of == of);
         if known.is_none() {
@@ -68,9 +68,9 @@ impl Eyes {
         }
         let rendered = known.unwrap_or_else(|| Arc::new(Rendered::new(cluster, budget)));
         memory.rendered = Some(rendered.clone());
-        self.still_taken(cluster, key, memory).await;
+        self.recheck_conflicts(cluster, key, memory).await;
         let (configs, services, budgets) =
-            (self.caches.configs_of(key), self.caches.services_of(key), self.caches.budgets_of(key));
+            (self.caches.configs.list(key), self.caches.services.list(key), self.caches.budgets.list(key));
         let mut stale = Vec::new();
         for (shared, hash) in &rendered.objects {
             let Shared { kind, name } = shared;
@@ -93,13 +93,13 @@ impl Eyes {
                     memory.unwatched.get(kind).cloned().flatten()
                 }
             };
-            if found != *hash && !memory.taken.contains_key(shared) {
+            if found != *hash && !memory.conflicts.contains_key(shared) {
                 stale.push(shared.clone());
             }
         }
         let (to_make, mut problems) = self.check_secrets(cluster, key, memory).await;
         stale.extend(to_make);
-        problems.extend(rendered.problems.iter().chain(memory.taken.values()).cloned());
+        problems.extend(rendered.problems.iter().chain(memory.conflicts.values()).cloned());
         let mut surplus = self.surplus(cluster, key, &rendered, memory).await;
         let mut needed = rendered.names("ConfigMap");
         needed.extend(pods.iter().flat_map(|pod| configs_of(pod)));
@@ -108,22 +108,22 @@ impl Eyes {
         surplus.extend(configs.filter(|shared| shared.name.starts_with(&prefix)));
         let needed = rendered.names("PodDisruptionBudget");
         surplus.extend(unneeded(budgets, cluster, "PodDisruptionBudget", &needed));
-        Wanted { budget, hashes: rendered.hashes.clone(), stale, surplus, problems }
+        Desired { budget, hashes: rendered.hashes.clone(), stale, surplus, problems }
     }
 
     /// Drops the recorded name conflicts whose object is now deleted or belongs to this cluster.
-    async fn still_taken(&self, cluster: &SarsenCluster, key: &Key, memory: &mut Memory) {
-        for shared in memory.taken.keys().cloned().collect::<Vec<_>>() {
+    async fn recheck_conflicts(&self, cluster: &SarsenCluster, key: &Key, memory: &mut ClusterCache) {
+        for shared in memory.conflicts.keys().cloned().collect::<Vec<_>>() {
             let is_free = match self.meta(key, &shared.kind, &shared.name).await {
                 Ok(Some(found)) => {
                     found.labels().get(names::CLUSTER) == Some(&cluster.name_any())
-                        || is_owned(&found, cluster)
+                        || cluster.owns(&found.metadata)
                 }
                 Ok(None) => true,
                 Err(_) => false,
             };
             if is_free {
-                memory.taken.remove(&shared);
+                memory.conflicts.remove(&shared);
             }
         }
     }
@@ -133,10 +133,10 @@ impl Eyes {
         &self,
         cluster: &SarsenCluster,
         key: &Key,
-        memory: &mut Memory,
+        memory: &mut ClusterCache,
     ) -> (Vec<Shared>, Vec<String>) {
         let (mut to_make, mut problems) = (Vec::new(), Vec::new());
-        for Needed { name, origin, keys } in security::secrets(cluster) {
+        for RequiredSecret { name, origin, keys } in security::secrets(cluster) {
             if memory.secrets.contains(&name) {
                 continue;
             }
@@ -152,7 +152,7 @@ impl Eyes {
                 (Ok(None), Origin::Tokens | Origin::SelfSigned) => to_make.push(Shared { kind: "Secret".into(), name }),
                 (Ok(None), Origin::Given) => problems.push(format!("the Secret {name} does not exist: create it")),
                 (Ok(None), Origin::Issued) => problems.push(format!(
-                    "cert-manager has not made the Secret {name} yet: `kubectl describe certificate {}` says why",
+                    "cert-manager has not created the Secret {name} yet: `kubectl describe certificate {}` says why",
                     key.name
                 )),
                 (Err(error), _) => problems.push(format!("the Secret {name} cannot be read: {error}")),
@@ -167,7 +167,7 @@ impl Eyes {
         cluster: &SarsenCluster,
         key: &Key,
         rendered: &Rendered,
-        memory: &mut Memory,
+        memory: &mut ClusterCache,
     ) -> Vec<Shared> {
         let mut surplus = Vec::new();
         for kind in UNWATCHED.into_iter().filter(|kind| self.has_monitors || *kind != MONITOR) {
@@ -176,7 +176,7 @@ impl Eyes {
             }
             memory.unwatched.remove(kind);
             match self.meta(key, kind, &key.name).await {
-                Ok(Some(found)) if is_owned(&found, cluster) => {
+                Ok(Some(found)) if cluster.owns(&found.metadata) => {
                     surplus.push(Shared { kind: kind.into(), name: key.name.clone() })
                 }
                 // Retry on the next reconcile, unless the kind is not installed (404) or the Role predates it (403).
@@ -220,17 +220,11 @@ fn unneeded<K: Resource>(
     needed: &BTreeSet<String>,
 ) -> impl Iterator<Item = Shared> {
     let is_surplus = |object: &Arc<K>| {
-        is_owned(&**object, cluster)
+        cluster.owns(object.meta())
             && object.meta().deletion_timestamp.is_none()
             && !needed.contains(&object.name_any())
     };
     objects.into_iter().filter(is_surplus).map(|object| Shared { kind: kind.into(), name: object.name_any() })
-}
-
-/// Returns whether the cluster owns the object. The label is not enough, because a user's own object may have it.
-fn is_owned<K: Resource>(object: &K, cluster: &SarsenCluster) -> bool {
-    let uid = cluster.meta().uid.as_ref();
-    uid.is_some() && object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)
 }
 
 #[cfg(test)]
@@ -241,7 +235,7 @@ mod tests {
     use k8s_openapi::api::core::v1::ConfigMap;
 
     #[test]
-    fn settings_go_when_neither_the_specification_nor_a_pod_nor_a_person_needs_them() {
+    fn only_owned_and_unused_config_maps_are_surplus() {
         let cluster = sample::cluster();
         let ours = render::shared(&cluster, Budget::default()).remove(0);
         let config = |name: &str, owned: bool| {
@@ -274,12 +268,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_of_no_use_goes_one_at_a_time_and_not_while_the_cluster_is_paused() {
+    fn surplus_objects_are_deleted_one_at_a_time_unless_paused() {
         let shared = |name: &str| Shared { kind: "ConfigMap".into(), name: name.into() };
         let mut observed = Observed {
             name: "metrics".into(),
             spec: Some(sample::cluster().spec),
-            wanted: Wanted { surplus: vec![shared("x"), shared("y")], ..Wanted::default() },
+            wanted: Desired { surplus: vec![shared("x"), shared("y")], ..Desired::default() },
             ..Observed::default()
         };
         let deleted = |observed: &Observed| -> Vec<Action> {

@@ -1,7 +1,7 @@
 //! A snapshot of one cluster's Kubernetes objects, from which the plugin builds its reports.
 
-use crate::api::{SarsenCluster, names};
-use crate::observe::seen;
+use crate::api::SarsenCluster;
+use crate::observe::convert;
 use crate::plan::{Instance, Instances, Leaving, Ms, Observed, Role};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// A snapshot of one cluster.
-pub struct Known {
+pub struct Snapshot {
     pub cluster: SarsenCluster,
     /// PVCs, pods and machines, in the planner's types.
     pub observed: Observed,
@@ -93,8 +93,8 @@ pub struct Evidence {
     pub since: Timestamp,
 }
 
-impl Known {
-    /// Builds the snapshot. `machines` is `None` if the user may not read Nodes.
+impl Snapshot {
+    /// Builds the snapshot from the cluster's own PVCs and pods. `machines` is `None` if the user may not read Nodes.
     pub fn new(
         cluster: SarsenCluster,
         claims: &[PersistentVolumeClaim],
@@ -102,24 +102,18 @@ impl Known {
         machines: Option<&[Node]>,
         operator: Operator,
         now: Ms,
-    ) -> Known {
-        let name = cluster.name_any();
-        let is_ours = |labels: &std::collections::BTreeMap<String, String>| {
-            labels.get(names::CLUSTER).is_some_and(|of| *of == name)
-        };
-        let claims = claims.iter().filter(|claim| is_ours(claim.labels())).filter_map(seen::claim);
-        let pods = pods.iter().filter(|pod| is_ours(pod.labels())).filter_map(seen::pod);
+    ) -> Snapshot {
         let observed = Observed {
             now,
-            claims: claims.collect(),
-            pods: pods.collect(),
-            machines: machines.map(|list| Arc::new(list.iter().filter_map(seen::machine).collect())),
+            claims: claims.iter().filter_map(convert::claim).collect(),
+            pods: pods.iter().filter_map(convert::pod).collect(),
+            machines: machines.map(|list| Arc::new(list.iter().filter_map(convert::machine).collect())),
             spec: Some(cluster.spec.clone()),
             status: cluster.status.clone().unwrap_or_default(),
-            name,
+            name: cluster.name_any(),
             ..Observed::default()
         };
-        Known { cluster, observed, operator }
+        Snapshot { cluster, observed, operator }
     }
 
     /// Returns a report for each instance, sorted by name.
@@ -156,15 +150,13 @@ impl Known {
 }
 
 fn role(instances: &Instances, instance: &Instance) -> RoleReport {
-    let other = |name: &str| name.to_owned();
-    let replaces = instance.claim.and_then(|claim| claim.replaces.as_ref());
-    match (instance.role, instances.successor(instance.name), replaces) {
+    match (instance.role, instances.successor(instance.name), instance.replaces()) {
         (Role::Leaving(Leaving::ScaleIn), ..) => RoleReport::Leaving,
         (Role::Leaving(Leaving::Abandoned), ..) => RoleReport::Abandoned,
-        (_, Some(new), _) => RoleReport::ReplacedBy { other: other(new.name) },
+        (_, Some(new), _) => RoleReport::ReplacedBy { other: new.name.into() },
         (Role::Retired, ..) => RoleReport::Gone,
-        (_, _, Some(replaces)) => RoleReport::Replaces { other: other(&replaces.old) },
-        (Role::Member | Role::Newcomer, ..) => RoleReport::Member,
+        (_, _, Some(replaces)) => RoleReport::Replaces { other: replaces.old.clone() },
+        (Role::Member | Role::Replacement, ..) => RoleReport::Member,
     }
 }
 
@@ -177,16 +169,16 @@ fn trouble(instance: &Instance) -> Option<String> {
         return Some(format!("{}: {}", trouble.kind.words(), trouble.message));
     }
     if let Some(why) = &pod.ended {
-        return Some(format!("Kubernetes has ended its pod: {why}"));
+        return Some(format!("Kubernetes terminated its pod: {why}"));
     }
     if let Some(why) = &pod.unschedulable {
-        return Some(format!("it cannot be placed: {why}"));
+        return Some(format!("it cannot be scheduled: {why}"));
     }
     match (pod.deleting, pod.ready, pod.containers_ready) {
         (true, ..) => Some("its pod is being deleted".into()),
         (_, Some(_), _) => None,
         (_, None, true) if pod.gate != Some(true) => Some("it does not have all its copies yet".into()),
-        (_, None, true) => Some("its machine is not heard".into()),
+        (_, None, true) => Some("its machine is unreachable".into()),
         (_, None, false) => Some("its container is not ready".into()),
     }
 }
