@@ -2,23 +2,16 @@
 
 use crate::api::Span;
 use crate::plan::Ms;
+use comfy_table::{Table, presets};
 
 /// Formats a table in kubectl's style. Returns an empty string if there are no rows.
-pub fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
-    if rows.is_empty() {
-        return String::new();
+pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 3));
     }
-    let header = header.map(str::to_owned);
-    let width = |column: usize| {
-        let cells = rows.iter().chain([&header]).map(|row| row[column].chars().count());
-        cells.max().unwrap_or(0)
-    };
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}   "));
-        format!("{}\n", cells.collect::<String>().trim_end())
-    };
-    [&header].into_iter().chain(rows).map(line).collect()
+    if table.is_empty() { String::new() } else { table.trim_fmt() + "\n" }
 }
 
 /// Returns the text, or `-` if it is missing or empty.
@@ -29,13 +22,9 @@ pub fn cell(text: Option<&str>) -> String {
 /// Formats a size in binary units, such as `1.5 KiB` for 1536.
 pub fn bytes(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
-    let unit = (bytes.max(1).ilog2() / 10) as usize;
-    match unit {
+    match ((bytes.max(1).ilog2() / 10) as usize).min(units.len()) {
         0 => format!("{bytes} B"),
-        unit => {
-            let unit = unit.min(units.len());
-            format!("{:.1} {}", bytes as f64 / (1u64 << (10 * unit)) as f64, units[unit - 1])
-        }
+        unit => format!("{:.1} {}", bytes as f64 / (1u64 << (10 * unit)) as f64, units[unit - 1]),
     }
 }
 
