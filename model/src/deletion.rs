@@ -1,6 +1,6 @@
 //! Explicit deletion of series.
 
-use crate::{Labels, MatchOp, Matcher, TimeRange, varint};
+use crate::{Input, Labels, MatchOp, Matcher, TimeRange, varint};
 
 /// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
 /// the deletion are kept, regardless of their timestamps.
@@ -55,7 +55,7 @@ impl Deletion {
     /// Decodes the output of [`Deletion::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(number: i64, bytes: &[u8]) -> Option<Deletion> {
         let mut input = Input(bytes);
-        let range = TimeRange::new(varint::unzigzag(input.varint()?), varint::unzigzag(input.varint()?));
+        let range = TimeRange::new(input.signed()?, input.signed()?);
         let (mut selectors, mut matchers) = (Vec::new(), 0);
         for _ in 0..input.varint()? {
             let mut selector = Vec::new();
@@ -77,29 +77,6 @@ impl Deletion {
         }
         let is_whole = input.0.is_empty() && !selectors.is_empty() && range.min <= range.max;
         is_whole.then_some(Deletion { number, selectors, range })
-    }
-}
-
-struct Input<'a>(&'a [u8]);
-
-impl<'a> Input<'a> {
-    fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(byte)
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let (value, rest) = varint::take(self.0)?;
-        self.0 = rest;
-        Some(value)
-    }
-
-    fn text(&mut self) -> Option<&'a str> {
-        let len = usize::try_from(self.varint()?).ok()?;
-        let (text, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        std::str::from_utf8(text).ok()
     }
 }
 

@@ -9,7 +9,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use crate::{Labels, labels, varint};
+use crate::{Input, Labels, labels, varint};
 use std::cmp::Ordering;
 
 /// One of the observations counted by a series. Ordered by series, then by timestamp. Equal exemplars are duplicates.
@@ -80,31 +80,18 @@ pub fn parts(mut exemplars: &[Exemplar], bytes_max: usize) -> impl Iterator<Item
 }
 
 /// Decodes the output of [`encode`]. Returns `None` if the bytes are malformed.
-pub fn decode(mut bytes: &[u8]) -> Option<Vec<Exemplar>> {
-    let mut all: Vec<Exemplar> = Vec::new();
-    while !bytes.is_empty() {
-        let series = match take_labels(&mut bytes)? {
+pub fn decode(bytes: &[u8]) -> Option<Vec<Exemplar>> {
+    let (mut input, mut all) = (Input(bytes), Vec::<Exemplar>::new());
+    let checked = |bytes: &[u8]| labels::is_canonical(bytes).then(|| Labels::from_canonical(bytes));
+    while !input.0.is_empty() {
+        let series = match input.bytes()? {
             [] => all.last()?.series.clone(),
-            series => Labels::from_canonical(series),
+            series => checked(series)?,
         };
-        let (timestamp, rest) = varint::take(bytes)?;
-        let (value, rest) = rest.split_first_chunk()?;
-        bytes = rest;
-        all.push(Exemplar {
-            series,
-            timestamp: varint::unzigzag(timestamp),
-            value: f64::from_le_bytes(*value),
-            labels: Labels::from_canonical(take_labels(&mut bytes)?),
-        });
+        let (timestamp, value) = (input.signed()?, input.float()?);
+        all.push(Exemplar { series, timestamp, value, labels: checked(input.bytes()?)? });
     }
     Some(all)
-}
-
-fn take_labels<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (len, rest) = varint::take(bytes)?;
-    let (found, rest) = rest.split_at_checked(usize::try_from(len).ok()?)?;
-    *bytes = rest;
-    labels::is_canonical(found).then_some(found)
 }
 
 #[cfg(test)]

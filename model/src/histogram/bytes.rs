@@ -1,7 +1,7 @@
 //! The canonical binary encoding of a histogram, used in the log and in blocks.
 
 use super::{Counts, Histogram, ResetHint, Span};
-use crate::varint;
+use crate::{Input, varint};
 
 impl Histogram {
     /// Appends the canonical encoding to `out`.
@@ -70,7 +70,7 @@ impl Histogram {
         let flags = input.byte()?;
         let float = flags & 1 != 0;
         let reset_hint = ResetHint::from_wire(u64::from(flags >> 1 & 3));
-        let schema = i32::try_from(varint::unzigzag(input.varint()?)).ok()?;
+        let schema = i32::try_from(input.signed()?).ok()?;
         let zero_threshold = input.float()?;
         let sum = input.float()?;
         let (mut ints, mut floats) = ((0, 0), (0.0, 0.0));
@@ -108,46 +108,23 @@ impl Histogram {
     }
 }
 
-struct Input<'a>(&'a [u8]);
-
 impl Input<'_> {
-    fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(byte)
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let (value, rest) = varint::take(self.0)?;
-        self.0 = rest;
-        Some(value)
-    }
-
-    fn float(&mut self) -> Option<f64> {
-        let (head, rest) = self.0.split_first_chunk::<8>()?;
-        self.0 = rest;
-        Some(f64::from_bits(u64::from_le_bytes(*head)))
-    }
-
     fn span(&mut self) -> Option<Span> {
-        let offset = i32::try_from(varint::unzigzag(self.varint()?)).ok()?;
-        Some(Span { offset, length: u32::try_from(self.varint()?).ok()? })
+        let offset = i32::try_from(self.signed()?).ok()?;
+        Some(Span { offset, length: self.number()? })
     }
 
     fn deltas(&mut self) -> Option<Vec<i64>> {
         let mut value = 0i64;
         self.list(|i| {
-            value = value.wrapping_add(varint::unzigzag(i.varint()?));
+            value = value.wrapping_add(i.signed()?);
             Some(value)
         })
     }
 
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let len = usize::try_from(self.varint()?).ok()?;
-        // Every item takes at least one byte, so a larger count is invalid. Check this before allocating.
-        if len > self.0.len() {
-            return None;
-        }
+        // Every item takes at least one byte, so the input's length bounds the allocation.
+        let len = self.count(self.0.len())?;
         let mut items = Vec::with_capacity(len);
         for _ in 0..len {
             items.push(item(self)?);

@@ -8,8 +8,8 @@
 //!
 //! A series' value chunks align with its column's chunks, so the column alone determines which chunks a query needs.
 
-use crate::codec::{CHUNK_MAX, Input, times};
-use model::{TimeRange, varint};
+use crate::codec::{CHUNK_MAX, times};
+use model::{Input, TimeRange, varint};
 use std::ops::Range;
 
 /// Appends a column of sorted timestamps.

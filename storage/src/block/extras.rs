@@ -10,8 +10,8 @@
 //!
 //! Histograms use the canonical encoding of `model::Histogram`.
 
-use crate::codec::{CHUNK_MAX, Input, ints, times};
-use model::{Histogram, Samples, TimeRange, varint};
+use crate::codec::{CHUNK_MAX, ints, times};
+use model::{Histogram, Input, Samples, TimeRange, varint};
 use std::sync::Arc;
 
 /// Maximum number of histograms in a chunk.
@@ -80,16 +80,14 @@ impl<'a> Extras<'a> {
             0 => {}
             1 => {
                 for _ in 0..float_chunks {
-                    let len = input.count(input.0.len())?;
-                    starts.push(input.take(len)?);
+                    starts.push(input.bytes()?);
                 }
             }
             _ => return None,
         }
         let mut histograms = Vec::new();
         for _ in 0..input.count(input.0.len())? {
-            let len = input.count(input.0.len())?;
-            let mut chunk = Input(input.take(len)?);
+            let mut chunk = Input(input.bytes()?);
             let count = chunk.count(HISTOGRAMS_MAX).filter(|&count| count > 0)?;
             let first = base.wrapping_add(chunk.signed()?);
             let last = first.checked_add(chunk.varint()? as i64).filter(|&last| last >= first)?;
@@ -116,8 +114,7 @@ impl<'a> Extras<'a> {
             starts.resize(chunk.count, 0);
             let mut input = Input(ints::decode(rest, &mut starts)?);
             for (&t, &start) in timestamps.iter().zip(&starts) {
-                let len = input.count(input.0.len())?;
-                let bytes = input.take(len)?;
+                let bytes = input.bytes()?;
                 if range.contains(t) {
                     let (histogram, rest) = Histogram::decode(bytes)?;
                     if !rest.is_empty() {

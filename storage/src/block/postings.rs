@@ -6,8 +6,7 @@
 //! kind 2: len: varint | Roaring's portable format (the numbers from `first` on included)
 //! ```
 
-use crate::codec::Input;
-use model::varint;
+use model::{Input, varint};
 use roaring::RoaringBitmap;
 
 const GAPS: u64 = 0;
@@ -50,7 +49,7 @@ pub(super) fn decode(bytes: &[u8], series_count: u32) -> Option<Vec<u32>> {
     let mut input = Input(bytes);
     let head = input.varint()?;
     let count = u32::try_from(head >> 2).ok().filter(|&count| count > 0 && count <= series_count)?;
-    let first = u32::try_from(input.varint()?).ok()?;
+    let first = input.number()?;
     let list = match head & 3 {
         GAPS => {
             if count as usize > input.0.len() + 1 {
@@ -60,7 +59,7 @@ pub(super) fn decode(bytes: &[u8], series_count: u32) -> Option<Vec<u32>> {
             let mut at = first;
             list.push(at);
             for _ in 1..count {
-                let gap = u32::try_from(input.varint()?).ok()?;
+                let gap = input.number()?;
                 at = at.checked_add(gap)?.checked_add(1)?;
                 list.push(at);
             }
@@ -68,8 +67,7 @@ pub(super) fn decode(bytes: &[u8], series_count: u32) -> Option<Vec<u32>> {
         }
         RUN => (first..first.checked_add(count)?).collect(),
         ROARING => {
-            let len = input.count(input.0.len())?;
-            let bitmap = RoaringBitmap::deserialize_from(input.take(len)?).ok()?;
+            let bitmap = RoaringBitmap::deserialize_from(input.bytes()?).ok()?;
             if bitmap.len() != u64::from(count) {
                 return None;
             }

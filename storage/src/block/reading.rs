@@ -8,9 +8,9 @@ use super::format::Section;
 use super::reader::Reader;
 use super::series::{Entries, GROUP, Places};
 use crate::Result;
-use crate::codec::{Input, floats, ints};
+use crate::codec::{floats, ints};
 use bytes::Bytes;
-use model::{Samples, TimeRange};
+use model::{Input, Samples, TimeRange};
 use std::ops::Range;
 
 /// The verified pages most recently used for one section.

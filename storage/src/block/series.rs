@@ -16,8 +16,7 @@
 //! A label's predicted value is its value in the previous entry, or 0 if it has none. Prediction restarts with each
 //! group. Offsets are relative to their section. A series' values directly follow those of the previous series.
 
-use crate::codec::Input;
-use model::varint;
+use model::{Input, varint};
 use std::ops::Range;
 
 /// Number of series in a group, and so the maximum number of entries decoded to reach a series.
@@ -95,7 +94,7 @@ impl Entries {
         if keep_labels {
             self.spare.clear();
             for i in 0..count {
-                let name = u32::try_from(shape.varint()?).ok()?;
+                let name = shape.number()?;
                 let predicted = predict(&self.labels, name);
                 let changed = mask.get(i / 8)? >> (i % 8) & 1 != 0;
                 let delta = if changed { input.signed()? } else { 0 };

@@ -5,8 +5,7 @@
 //! group   := up to 8 x (shared: varint | len: varint | bytes)      shared with the symbol before; 0 for the first
 //! ```
 
-use crate::codec::Input;
-use model::varint;
+use model::{Input, varint};
 
 /// Number of symbols in a group. Longer groups compress better but make lookups slower.
 const GROUP: usize = 8;
@@ -46,8 +45,7 @@ pub(super) fn get(section: &[u8], number: u32, into: &mut Vec<u8>) -> Option<()>
     for _ in 0..=number % GROUP {
         let shared = input.count(into.len())?;
         into.truncate(shared);
-        let len = input.count(input.0.len())?;
-        into.extend_from_slice(input.take(len)?);
+        into.extend_from_slice(input.bytes()?);
     }
     Some(())
 }

@@ -21,6 +21,8 @@ pub mod histograms;
 pub mod ints;
 pub mod times;
 
+use model::Input;
+
 /// Maximum number of values in a chunk. Shorter chunks take 1-8% more space, and longer ones save nothing.
 pub const CHUNK_MAX: usize = 480;
 
@@ -33,49 +35,5 @@ fn with_room<T: Copy + Default, R>(len: usize, f: impl FnOnce(&mut [T]) -> Optio
         0..=32 => f([zero; 32].get_mut(..len)?),
         33..=128 => f([zero; 128].get_mut(..len)?),
         _ => f([zero; CHUNK_MAX].get_mut(..len)?),
-    }
-}
-
-/// A cursor over untrusted bytes. Its methods return `None` when the input is exhausted.
-pub(crate) struct Input<'a>(pub &'a [u8]);
-
-impl<'a> Input<'a> {
-    #[inline]
-    pub fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(byte)
-    }
-
-    #[inline]
-    pub fn varint(&mut self) -> Option<u64> {
-        let (value, rest) = model::varint::take(self.0)?;
-        self.0 = rest;
-        Some(value)
-    }
-
-    #[inline]
-    pub fn signed(&mut self) -> Option<i64> {
-        self.varint().map(model::varint::unzigzag)
-    }
-
-    /// Reads a varint that must be at most `max`.
-    #[inline]
-    pub fn count(&mut self, max: usize) -> Option<usize> {
-        usize::try_from(self.varint()?).ok().filter(|&count| count <= max)
-    }
-
-    #[inline]
-    pub fn word(&mut self) -> Option<u64> {
-        let (head, rest) = self.0.split_first_chunk::<8>()?;
-        self.0 = rest;
-        Some(u64::from_le_bytes(*head))
-    }
-
-    #[inline]
-    pub fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(head)
     }
 }

@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use model::{Deletion, Histogram, Metadata, MetricType, Shard, varint};
+use model::{Deletion, Histogram, Input, Metadata, MetricType, Shard, varint};
 use std::collections::BTreeSet;
 
 const ROWS: u8 = 1;
@@ -213,69 +213,26 @@ pub enum Other {
     Histogram(Histogram),
 }
 
-struct Input<'a>(&'a [u8]);
-
-impl<'a> Input<'a> {
-    fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(byte)
+/// Consumes `count` varints and returns their bytes.
+fn take_varints<'a>(input: &mut Input<'a>, count: usize) -> Option<&'a [u8]> {
+    let all = input.0;
+    for _ in 0..count {
+        input.varint()?;
     }
+    all.get(..all.len() - input.0.len())
+}
 
-    fn varint(&mut self) -> Option<u64> {
-        let (value, rest) = varint::take(self.0)?;
-        self.0 = rest;
-        Some(value)
-    }
-
-    fn number(&mut self) -> Option<u32> {
-        u32::try_from(self.varint()?).ok()
-    }
-
-    fn zigzag(&mut self) -> Option<i64> {
-        self.varint().map(varint::unzigzag)
-    }
-
-    fn take(&mut self, len: u64) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(usize::try_from(len).ok()?)?;
-        self.0 = rest;
-        Some(head)
-    }
-
-    fn text(&mut self) -> Option<String> {
-        let len = self.varint()?;
-        Some(std::str::from_utf8(self.take(len)?).ok()?.to_owned())
-    }
-
-    fn float(&mut self) -> Option<f64> {
-        let (head, rest) = self.0.split_first_chunk::<8>()?;
-        self.0 = rest;
-        Some(f64::from_le_bytes(*head))
-    }
-
-    /// Consumes `count` varints and returns their bytes.
-    fn varints(&mut self, count: u64) -> Option<&'a [u8]> {
-        let all = self.0;
-        for _ in 0..count {
-            self.varint()?;
-        }
-        all.get(..all.len() - self.0.len())
-    }
-
-    fn other(&mut self) -> Option<(u32, i64, i64, Other)> {
-        let flags = self.byte()?;
-        let number = self.number()?;
-        let t = self.zigzag()?;
-        let start = if flags & START != 0 { self.zigzag()? } else { 0 };
-        let other = if flags & HISTOGRAM != 0 {
-            let (histogram, rest) = Histogram::decode(self.0)?;
-            self.0 = rest;
-            Other::Histogram(histogram)
-        } else {
-            Other::Float(self.float()?)
-        };
-        Some((number, t, start, other))
-    }
+fn decode_other(input: &mut Input<'_>) -> Option<(u32, i64, i64, Other)> {
+    let (flags, number, t) = (input.byte()?, input.number()?, input.signed()?);
+    let start = if flags & START != 0 { input.signed()? } else { 0 };
+    let other = if flags & HISTOGRAM != 0 {
+        let (histogram, rest) = Histogram::decode(input.0)?;
+        input.0 = rest;
+        Other::Histogram(histogram)
+    } else {
+        Other::Float(input.float()?)
+    };
+    Some((number, t, start, other))
 }
 
 impl<'a> Record<'a> {
@@ -286,7 +243,7 @@ impl<'a> Record<'a> {
             Some(ROWS) => Rows::decode(&mut input).map(Record::Rows),
             Some(METADATA) => decode_metadata(&mut input),
             Some(CHECKPOINT) => input.number().map(Record::Checkpoint),
-            Some(DELETION) => input.zigzag().and_then(|number| {
+            Some(DELETION) => input.signed().and_then(|number| {
                 let bytes = std::mem::take(&mut input.0);
                 Deletion::decode(number, bytes).map(Record::Deletion)
             }),
@@ -300,6 +257,7 @@ fn decode_metadata<'a>(input: &mut Input<'_>) -> Option<Record<'a>> {
     let (mut all, mut removed) = (Vec::new(), Vec::new());
     for _ in 0..input.varint()? {
         let (family, kind, help, unit) = (input.text()?, input.byte()?, input.text()?, input.text()?);
+        let (family, help, unit) = (family.to_owned(), help.to_owned(), unit.to_owned());
         match kind {
             REMOVED => removed.push(family),
             _ => all.push(Metadata { family, metric_type: MetricType::from_wire(kind.into()), help, unit }),
@@ -320,22 +278,21 @@ impl<'a> Rows<'a> {
         u64::from(first).checked_add(count).filter(|&end| end <= u64::from(u32::MAX))?;
         let all = input.0;
         for _ in 0..count {
-            let len = input.varint()?;
-            model::labels::is_canonical(input.take(len)?).then_some(())?;
+            model::labels::is_canonical(input.bytes()?).then_some(())?;
         }
         let definitions = all.get(..all.len() - input.0.len())?;
-        let floats = input.varint()?;
+        let floats = input.count(usize::MAX)?;
         let (base, numbers, timestamps, values) = if floats > 0 {
-            let base = input.zigzag()?;
-            let numbers = input.varints(floats)?;
-            (base, numbers, input.varints(floats)?, input.take(floats.checked_mul(8)?)?)
+            let base = input.signed()?;
+            let numbers = take_varints(input, floats)?;
+            (base, numbers, take_varints(input, floats)?, input.take(floats.checked_mul(8)?)?)
         } else {
             (0, &[][..], &[][..], &[][..])
         };
         let others_count = input.varint()?;
         let others = input.0;
         for _ in 0..others_count {
-            input.other()?;
+            decode_other(input)?;
         }
         Some(Rows {
             shard,
@@ -354,10 +311,7 @@ impl<'a> Rows<'a> {
     /// Returns the labels of the series defined in this record, in number order.
     pub fn definitions(&self) -> impl Iterator<Item = &'a [u8]> {
         let mut input = Input(self.definitions);
-        std::iter::from_fn(move || {
-            let len = input.varint()?;
-            input.take(len)
-        })
+        std::iter::from_fn(move || input.bytes())
     }
 
     /// Returns the series number, timestamp and value of each float. A number outside `u32` becomes `u32::MAX`.
@@ -366,8 +320,8 @@ impl<'a> Rows<'a> {
             (Input(self.numbers), Input(self.timestamps), Input(self.values));
         let (mut number, mut t) = (0i64, self.base);
         std::iter::from_fn(move || {
-            number = number.wrapping_add(numbers.zigzag()?);
-            t = t.wrapping_add(timestamps.zigzag()?);
+            number = number.wrapping_add(numbers.signed()?);
+            t = t.wrapping_add(timestamps.signed()?);
             Some((u32::try_from(number).unwrap_or(u32::MAX), t, values.float()?))
         })
     }
@@ -375,7 +329,7 @@ impl<'a> Rows<'a> {
     /// Returns the series number, timestamp, start timestamp and value of each row that is not a plain float.
     pub fn others(&self) -> impl Iterator<Item = (u32, i64, i64, Other)> {
         let mut input = Input(self.others);
-        (0..self.others_count).map_while(move |_| input.other())
+        (0..self.others_count).map_while(move |_| decode_other(&mut input))
     }
 }
 
