@@ -12,23 +12,20 @@
 //! [`Engine`] combines these and implements [`model::Sink`] and [`model::Source`]. All I/O is synchronous and goes
 //! through [`disk::Vfs`]. The caller provides the clock, randomness and background threads.
 
-pub mod block;
-pub mod codec;
 pub mod critical;
 pub mod engine;
-pub mod error;
-pub mod faults;
 mod head;
 pub mod identity;
 mod note;
-pub mod postings;
 mod shard;
 mod wal;
 
+pub use ::block::{self, Error, Result, codec, faults};
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Lowered, Maintained, Options, Progress,
     ScrubProgress, Shortened, Snapshot, Stats, pace,
 };
-pub use error::{Error, Result};
 pub use identity::Identity;
-pub use model::merge;
+
+use ::block::postings;
+use model::merge;

@@ -38,20 +38,6 @@ impl Imports {
     }
 }
 
-fn described(block: &block::Reader) -> SealedBlock {
-    let (meta, footer) = (block.meta(), block.footer());
-    SealedBlock {
-        id: meta.id,
-        range: meta.range,
-        span: meta.span,
-        samples: meta.samples,
-        bytes: meta.bytes,
-        tail_bytes: meta.bytes - footer.body_len() as u64,
-        seal: footer.seal(),
-        digest: meta.digest,
-    }
-}
-
 impl Engine {
     fn find_block(&self, shard: Shard, id: u128) -> Result<Option<Arc<block::Reader>>, Error> {
         let state = self.shard(shard)?.state.lock();
@@ -140,7 +126,7 @@ impl SealedBlocks for Engine {
         // Include expired blocks, so that the new replica can restore them if the retention is extended. Exclude blocks
         // with pending deletions, because their files still contain the deleted samples.
         let whole = |block: &&Arc<block::Reader>| block.damaged().is_none() && block.deletions().is_empty();
-        Ok(blocks.iter().filter(whole).map(|block| described(block)).collect())
+        Ok(blocks.iter().filter(whole).map(|block| block.sealed()).collect())
     }
 
     fn read(&self, shard: Shard, id: u128, at: u64, into: &mut [u8]) -> Result<bool, Error> {

@@ -8,9 +8,10 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 6] = [
+const LAYERS: [&[&str]; 7] = [
     &["model", "api"],
     &["disk"],
+    &["block"],
     &["ingest", "query", "cluster", "storage"],
     &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
     &["kubernetes"],
@@ -18,7 +19,7 @@ const LAYERS: [&[&str]; 6] = [
 ];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
-const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
+const PURE: [&str; 7] = ["model", "api", "disk", "block", "storage", "query", "ingest"];
 
 /// Crates that a pure crate must not depend on, directly or transitively.
 const IMPURE: [&str; 11] =

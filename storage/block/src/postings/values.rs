@@ -18,12 +18,13 @@ impl<'a> Values<'a> {
         Values { regex, negated }
     }
 
+    #[inline]
     pub fn contain(&self, value: &str) -> bool {
         self.regex.is_match(value) != self.negated
     }
 
     /// Returns the sorted values if the expression is a list of literals and is not negated.
-    pub(crate) fn words(&self) -> Option<&'a [String]> {
+    pub fn words(&self) -> Option<&'a [String]> {
         self.regex.words().filter(|_| !self.negated)
     }
 

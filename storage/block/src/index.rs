@@ -8,7 +8,7 @@
 //!           | offset * 2            of a posting list in the postings section
 //! ```
 
-use super::postings;
+use super::lists;
 use super::series::Pair;
 use foldhash::{HashMap, HashMapExt};
 use fst::Automaton;
@@ -66,7 +66,7 @@ pub(super) fn encode(symbols: &[&str], series: &[Vec<Pair>]) -> (Vec<u8>, Vec<u8
             [one] => u64::from(one) << 1 | 1,
             _ => *places.entry(list).or_insert_with_key(|list| {
                 let at = (bytes.len() as u64) << 1;
-                postings::encode(list, &mut bytes);
+                lists::encode(list, &mut bytes);
                 at
             }),
         };

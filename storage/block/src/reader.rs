@@ -9,13 +9,13 @@ use super::hidden::Hidden;
 use super::index::{BareNames, Found, SEPARATOR, key};
 use super::pages::{Tail, surely};
 use super::reading::{Near, Reading};
-use super::{Meta, postings};
+use super::{Meta, lists};
 use crate::postings::{Index, Values, intersect, resolve};
 use crate::{Error, Result};
 use bytes::Bytes;
 use disk::{CrashVfs, File, OpenMode, Vfs};
 use fst::{IntoStreamer, Streamer};
-use model::{Labels, Matcher, Samples, TimeRange};
+use model::{Labels, Matcher, Samples, SealedBlock, TimeRange};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -104,15 +104,25 @@ impl Reader {
         Reader::open_as(&Files::new(Arc::new(vfs), 1 << 30), path)
     }
 
+    #[inline]
     pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
+    /// Returns the description that a peer needs to copy the block.
+    pub fn sealed(&self) -> SealedBlock {
+        let Meta { id, range, span, samples, bytes, digest, .. } = self.meta;
+        let (tail_bytes, seal) = (bytes - self.footer.body_len() as u64, self.footer.seal());
+        SealedBlock { id, range, span, samples, bytes, tail_bytes, seal, digest }
+    }
+
     /// Returns the first corruption found in this block, if any. The engine takes damaged blocks out of use.
+    #[inline]
     pub fn damaged(&self) -> Option<&str> {
         self.damaged.get().map(String::as_str)
     }
 
+    #[inline]
     pub fn series_count(&self) -> u32 {
         self.footer.series as u32
     }
@@ -275,7 +285,7 @@ impl Reader {
             Some(Found::One(one)) if one < self.series_count() => Ok(vec![one]),
             Some(Found::List(at)) => {
                 self.parse(&mut Near::default(), Section::Postings, at, "a posting list", |bytes| {
-                    postings::decode(bytes, self.series_count())
+                    lists::decode(bytes, self.series_count())
                 })
             }
             _ => Err(self.malformed(Section::Labels, 0, "a label that leads nowhere")),
@@ -346,7 +356,8 @@ impl Reader {
     }
 
     /// Returns an id that is unique among the engine's readers, even those of the same file.
-    pub(crate) fn number(&self) -> u64 {
+    #[inline]
+    pub fn number(&self) -> u64 {
         self.number
     }
 
@@ -442,7 +453,7 @@ impl Index for Reader {
                     Section::Postings,
                     at,
                     "the length of a posting list",
-                    postings::count,
+                    lists::count,
                 ),
                 _ => Ok(1),
             },

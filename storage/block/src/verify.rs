@@ -22,7 +22,7 @@ impl Reader {
     }
 
     /// Reads the whole file and verifies all checksums.
-    pub(crate) fn verify_bytes(&self) -> Result<()> {
+    pub fn verify_bytes(&self) -> Result<()> {
         self.verify_some(0, u64::MAX).map(|_| ())
     }
 
@@ -30,7 +30,7 @@ impl Reader {
     /// Returns the number of bytes read and whether the end was reached.
     ///
     /// Bypasses the cache, so that the disk is really read and no cached page is evicted.
-    pub(crate) fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
+    pub fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
         let file = surely(|| self.file_anew()).map_err(|e| self.found(e))?;
         let body = self.footer().body_len();
         let mut buffer = vec![0; PAGE.min(body)];
@@ -54,7 +54,7 @@ impl Reader {
 
     /// Fills `into` from file offset `at`, for a peer that is copying the block. Verifies whole pages and a whole tail.
     /// Returns `false` if the range extends past the end of the file.
-    pub(crate) fn read_raw(&self, file: &dyn File, at: u64, into: &mut [u8]) -> Result<bool> {
+    pub fn read_raw(&self, file: &dyn File, at: u64, into: &mut [u8]) -> Result<bool> {
         let (body, len) = (self.footer().body_len(), self.meta().bytes);
         if at.checked_add(into.len() as u64).is_none_or(|end| end > len) {
             return Ok(false);

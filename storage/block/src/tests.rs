@@ -1,9 +1,8 @@
 use super::*;
-use crate::merge::{normalize, push_float};
-use crate::{Error, Result};
 use disk::fault::{Fault, Operation, Rule};
 use disk::{FaultVfs, RealVfs, Vfs};
 use model::histogram::{Counts, ResetHint, Span};
+use model::merge::{normalize, push_float};
 use model::{Digest, Histogram, Labels, MatchOp, Matcher, Samples, SeriesKey};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

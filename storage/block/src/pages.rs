@@ -173,7 +173,7 @@ impl Reader {
 
     /// Forgets the failed page ranges so that they are read again. The file may have been restored, or the disk may
     /// have recovered.
-    pub(crate) fn try_again(&self) {
+    pub fn try_again(&self) {
         self.bad.lock().clear();
     }
 

@@ -33,7 +33,7 @@ pub(super) const SYNC_BYTES: u64 = 32 << 20;
 const READ: usize = 32 * PAGE;
 
 /// An incomplete imported block. Pieces may be written from any thread.
-pub(crate) struct Part {
+pub struct Part {
     path: PathBuf,
     footer: Footer,
     /// The tail without the footer; starts with the page checksums.

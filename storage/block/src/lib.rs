@@ -12,6 +12,8 @@
 //! in `symbols`, a column in `times` shared with the other series of the same scrape, its chunks in `values`, and any
 //! start timestamps or native histograms in `extras`. `windows` holds the digests used to compare replicas.
 //!
+//! The engine's head also uses [`codec`] and [`postings`]. The engine shares this crate's [`Error`] and [`faults`].
+//!
 //! Invariants:
 //! * A block is written once under a temporary name, and renamed to `.block` only after it was fsynced.
 //! * Series are sorted by [`order`] and numbered by position. Ids are not stored, because they are hashes of labels.
@@ -20,17 +22,21 @@
 //! * A block depends on no other file, so it can be copied unchanged to another node of the cluster.
 
 mod builder;
+pub mod codec;
 mod column;
 mod cursor;
+mod error;
 mod extras;
+pub mod faults;
 mod files;
 mod format;
 mod hidden;
 mod index;
+mod lists;
 mod output;
 mod pages;
 mod part;
-mod postings;
+pub mod postings;
 mod reader;
 mod reading;
 mod series;
@@ -42,9 +48,10 @@ mod windows;
 
 pub use builder::Builder;
 pub use cursor::LabelCursor;
+pub use error::{Error, Result};
 pub use files::Files;
 pub use format::{FORMAT_VERSION, Section, later_version};
-pub(crate) use part::Part;
+pub use part::Part;
 pub use reader::{Reader, Stats, found_damaged};
 pub use reading::Reading;
 
@@ -53,7 +60,7 @@ use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 
 /// File name suffix of an incomplete import.
-pub(crate) const PART: &str = ".part";
+pub const PART: &str = ".part";
 
 /// The properties that identify a block and determine its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,8 +133,8 @@ pub struct Meta {
 pub fn in_memory(
     header: Header,
     window_ms: i64,
-    fill: impl FnOnce(&mut Builder<'_>) -> crate::Result<()>,
-) -> crate::Result<(Vec<u8>, Meta)> {
+    fill: impl FnOnce(&mut Builder<'_>) -> Result<()>,
+) -> Result<(Vec<u8>, Meta)> {
     let vfs: &dyn disk::Vfs = &disk::CrashVfs::new();
     let mut builder = Builder::new(vfs, Path::new("/"), header, window_ms)?;
     fill(&mut builder)?;
