@@ -1,7 +1,7 @@
 //! Atomic replacement of small files.
 
 use crate::vfs::Result;
-use crate::{OpenMode, Vfs};
+use crate::{OpenMode, Vfs, if_exists};
 use std::path::Path;
 
 /// Atomically replaces the file `name` in `dir` with `bytes`. The new contents are durable on return, and a crash
@@ -12,10 +12,7 @@ use std::path::Path;
 pub fn replace_file(vfs: &dyn Vfs, dir: &Path, name: &str, bytes: &[u8]) -> Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     // A crash may have left a temporary file behind.
-    match vfs.remove(&temporary) {
-        Err(error) if !error.is_not_found() => return Err(error),
-        _ => {}
-    }
+    if_exists(vfs.remove(&temporary))?;
     let file = vfs.open(&temporary, OpenMode::Create)?;
     file.write_all_at(bytes, 0)?;
     // The contents must be durable before the rename, and the rename before the caller relies on it.

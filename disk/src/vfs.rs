@@ -5,6 +5,14 @@ use std::path::Path;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// Turns a "not found" error into `Ok(None)`.
+pub fn if_exists<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
     /// Opens an existing file for reading.

@@ -14,8 +14,8 @@
 //! A directory is refused if it has data but no identity file, or if the file is corrupt or has another format version.
 //! The file is fsynced and renamed into place before any data is written.
 
-use crate::{Error, Result};
-use disk::{OpenMode, Vfs};
+use crate::{Error, Result, note};
+use disk::Vfs;
 use model::SeriesKey;
 use std::path::Path;
 
@@ -24,8 +24,6 @@ pub const FORMAT: u32 = 1;
 
 const FILE: &str = "identity";
 const TITLE: &str = "sarsen data directory";
-/// Maximum size of the identity file in bytes. A longer file is corrupt.
-const BYTES_MAX: u64 = 4096;
 
 /// The owner of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,48 +43,33 @@ impl Identity {
         SeriesKey::of_cluster(self.cluster)
     }
 
-    /// Returns a description of the mismatch and its fix if this identity differs from `meant`.
-    fn foreign_to(&self, meant: &Identity) -> Option<String> {
-        let differs = |what: &str, found: u128, meant: u128, way_out: &str| {
-            (found != meant)
-                .then(|| format!("it belongs to {what} {found:032x}, this is {meant:032x}; {way_out}"))
-        };
-        differs(
-            "cluster",
-            self.cluster,
-            meant.cluster,
-            "name this cluster's data directory, or an empty one to join as a new node",
-        )
-        .or_else(|| {
-            let way_out = "name this node's data directory, or an empty one; two nodes never share one, and a copy is no node";
-            differs("node", self.node, meant.node, way_out)
-        })
-        .or_else(|| {
-            let way_out = "it is another disk of this node, perhaps an old copy; put the right one back, or empty it and its copies come from the other nodes";
-            differs("disk", self.disk, meant.disk, way_out)
-        })
+    /// Returns a description of the mismatch and its fix if this identity differs from `expected`.
+    fn mismatch(&self, expected: &Identity) -> Option<String> {
+        let cluster = "use a data directory of this cluster, or an empty one to join as a new node";
+        let node = "use this node's own data directory, or an empty one; a directory cannot be shared with or copied to another node";
+        let disk = "it may be an old copy of this node's disk; mount the right disk, or empty this one to restore its data from the other nodes";
+        let ids = [
+            ("cluster", self.cluster, expected.cluster, cluster),
+            ("node", self.node, expected.node, node),
+            ("disk", self.disk, expected.disk, disk),
+        ];
+        let (kind, found, expected, fix) =
+            ids.into_iter().find(|(_, found, expected, _)| found != expected)?;
+        Some(format!("it belongs to {kind} {found:032x}, not {expected:032x}; {fix}"))
     }
 
     fn render(&self) -> String {
         let Identity { cluster, node, disk, shards } = self;
         let body = format!(
-            "{TITLE}\nformat = {FORMAT}\ncluster = {cluster:032x}\nnode = {node:032x}\ndisk = {disk:032x}\nshards = {shards}\n"
+            "format = {FORMAT}\ncluster = {cluster:032x}\nnode = {node:032x}\ndisk = {disk:032x}\nshards = {shards}\n"
         );
-        format!("{body}crc32 = {:08x}\n", crc32fast::hash(body.as_bytes()))
+        note::render(TITLE, &body)
     }
 
     fn parse(text: &str) -> std::result::Result<Identity, String> {
         let damaged = || "the identity file is damaged".to_owned();
-        let at = text.rfind("crc32 = ").ok_or_else(damaged)?;
-        let (body, sum) = text.split_at(at);
-        if sum != format!("crc32 = {:08x}\n", crc32fast::hash(body.as_bytes())) {
-            return Err(damaged());
-        }
-        let mut lines = body.lines();
-        if lines.next() != Some(TITLE) {
-            return Err(damaged());
-        }
-        let mut fields = lines.filter_map(|line| line.split_once(" = "));
+        let body = note::parse(TITLE, text).ok_or_else(damaged)?;
+        let mut fields = body.lines().filter_map(|line| line.split_once(" = "));
         let mut field =
             |key: &str| fields.next().filter(|(k, _)| *k == key).map(|(_, v)| v).ok_or_else(damaged);
         let format = field("format")?;
@@ -106,7 +89,7 @@ impl Identity {
 
     /// Reads the identity of `dir`, which must have one.
     pub fn existing(vfs: &dyn Vfs, dir: &Path) -> Result<Identity> {
-        read(vfs, dir)?.ok_or_else(|| {
+        peek(vfs, dir)?.ok_or_else(|| {
             let why = "there is no data of sarsen (no identity file); name the directory that the server was started with";
             refused(dir, why.to_owned())
         })
@@ -123,8 +106,8 @@ impl Identity {
         random: &dyn Fn() -> u128,
     ) -> Result<Identity> {
         let shards = given.map_or(shards, |given| given.shards);
-        match read(vfs, dir)? {
-            Some(identity) => match given.and_then(|given| identity.foreign_to(&given)) {
+        match peek(vfs, dir)? {
+            Some(identity) => match given.and_then(|given| identity.mismatch(&given)) {
                 Some(why) => Err(refused(dir, why)),
                 None if identity.shards != shards => Err(refused(
                     dir,
@@ -160,24 +143,14 @@ impl Identity {
     }
 }
 
-/// Reads the identity of `dir` without locking it. Returns `None` if there is none, and an error if it is corrupt.
-pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
-    read(vfs, dir)
-}
-
 fn refused(dir: &Path, why: String) -> Error {
     Error::Refused { dir: dir.to_owned(), why }
 }
 
-fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
+/// Reads the identity of `dir` without locking it. Returns `None` if there is none, and an error if it is corrupt.
+pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
     let path = dir.join(FILE);
-    let file = match vfs.open(&path, OpenMode::Read) {
-        Ok(file) => file,
-        Err(e) if e.is_not_found() => return Ok(None),
-        Err(e) => return Err(e.into()),
-    };
-    let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
-    file.read_exact_at(&mut bytes, 0)?;
+    let Some(bytes) = note::read(vfs, &path)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&bytes);
     Identity::parse(&text).map(Some).map_err(|why| {
         refused(

@@ -13,6 +13,7 @@
 //! through [`disk::Vfs`]. The caller provides the clock, randomness and background threads.
 
 pub mod critical;
+mod directory;
 pub mod engine;
 mod head;
 pub mod identity;

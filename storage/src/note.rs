@@ -9,43 +9,42 @@ use std::path::Path;
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The result of reading a note.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Note {
+pub(crate) enum Note<T> {
     Missing,
-    /// The file exists but has a bad checksum or title.
-    Damaged,
-    /// The lines after the title.
-    Body(String),
+    /// The file has a bad checksum, title or body.
+    Corrupt,
+    Valid(T),
 }
 
-fn render(title: &str, body: &str) -> String {
+impl<T> Note<T> {
+    pub fn valid(self) -> Option<T> {
+        match self {
+            Note::Valid(value) => Some(value),
+            Note::Missing | Note::Corrupt => None,
+        }
+    }
+}
+
+pub(crate) fn render(title: &str, body: &str) -> String {
     let text = format!("{title}\n{body}");
     format!("{text}crc32 = {:08x}\n", crc32fast::hash(text.as_bytes()))
 }
 
-fn parse(title: &str, text: &str) -> Option<String> {
+/// Returns the body of a note, or `None` if its checksum or title is wrong.
+pub(crate) fn parse<'a>(title: &str, text: &'a str) -> Option<&'a str> {
     let (before, sum) = text.split_at(text.rfind("crc32 = ")?);
     if sum != format!("crc32 = {:08x}\n", crc32fast::hash(before.as_bytes())) {
         return None;
     }
-    Some(before.strip_prefix(title)?.strip_prefix('\n')?.to_owned())
+    before.strip_prefix(title)?.strip_prefix('\n')
 }
 
-pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str) -> Result<Note> {
-    let file = match vfs.open(&dir.join(name), OpenMode::Read) {
-        Ok(file) => file,
-        Err(e) if e.is_not_found() => return Ok(Note::Missing),
-        Err(e) => return Err(e.into()),
-    };
+/// Returns the bytes of a note, or `None` if the file does not exist.
+pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Option<Vec<u8>>> {
+    let Some(file) = disk::if_exists(vfs.open(path, OpenMode::Read))? else { return Ok(None) };
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
     file.read_exact_at(&mut bytes, 0)?;
-    let body = std::str::from_utf8(&bytes).ok().and_then(|text| parse(title, text));
-    Ok(body.map_or(Note::Damaged, Note::Body))
-}
-
-/// Atomically and durably replaces the note `name` in `dir`.
-pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, name: &str, title: &str, body: &str) -> Result<()> {
-    Ok(disk::replace_file(vfs, dir, name, render(title, body).as_bytes())?)
+    Ok(Some(bytes))
 }
 
 #[cfg(test)]
@@ -55,7 +54,7 @@ mod tests {
     #[test]
     fn a_note_round_trips_and_every_damaged_byte_is_noticed() {
         let text = render("title", "a = 1\nb = crc32 = 2\n");
-        assert_eq!(parse("title", &text).as_deref(), Some("a = 1\nb = crc32 = 2\n"));
+        assert_eq!(parse("title", &text), Some("a = 1\nb = crc32 = 2\n"));
         assert_eq!(parse("other", &text), None);
         for i in 0..text.len() {
             let mut bytes = text.clone().into_bytes();

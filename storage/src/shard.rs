@@ -1,7 +1,7 @@
 //! One shard of a node: its head and its blocks, protected by one lock.
 //!
-//! Lock order: maintenance ▸ deletions ▸ an import's lock ▸ leftovers of forgotten shards ▸ shard ▸ the engine's log
-//! and health state ▸ the log's internal lock. No thread holds two shard locks, or waits for the disk while it holds
+//! Lock order: maintenance ▸ deletions ▸ an import's lock ▸ obsolete block files ▸ shard ▸ the WAL handle
+//! and its health ▸ the log's internal lock. No thread holds two shard locks, or waits for the disk while it holds
 //! a shard lock.
 
 use crate::block;
@@ -17,6 +17,13 @@ use std::sync::Arc;
 pub(crate) struct ShardStore {
     pub number: model::Shard,
     pub state: Mutex<State>,
+}
+
+impl ShardStore {
+    /// Returns a copy of the current block list.
+    pub fn blocks(&self) -> Vec<Arc<block::Reader>> {
+        self.state.lock().blocks.to_vec()
+    }
 }
 
 /// The state protected by a shard's lock.

@@ -129,6 +129,12 @@ pub struct Meta {
     pub bytes: u64,
 }
 
+impl Meta {
+    pub fn file_name(&self) -> std::borrow::Cow<'_, str> {
+        self.path.file_name().unwrap_or_default().to_string_lossy()
+    }
+}
+
 /// Builds a block in memory from the series that `fill` adds, for tests and benchmarks.
 pub fn in_memory(
     header: Header,

@@ -18,7 +18,7 @@ use super::reader::Reader;
 use super::{Header, Meta};
 use crate::faults::{Mistake, planted};
 use crate::{Error, Result};
-use disk::{File, OpenMode, Vfs};
+use disk::{File, OpenMode, Vfs, if_exists};
 use model::{SealedBlock, SeriesKey};
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -67,20 +67,16 @@ impl Part {
             path: path.clone(),
             file,
         };
-        match vfs.open(&path, OpenMode::Write) {
-            Ok(file) => {
-                let mut found = vec![0; tail.len()];
-                let whole = file.len()? == block.bytes && file.read_exact_at(&mut found, block.tail_at())?;
-                if whole && found == tail {
-                    let part = part(file);
-                    part.look()?;
-                    return Ok(part);
-                }
-                drop(file);
-                vfs.remove(&path)?;
+        if let Some(file) = if_exists(vfs.open(&path, OpenMode::Write))? {
+            let mut found = vec![0; tail.len()];
+            let whole = file.len()? == block.bytes && file.read_exact_at(&mut found, block.tail_at())?;
+            if whole && found == tail {
+                let part = part(file);
+                part.look()?;
+                return Ok(part);
             }
-            Err(e) if e.is_not_found() => {}
-            Err(e) => return Err(e.into()),
+            drop(file);
+            vfs.remove(&path)?;
         }
         let file = vfs.open(&path, OpenMode::Create)?;
         // Preallocate, so that a lack of disk space is detected before any page is fetched.
@@ -227,10 +223,7 @@ impl Part {
 
     /// Deletes the part file.
     pub fn discard(&self, vfs: &dyn Vfs) -> Result<()> {
-        match vfs.remove(&self.path) {
-            Err(e) if !e.is_not_found() => Err(e.into()),
-            _ => Ok(()),
-        }
+        Ok(if_exists(vfs.remove(&self.path)).map(drop)?)
     }
 }
 

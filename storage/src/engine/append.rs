@@ -5,8 +5,8 @@ use crate::critical::Critical;
 use crate::faults::{Mistake, planted};
 use crate::head::{Outcome, Series};
 use crate::shard::State;
-use crate::wal::{RowsWriter, encode_metadata};
-use disk::log::{Log, Position};
+use crate::wal::RowsWriter;
+use disk::log::Position;
 use model::{
     Appended, Batch, BatchSeries, DigestKey, Durable, Error, Exemplar, Metadata, RejectReason, Rejection,
     SeriesKey, Shard, Sink, TimeRange, Written,
@@ -72,28 +72,14 @@ impl Sink for Engine {
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
         let _critical = Critical::begin("an append");
-        let mut known = self.metadata.lock();
-        let fresh: Vec<&Metadata> =
-            metadata.iter().filter(|m| known.get(&m.family).is_none_or(|old| old != *m)).collect();
-        if fresh.is_empty() {
-            return Ok(());
-        }
-        let log = self.admit()?;
-        let mut taken = Vec::new();
-        for m in fresh {
-            if known.len() < self.options.metadata_max || known.contains_key(&m.family) {
-                known.insert(m.family.clone(), m.clone());
-                taken.push(m);
-            }
-        }
-        let mut record = Vec::new();
-        encode_metadata(taken.into_iter(), &mut record);
-        self.log_record(&log, &record)?;
-        Ok(())
+        self.metadata.update(&self.wal, metadata)
     }
 
     fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
-        self.keep_exemplars(exemplars)
+        self.wal.health.check_writable()?;
+        let deleted = self.deleted.read();
+        let (oldest, newest) = self.retention.accepted();
+        Ok(self.exemplars.append(deleted.made(), TimeRange::new(oldest, newest), exemplars))
     }
 }
 
@@ -105,16 +91,16 @@ impl Engine {
         only: Option<&[u32]>,
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
-        let log = self.admit()?;
+        let log = self.wal.admit()?;
         let noted = self.deleted.read();
         if let Origin::Replica { deleted } = origin {
             noted.admit(deleted)?;
         }
-        let now = (self.clock)().0;
+        let now = self.clock.now().0;
         let (oldest, newest) = match origin {
-            Origin::Writer => self.accepted(),
+            Origin::Writer => self.retention.accepted(),
             Origin::Replica { .. } if planted(Mistake::DropByOwnClock) => {
-                (now.saturating_sub(self.retention_ms()), i64::MAX)
+                (now.saturating_sub(self.retention.ms()), i64::MAX)
             }
             Origin::Replica { .. } => (i64::MIN, i64::MAX),
         };
@@ -139,7 +125,7 @@ impl Engine {
         if planted(Mistake::DropByOwnClock) {
             outcomes.rejected.clear();
         }
-        let durable: Durable = match (outcomes.upto, self.durability()) {
+        let durable: Durable = match (outcomes.upto, self.wal.durability()) {
             (Some(upto), Durability::Fsync) => {
                 let ticket = log.ticket(upto);
                 Box::pin(async move { ticket.await.map_err(|e| crate::Error::from(e).into()) })
@@ -148,32 +134,6 @@ impl Engine {
         };
         let Outcomes { written, unknown, rejected, .. } = outcomes;
         Ok(Appended { durable, written, unknown, rejected })
-    }
-
-    /// Returns the WAL, or an error if the engine is read-only or too many bytes are waiting for an fsync.
-    fn admit(&self) -> Result<Arc<Log>, Error> {
-        self.check_writable()?;
-        let log = self.log();
-        if log.pending_bytes() > self.options.wal.pending_bytes_max {
-            return Err(Error::Busy {
-                reason: "the disk is behind with the write-ahead log",
-                retry_after_s: 1,
-            });
-        }
-        Ok(log)
-    }
-
-    pub(super) fn log_record(&self, log: &Log, record: &[u8]) -> crate::Result<Position> {
-        let position = self.log_part(log, record)?;
-        log.call();
-        Ok(position)
-    }
-
-    /// Appends a record without waking the commit thread. The caller must wake it or call [`Engine::commit`].
-    fn log_part(&self, log: &Log, record: &[u8]) -> crate::Result<Position> {
-        let position = self.noted(log.append_part(record))?;
-        self.counters.wal_bytes.fetch_add(record.len() as u64, Relaxed);
-        Ok(position)
     }
 
     fn append_all(
@@ -193,7 +153,7 @@ impl Engine {
                 continue;
             }
             let mut state = shard.state.lock();
-            self.check_writable()?;
+            self.wal.health.check_writable()?;
             state.head.locate(rows.iter().map(|&index| batch.series[index as usize].id), slots);
             let new = rows.iter().zip(&*slots).filter(|(_, slot)| slot.is_none());
             load_labels(batch, new.map(|(&index, _)| &batch.series[index as usize]));
@@ -221,7 +181,7 @@ impl Engine {
     ) -> crate::Result<()> {
         if !writer.is_empty() {
             writer.finish(shard, state.generation, record);
-            state.logged = Some(self.log_part(&state.log, record)?);
+            state.logged = Some(self.wal.append_part(&state.log, record)?);
         }
         Ok(())
     }

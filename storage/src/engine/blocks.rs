@@ -1,64 +1,101 @@
-//! Changes to a shard's block list, and the deferred removal of obsolete block files.
+//! The block files: their creation, changes to a shard's block list, and the deferred removal of obsolete files.
 //!
 //! ```text
-//! change: atomically replace blocks in the shard's list ─▶ their files become leftovers
-//! sweep (maintenance): update the contents list ─▶ delete the leftovers, or move damaged ones to quarantine/
+//! change: atomically replace blocks in the shard's list ─▶ their files become obsolete
+//! sweep (maintenance): update the contents list ─▶ delete them, or move damaged ones to quarantine/
 //! ```
 //!
 //! After a crash between the two steps, the obsolete blocks are loaded again. Compaction inputs are then merged again,
 //! and blocks that expired or belong to a forgotten shard are removed again.
 //!
-//! An import may bring back a block whose old file is still a leftover. The import takes the path off the leftover list
+//! An import may bring back a block whose old file is still obsolete. The import takes the path off the obsolete list
 //! before its rename, and the sweep only touches files that are on the list.
 //!
-//! Lock order: maintenance ▸ leftovers ▸ shard.
+//! Lock order: maintenance ▸ obsolete files ▸ shard.
 
+use super::contents::Contents;
 use super::flush::Maintenance;
-use super::{Engine, damage};
+use super::sealed::Imports;
+use super::{Engine, Options, quarantine};
+use crate::directory::Directory;
 use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
+use model::{Clock, Shard, TimeRange};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The action to take on an obsolete block file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Removed,
     /// Move the damaged file of this shard to quarantine.
-    SetAside(model::Shard),
+    SetAside(Shard),
 }
 
-/// Obsolete block files that are waiting for the next sweep.
-#[derive(Default)]
-pub(super) struct LeftOver(Mutex<BTreeMap<PathBuf, Fate>>);
+/// The files in `blocks/`. A block that leaves its shard's list becomes obsolete in the same step.
+pub(super) struct BlockStore {
+    pub files: Arc<block::Files>,
+    pub contents: Contents,
+    pub imports: Imports,
+    dir: Directory,
+    clock: Clock,
+    window_ms: i64,
+    random: Arc<dyn Fn() -> u128 + Send + Sync>,
+    /// The files that are waiting for the next sweep.
+    obsolete: Mutex<BTreeMap<PathBuf, Fate>>,
+}
 
-impl LeftOver {
+impl BlockStore {
+    pub fn new(dir: &Directory, files: Arc<block::Files>, clock: &Clock, options: &Options) -> BlockStore {
+        BlockStore {
+            files,
+            contents: Contents::default(),
+            imports: Imports::default(),
+            dir: dir.clone(),
+            clock: clock.clone(),
+            window_ms: options.block_window_ms,
+            random: options.random.clone(),
+            obsolete: Mutex::default(),
+        }
+    }
+
+    /// Starts a block with a new id.
+    pub fn builder(&self, shard: Shard, range: TimeRange, level: u8) -> Result<block::Builder<'_>> {
+        let header = block::Header { shard, range, level, id: (self.random)() };
+        block::Builder::new(&*self.dir.vfs, &self.dir.blocks(shard), header, self.window_ms)
+    }
+
+    /// Makes a block durable and opens it. Returns `None` if it has no series.
+    pub fn finish(&self, builder: block::Builder<'_>) -> Result<Option<Arc<block::Reader>>> {
+        (!builder.is_empty()).then(|| self.open(&builder.finish()?.path)).transpose()
+    }
+
+    pub fn open(&self, path: &Path) -> Result<Arc<block::Reader>> {
+        block::Reader::open(&self.files, path).map(Arc::new)
+    }
+
+    /// Schedules the deletion of blocks that never entered a shard's list.
+    pub fn discard<'a>(&self, blocks: impl IntoIterator<Item = &'a Arc<block::Reader>>) {
+        for block in blocks {
+            self.obsolete.lock().insert(block.meta().path.clone(), Fate::Removed);
+        }
+    }
+
     /// Cancels the pending removal of a file.
     pub fn keep(&self, path: &Path) {
-        self.0.lock().remove(path);
+        self.obsolete.lock().remove(path);
     }
 
-    /// Schedules a file for deletion.
-    pub fn add(&self, path: PathBuf) {
-        self.0.lock().insert(path, Fate::Removed);
-    }
-
-    /// Returns the block ids of the pending files.
-    pub fn ids(&self) -> Vec<u128> {
-        let all = self.0.lock();
+    pub fn obsolete_ids(&self) -> Vec<u128> {
+        let all = self.obsolete.lock();
         all.keys().filter_map(|path| block::Header::id_of_file_name(path.file_name()?.to_str()?)).collect()
     }
 
-    fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-}
-
-impl Engine {
     /// Applies `change` and runs `also` under one shard lock, so that reads see both or neither. Returns `None` and
     /// changes nothing if a block to remove is no longer listed.
-    pub(super) fn change<T>(
+    pub fn change<T>(
         &self,
         shard: &ShardStore,
         change: Change,
@@ -66,47 +103,46 @@ impl Engine {
         also: impl FnOnce(&mut State) -> T,
     ) -> Option<T> {
         let (removed, is_new) = (change.remove.clone(), change.remove.is_empty() && !change.add.is_empty());
-        let mut left = self.left_over.0.lock();
+        let mut obsolete = self.obsolete.lock();
         let done = {
             let mut state = shard.state.lock();
             if is_new {
-                state.blocks_since_ms = self.time.running_ms();
+                state.blocks_since_ms = self.clock.running_ms();
             }
-            state.change_blocks(self.time.now().0, change).then(|| also(&mut state))
+            state.change_blocks(self.clock.now().0, change).then(|| also(&mut state))
         }?;
         for block in removed {
             block.detach();
-            left.insert(block.meta().path.clone(), fate);
+            obsolete.insert(block.meta().path.clone(), fate);
         }
         Some(done)
     }
 
-    /// Deletes or quarantines the leftover files.
-    pub(super) fn sweep(&self, _only_maintenance: &Maintenance) -> Result<()> {
-        if self.left_over.is_empty() {
-            return Ok(());
-        }
-        self.list_before_removal()?;
-        // Damage must be recorded durably before a damaged file is moved.
-        self.damage.lock().save(&*self.vfs, &self.options.dir)?;
+    fn remove_obsolete(&self) -> Result<()> {
         let mut folders = BTreeSet::new();
         loop {
-            let mut left = self.left_over.0.lock();
-            let Some((path, fate)) = left.first_key_value().map(|(path, fate)| (path.clone(), *fate)) else {
-                break;
-            };
-            match fate {
-                Fate::Removed => match self.vfs.remove(&path) {
-                    Err(e) if !e.is_not_found() => return Err(e.into()),
-                    _ => {}
-                },
-                Fate::SetAside(shard) => {
-                    damage::quarantine_file(&*self.vfs, &self.options.dir, shard, &path)?
-                }
+            let mut obsolete = self.obsolete.lock();
+            let Some(first) = obsolete.first_entry() else { break };
+            match *first.get() {
+                Fate::Removed => _ = disk::if_exists(self.dir.vfs.remove(first.key()))?,
+                Fate::SetAside(shard) => quarantine::add(&self.dir, shard, first.key())?,
             }
-            left.remove(&path);
-            folders.extend(path.parent().map(Path::to_owned));
+            folders.extend(first.remove_entry().0.parent().map(Path::to_owned));
         }
-        folders.iter().try_for_each(|folder| Ok(self.vfs.sync_dir(folder)?))
+        folders.iter().try_for_each(|folder| Ok(self.dir.vfs.sync_dir(folder)?))
+    }
+}
+
+impl Engine {
+    /// Deletes or quarantines the obsolete block files.
+    pub(super) fn sweep(&self, _only_maintenance: &Maintenance) -> Result<()> {
+        if self.blocks.obsolete.lock().is_empty() {
+            return Ok(());
+        }
+        // A full disk must not prevent freeing space. The files may then be reported as missing after a crash.
+        self.list_contents_if_room()?;
+        // Damage must be recorded durably before a damaged file is moved.
+        self.damage.save()?;
+        self.blocks.remove_obsolete()
     }
 }

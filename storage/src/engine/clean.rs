@@ -13,7 +13,7 @@
 
 use super::compact::{Compacted, Merge};
 use super::flush::{Maintained, Maintenance};
-use super::{Engine, damage};
+use super::{Engine, quarantine};
 use crate::shard::ShardStore;
 use crate::{Error, Result, block};
 use std::sync::Arc;
@@ -34,12 +34,12 @@ impl Engine {
     /// # Errors
     /// Fails on a disk error, and with [`Error::Refused`] if there is too little space. Finished work is kept.
     pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
-        let _one_at_a_time = self.compacting.lock();
+        let _one_at_a_time = self.tasks.compaction.lock();
         let (made, mut done) = (self.deleted.read().made(), Compacted::default());
         if self.cleaned() >= made {
             return Ok(done);
         }
-        let refused = |why| Err(Error::Refused { dir: self.options.dir.clone(), why });
+        let refused = |why: String| Err(self.dir.refusal(why));
         if let Some(why) = self.failed() {
             return refused(why);
         }
@@ -52,11 +52,11 @@ impl Engine {
                 }
             }
         }
-        self.clean_other_files(&mut self.maintenance.lock())?;
+        self.clean_other_files(&mut self.tasks.maintenance.lock())?;
         if self.cleaned() >= made {
             return Ok(done);
         }
-        let free = self.vfs.space(&self.options.dir)?.free;
+        let free = self.dir.free_bytes()?;
         refused(format!(
             "some files still contain deleted samples, because {free} free bytes are too few to rewrite them; free some space and clean again"
         ))
@@ -75,7 +75,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        let mut blocks = shard.state.lock().blocks.to_vec();
+        let mut blocks = shard.blocks();
         blocks.retain(|block| !block.deletions().is_empty() && block.damaged().is_none());
         blocks.sort_by_key(|block| block.meta().bytes);
         // Drop each reader after its turn, because it keeps the old file's space in use.
@@ -103,9 +103,9 @@ impl Engine {
             return Ok(Merge::Finished);
         }
         let bytes = block.meta().bytes;
-        if !self.has_room(bytes, self.options.disk_reserve_bytes)? {
-            self.sweep(&self.maintenance.lock())?;
-            if effort == Effort::Background && !self.has_room(bytes, self.free_floor())? {
+        if !self.dir.has_room(bytes, self.options.disk_reserve_bytes)? {
+            self.sweep(&self.tasks.maintenance.lock())?;
+            if effort == Effort::Background && !self.dir.has_room(bytes, self.free_floor())? {
                 return Ok(Merge::Finished);
             }
         }
@@ -129,11 +129,11 @@ impl Engine {
     /// only if its time range or its intact index shows that no deletion affects it.
     fn clean_quarantine(&self) -> Result<()> {
         let mut noted = self.deleted.write();
-        for file in damage::quarantined(&*self.vfs, &self.options.dir)? {
+        for file in quarantine::list(&self.dir)? {
             let mut pending = noted.pending(file.id);
             pending.retain(|deletion| deletion.range.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
-                let opened = block::Reader::open(&self.files, &file.path);
+                let opened = self.blocks.open(&file.path);
                 match opened.and_then(|block| block.hiding(pending.into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
@@ -141,7 +141,7 @@ impl Engine {
                 }
             };
             if !is_unaffected {
-                damage::remove_quarantined(&*self.vfs, &file.path)?;
+                quarantine::remove(&self.dir, &file.path)?;
             }
             noted.release(file.id);
         }

@@ -78,12 +78,14 @@ impl Engine {
     /// run it on a dedicated low-priority thread. `go_on` is called before each series; returning `false` cancels the
     /// current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
-        let _one_at_a_time = self.compacting.lock();
+        let _one_at_a_time = self.tasks.compaction.lock();
         let mut done = Compacted::default();
         for shard in &self.shards {
             while let Some(blocks) = self.due(shard) {
                 let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
-                if self.check_writable().is_err() || !self.has_room(bytes, self.options.disk_reserve_bytes)? {
+                if self.wal.health.check_writable().is_err()
+                    || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)?
+                {
                     break;
                 }
                 match self.merge(shard, &blocks, go_on, &mut done) {
@@ -105,13 +107,13 @@ impl Engine {
 
     /// Returns whether the shard has received no new block recently, or has too many to wait for that.
     fn is_quiet(&self, state: &State) -> bool {
-        self.time.running_ms().saturating_sub(state.blocks_since_ms) >= self.options.compaction_quiet_ms
+        self.clock.running_ms().saturating_sub(state.blocks_since_ms) >= self.options.compaction_quiet_ms
             || state.blocks.len() > BLOCKS_MAX
     }
 
     /// Returns the next blocks of a shard to merge.
     fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
-        let (cells, now) = (levels::cells(self.options.block_window_ms, self.kept_ms()), (self.clock)().0);
+        let (cells, now) = (levels::cells(self.options.block_window_ms, self.kept_ms()), self.clock.now().0);
         let (mut blocks, in_head) = {
             let state = shard.state.lock();
             self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
@@ -157,9 +159,8 @@ impl Engine {
         let ranges = blocks.iter().map(|block| block.meta().range);
         let range = ranges.reduce(TimeRange::hull).expect("BUG: nothing is to be merged");
         let level = blocks.iter().map(|block| block.meta().level).max().unwrap_or(0).saturating_add(1);
-        let header = block::Header { shard: shard.number, range, level, id: (self.options.random)() };
-        let kept = TimeRange::new(self.removable().max(range.min.0).min(range.max.0), range.max.0);
-        let mut builder = self.builder(header)?;
+        let kept = TimeRange::new(self.retention.removable().max(range.min.0).min(range.max.0), range.max.0);
+        let mut builder = self.blocks.builder(shard.number, range, level)?;
         builder.keep_free(self.free_floor());
         let mut inputs = blocks.iter().map(Input::new).collect::<Result<Vec<_>>>()?;
         let (mut parts, mut merged) = (Vec::new(), Samples::default());
@@ -196,10 +197,7 @@ impl Engine {
         if !shard.state.lock().has_blocks(blocks) {
             return Ok(Some(0));
         }
-        let new = match builder.is_empty() {
-            true => None,
-            false => Some(Arc::new(block::Reader::open(&self.files, &builder.finish()?.path)?)),
-        };
+        let new = self.blocks.finish(builder)?;
         self.take_the_place(shard, blocks, new.as_ref(), kept);
         Ok(Some(new.map_or(0, |block| block.meta().bytes)))
     }
@@ -217,8 +215,8 @@ impl Engine {
         let differs =
             first.filter(|first| *first < kept.min).map(|_| TimeRange::new(i64::MIN, kept.min.0 - 1));
         let change = Change { remove: blocks.to_vec(), add: new.cloned().into_iter().collect(), differs };
-        if self.change(shard, change, Fate::Removed, |_| ()).is_none() {
-            new.into_iter().for_each(|block| self.left_over.add(block.meta().path.clone()));
+        if self.blocks.change(shard, change, Fate::Removed, |_| ()).is_none() {
+            self.blocks.discard(new);
         }
     }
 }

@@ -18,19 +18,17 @@
 
 use super::Engine;
 use super::damage::{Finding, Ledger, block_source};
-use crate::note::{self, Note};
+use crate::directory::Directory;
 use crate::{Result, block, wal};
-use disk::Vfs;
 use disk::log::{Log, SegmentNumber};
 use model::{Shard, TimeRange};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 pub(super) const FILE: &str = "contents";
-const TITLE: &str = "sarsen contents";
 
 /// The block list of one shard.
 pub(super) type Blocks = [Arc<block::Reader>];
@@ -65,10 +63,6 @@ pub(super) struct Found<'a> {
     pub removable: i64,
 }
 
-fn name(path: &Path) -> std::borrow::Cow<'_, str> {
-    path.file_name().unwrap_or_default().to_string_lossy()
-}
-
 fn render<'a>(
     log: u64,
     first: SegmentNumber,
@@ -84,15 +78,14 @@ fn render<'a>(
 
 /// Writes the contents list of `dir`: the WAL id, its first required segment, and the blocks of every shard.
 pub(super) fn write(
-    vfs: &dyn Vfs,
-    dir: &Path,
+    dir: &Directory,
     (log, first): (u64, SegmentNumber),
     blocks: &[Arc<Blocks>],
 ) -> Result<()> {
     let names = blocks.iter().enumerate().flat_map(|(shard, blocks)| {
-        blocks.iter().map(move |block| (Shard(shard as u16), name(&block.meta().path)))
+        blocks.iter().map(move |block| (Shard(shard as u16), block.meta().file_name()))
     });
-    note::write(vfs, dir, FILE, TITLE, &render(log, first, names))
+    dir.write_note(FILE, &render(log, first, names))
 }
 
 impl List {
@@ -111,11 +104,8 @@ impl List {
 
     /// Reads the list of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version wrote the
     /// directory, or if the operator removed it to accept a data loss.
-    pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Option<List>> {
-        Ok(match note::read(vfs, dir, FILE, TITLE)? {
-            Note::Body(body) => List::parse(&body),
-            Note::Missing | Note::Damaged => None,
-        })
+    pub fn open(dir: &Directory) -> Result<Option<List>> {
+        Ok(dir.read_note(FILE, List::parse)?.valid())
     }
 
     /// Returns damage findings for the listed WAL segments and blocks that are missing.
@@ -123,6 +113,7 @@ impl List {
         self.missing_log(found.log).into_iter().chain(self.missing_blocks(found)).collect()
     }
 
+    /// The description is compared with the saved one ([`Ledger::withdraw_outgrown`]), so its wording must not change.
     fn missing_log(&self, log: &Log) -> Option<Finding> {
         let segments = log.segments();
         let first = segments.first().map(|info| info.segment);
@@ -144,9 +135,12 @@ impl List {
     /// Returns one finding for each shard with missing blocks.
     fn missing_blocks(&self, found: &Found<'_>) -> Vec<Finding> {
         let opened = found.blocks.iter().enumerate().flat_map(|(shard, blocks)| {
-            blocks.iter().map(move |block| (Shard(shard as u16), name(&block.meta().path)))
+            blocks.iter().map(move |block| (Shard(shard as u16), block.meta().file_name()))
         });
-        let unreadable = found.unreadable.iter().map(|(shard, path)| (*shard, name(path)));
+        let unreadable = found
+            .unreadable
+            .iter()
+            .map(|(shard, path)| (*shard, path.file_name().unwrap_or_default().to_string_lossy()));
         let there: HashSet<(Shard, std::borrow::Cow<'_, str>)> = opened.chain(unreadable).collect();
         let mut missing: BTreeMap<Shard, (TimeRange, u64, &str)> = BTreeMap::new();
         for (shard, name) in &self.blocks {
@@ -171,7 +165,8 @@ impl List {
     }
 }
 
-/// Returns the finding for segments that are missing in the middle or at the end of the WAL.
+/// Returns the finding for segments that are missing in the middle or at the end of the WAL. The wording must not
+/// change; see [`List::missing_log`].
 pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), source: String) -> Finding {
     let what = format!(
         "the log's segments {} to {} in wal/: missing, with the samples that were in no block yet",
@@ -197,8 +192,8 @@ pub(super) fn refusal(missing: &[&str]) -> String {
 impl Engine {
     /// Updates the contents file. `first` is the first required WAL segment; `None` means the oldest existing one.
     pub(super) fn list_contents(&self, first: Option<SegmentNumber>) -> Result<()> {
-        let mut written = self.contents.0.lock();
-        let log = self.log();
+        let mut written = self.blocks.contents.0.lock();
+        let log = self.wal.log();
         let there = || log.segments().first().map(|info| info.segment);
         let first = first.or_else(there).unwrap_or_default();
         let blocks: Vec<Arc<Blocks>> =
@@ -211,18 +206,17 @@ impl Engine {
         if is_written {
             return Ok(());
         }
-        write(&*self.vfs, &self.options.dir, (log.id(), first), &blocks)?;
+        write(&self.dir, (log.id(), first), &blocks)?;
         *written =
             Some(Written { log: log.id(), first, blocks: blocks.iter().map(Arc::downgrade).collect() });
         Ok(())
     }
 
-    /// Updates the list before obsolete block files are deleted. Ignores a full disk, which must not prevent freeing
-    /// space; the files may then be reported as missing after a crash.
-    pub(super) fn list_before_removal(&self) -> Result<()> {
+    /// Updates the contents file unless the disk is full, and returns whether it is up to date.
+    pub(super) fn list_contents_if_room(&self) -> Result<bool> {
         match self.list_contents(None) {
-            Err(crate::Error::Disk(error)) if error.is_full() => Ok(()),
-            listed => listed,
+            Err(crate::Error::Disk(error)) if error.is_full() => Ok(false),
+            listed => listed.map(|()| true),
         }
     }
 
@@ -230,18 +224,14 @@ impl Engine {
     pub(super) fn log_listed(&self, log: &Log) -> Result<()> {
         let mut record = Vec::new();
         wal::encode_checkpoint(wal::LISTED, &mut record);
-        self.log_record(log, &record).map(drop)
+        self.wal.append(log, &record)
     }
 
     /// Writes the list at startup, so that the files found now are required from here on.
     pub(super) fn begin_list(&self, is_flush_listed: bool) -> Result<()> {
-        match self.list_contents(None) {
-            // Reads still work. Maintenance writes the list once there is space.
-            Err(crate::Error::Disk(error)) if error.is_full() => return Ok(()),
-            listed => listed?,
-        }
-        if !is_flush_listed {
-            self.log_listed(&self.log())?;
+        // On a full disk reads still work, and maintenance writes the list once there is space.
+        if self.list_contents_if_room()? && !is_flush_listed {
+            self.log_listed(&self.wal.log())?;
             self.commit()?;
         }
         Ok(())
@@ -254,19 +244,14 @@ mod tests {
 
     #[test]
     fn the_format_page_shows_the_text_that_is_written_and_it_is_read_back() {
-        let vfs = disk::CrashVfs::new();
-        let dir = Path::new("/data");
-        vfs.create_dir_all(dir).unwrap();
+        let dir = Directory::in_memory();
         let name = "-1000-999-0-00000000000000000000000000000007.block";
         let body = render(0x0123_4567_89ab_cdef, SegmentNumber(7), [(Shard(3), name.into())].into_iter());
-        note::write(&vfs, dir, FILE, TITLE, &body).unwrap();
-        let list = List::open(&vfs, dir).unwrap().unwrap();
+        dir.write_note(FILE, &body).unwrap();
+        let list = List::open(&dir).unwrap().unwrap();
         assert_eq!((list.first, &*list.blocks), (SegmentNumber(7), &[(Shard(3), name.to_owned())][..]));
-        let file = vfs.open(&dir.join(FILE), disk::OpenMode::Read).unwrap();
-        let mut text = vec![0; file.len().unwrap() as usize];
-        file.read_exact_at(&mut text, 0).unwrap();
-        let text = std::str::from_utf8(&text).unwrap();
+        let text = dir.text_of(FILE);
         let page = include_str!("../../../docs/format/contents.md");
-        assert!(page.contains(text), "docs/format/contents.md does not show:\n{text}");
+        assert!(page.contains(&text), "docs/format/contents.md does not show:\n{text}");
     }
 }

@@ -15,22 +15,17 @@
 //!   digests, which predate the corruption, could close the entry.
 //! * A torn WAL tail is not damage.
 
-use super::Engine;
-use super::blocks::Fate;
-use super::flush::Maintenance;
-use crate::note::{self, Note};
-use crate::shard::{Change, ShardStore};
-use crate::{Error, Result, block};
-use disk::Vfs;
-use model::{Damage, Labels, Samples, ShardSet, TimeRange};
-use std::path::{Path, PathBuf};
+use super::quarantine;
+use crate::directory::Directory;
+use crate::note::Note;
+use crate::shard::ShardStore;
+use crate::{Result, block};
+use model::{Damage, ShardSet, TimeRange};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 const FILE: &str = "damage";
-const TITLE: &str = "sarsen damage";
-/// Name of the directory for damaged block files.
-const QUARANTINE: &str = "quarantine";
 /// Maximum number of ledger entries. Beyond it, the open entries collapse into one for all shards and all time.
 const ENTRIES_MAX: usize = 4096;
 /// Exclusive upper bound of entry numbers, which leaves 16 bits for the shard in a damage number.
@@ -151,11 +146,10 @@ impl Ledger {
     }
 
     /// Loads the ledger of `dir`. If the file is corrupt, all data is reported as possibly damaged.
-    pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Ledger> {
-        let parsed = match note::read(vfs, dir, FILE, TITLE)? {
-            Note::Missing => return Ok(Ledger::default()),
-            Note::Damaged => None,
-            Note::Body(body) => Ledger::parse(&body),
+    pub fn open(dir: &Directory) -> Result<Ledger> {
+        let parsed = match dir.read_note(FILE, Ledger::parse)? {
+            Note::Missing => Some(Ledger::default()),
+            note => note.valid(),
         };
         Ok(parsed.unwrap_or_else(|| {
             let mut ledger = Ledger::default();
@@ -165,7 +159,7 @@ impl Ledger {
                 source: FILE.to_owned(),
                 what: format!(
                     "{} is damaged itself: what was damaged is not known any more",
-                    dir.join(FILE).display()
+                    dir.path.join(FILE).display()
                 ),
             });
             ledger
@@ -173,17 +167,12 @@ impl Ledger {
     }
 
     /// Writes the ledger if it has unsaved changes.
-    pub fn save(&mut self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    pub fn save(&mut self, dir: &Directory) -> Result<()> {
         if self.dirty {
-            note::write(vfs, dir, FILE, TITLE, &self.render())?;
+            dir.write_note(FILE, &self.render())?;
             self.dirty = false;
         }
         Ok(())
-    }
-
-    /// Writes the ledger into a snapshot directory.
-    pub fn copy_to(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        if self.entries.is_empty() { Ok(()) } else { note::write(vfs, dir, FILE, TITLE, &self.render()) }
     }
 
     /// Returns whether there is an entry for `source`, open or not.
@@ -225,12 +214,6 @@ impl Ledger {
         self.next += 1;
     }
 
-    /// Re-adds an entry under a new number, so that a repair started under the old number cannot close it.
-    fn renew(&mut self, finding: Finding) {
-        self.withdraw(&finding.source);
-        self.add(finding);
-    }
-
     /// Removes an entry with the same source but a different description, so that `finding` counts as new.
     pub fn withdraw_outgrown(&mut self, finding: &Finding) {
         if self.entries.iter().any(|entry| entry.source == finding.source && entry.what != finding.what) {
@@ -252,13 +235,8 @@ impl Ledger {
         self.dirty |= self.entries.len() < before;
     }
 
-    /// Returns the time range and description of each open entry.
-    pub fn open_places(&self) -> impl Iterator<Item = (TimeRange, &str)> {
-        self.entries.iter().filter(|entry| entry.is_open()).map(|entry| (entry.range, &*entry.what))
-    }
-
     /// Returns a query warning for each open entry that affects the range `visible` in the shards `asked`.
-    pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
+    fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
         let concerns = |entry: &&Entry| {
             let shard = match (&entry.shards, asked) {
                 (Shards::Only(set), Some(asked)) => set.iter().any(|shard| asked.contains(shard)),
@@ -283,6 +261,19 @@ impl Ledger {
             }));
         }
         all
+    }
+
+    /// Deletes quarantined files that have no entry, which a crash during repair can leave behind.
+    pub fn sweep_quarantine(&self, dir: &Directory) -> Result<()> {
+        let folder = dir.path.join(quarantine::FOLDER);
+        let wanted: Vec<String> = self.entries.iter().filter_map(|e| quarantined_name(&e.source)).collect();
+        for file in dir.list(&folder)? {
+            // If the ledger itself was corrupt, no file is known to be repaired.
+            if !self.knows(FILE) && !wanted.contains(&file.name) {
+                dir.vfs.remove(&folder.join(&file.name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Marks a damage number as repaired. Returns the name of the quarantined file if it can now be deleted.
@@ -315,219 +306,111 @@ fn quarantined_name(source: &str) -> Option<String> {
     Some(format!("{shard}.{file}"))
 }
 
-/// Durably moves a block file to quarantine.
-pub(super) fn quarantine_file(vfs: &dyn Vfs, dir: &Path, shard: model::Shard, path: &Path) -> Result<()> {
-    let folder = dir.join(QUARANTINE);
-    vfs.create_dir_all(&folder)?;
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    match vfs.rename(path, &folder.join(format!("{}.{name}", shard.0))) {
-        // The damage is that the file is missing.
-        Err(e) if e.is_not_found() => return Ok(()),
-        renamed => renamed?,
+/// The ledger of an open engine, which also picks up the blocks that reads and scrubs find damaged.
+pub(super) struct DamageLog {
+    dir: Directory,
+    shards: u32,
+    ledger: Mutex<Ledger>,
+    /// Value of [`block::found_damaged`] at the last scan for damaged blocks.
+    scanned: AtomicU64,
+}
+
+/// A damaged block and its shard.
+type Damaged<'a> = (&'a ShardStore, Arc<block::Reader>);
+
+impl DamageLog {
+    pub fn new(dir: &Directory, shards: u32, ledger: Ledger) -> DamageLog {
+        DamageLog { dir: dir.clone(), shards, ledger: Mutex::new(ledger), scanned: u64::MAX.into() }
     }
-    // Sync the new name first, so that the file always has a durable name.
-    vfs.sync_dir(&folder)?;
-    vfs.sync_dir(path.parent().unwrap_or(dir))?;
-    Ok(())
-}
 
-/// A block file in quarantine.
-pub(super) struct Quarantined {
-    pub path: PathBuf,
-    pub id: u128,
-    pub range: TimeRange,
-}
-
-/// Lists the block files in quarantine.
-pub(super) fn quarantined(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<Quarantined>> {
-    let folder = dir.join(QUARANTINE);
-    let entries = match vfs.list(&folder) {
-        Err(e) if e.is_not_found() => Vec::new(),
-        entries => entries?,
-    };
-    let file = |entry: &disk::Entry| {
-        let (_shard, name) = entry.name.split_once('.')?;
-        let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
-        Some(Quarantined { path: folder.join(&entry.name), id: block::Header::id_of_file_name(name)?, range })
-    };
-    Ok(entries.iter().filter_map(file).collect())
-}
-
-/// Durably deletes a quarantined file, if it exists.
-pub(super) fn remove_quarantined(vfs: &dyn Vfs, path: &Path) -> Result<()> {
-    match vfs.remove(path) {
-        Err(e) if e.is_not_found() => Ok(()),
-        removed => Ok(removed.and_then(|()| vfs.sync_dir(path.parent().unwrap_or(path)))?),
-    }
-}
-
-/// Deletes quarantined files that have no ledger entry, which a crash during repair can leave behind.
-pub(super) fn sweep(vfs: &dyn Vfs, dir: &Path, ledger: &Ledger) -> Result<()> {
-    let folder = dir.join(QUARANTINE);
-    let entries = match vfs.list(&folder) {
-        Err(e) if e.is_not_found() => return Ok(()),
-        entries => entries?,
-    };
-    // If the ledger itself was corrupt, no file is known to be repaired.
-    if ledger.knows(FILE) {
-        return Ok(());
-    }
-    let wanted: Vec<String> =
-        ledger.entries.iter().filter_map(|entry| quarantined_name(&entry.source)).collect();
-    for entry in entries.iter().filter(|entry| !wanted.contains(&entry.name)) {
-        vfs.remove(&folder.join(&entry.name))?;
-    }
-    Ok(())
-}
-
-impl Engine {
     /// See [`model::Replica::damage`]. Records newly damaged blocks; maintenance quarantines them later. Every read
     /// calls this, so it scans the shards only after new damage was found.
-    pub(super) fn damages(&self) -> Vec<Damage> {
+    pub fn list(&self, shards: &[ShardStore]) -> Vec<Damage> {
         let found = block::found_damaged();
-        if self.damage_seen.load(SeqCst) != found {
-            self.note(&self.damaged_blocks());
-            self.damage_seen.store(found, SeqCst);
+        if self.scanned.load(SeqCst) != found {
+            self.record(&damaged_blocks(shards));
+            self.scanned.store(found, SeqCst);
         }
-        self.damage.lock().damages(self.options.shards)
+        self.ledger.lock().damages(self.shards)
     }
 
-    /// See [`model::Replica::mended`].
-    pub(super) fn mend(&self, number: u64) -> Result<()> {
-        let file = {
-            let mut ledger = self.damage.lock();
-            let file = ledger.mend(number, self.options.shards);
-            // Force a rescan: a damaged block that was not quarantined yet must be reported again.
-            self.damage_seen.store(u64::MAX, SeqCst);
-            ledger.save(&*self.vfs, &self.options.dir)?;
-            file
-        };
-        let folder = self.options.dir.join(QUARANTINE);
-        file.map_or(Ok(()), |file| remove_quarantined(&*self.vfs, &folder.join(file)))
+    /// Returns the description of each open entry.
+    pub fn descriptions(&self) -> Vec<String> {
+        self.ledger.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()).collect()
     }
 
-    fn damaged_blocks(&self) -> Vec<(&ShardStore, Arc<block::Reader>)> {
-        let mut damaged = Vec::new();
-        for shard in &self.shards {
-            let state = shard.state.lock();
-            damaged.extend(state.blocks.iter().filter(|b| b.damaged().is_some()).map(|b| (shard, b.clone())));
-        }
-        damaged
+    /// See [`Ledger::warnings`].
+    pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
+        self.ledger.lock().warnings(visible, asked)
     }
 
     /// Adds damaged blocks to the ledger. If saving fails, they stay in memory and are saved later.
-    fn note(&self, damaged: &[(&ShardStore, Arc<block::Reader>)]) {
-        for (shard, block) in damaged {
-            self.damage.lock().add(finding(shard, block));
-        }
+    pub fn record(&self, damaged: &[Damaged<'_>]) {
+        damaged.iter().for_each(|(shard, block)| self.ledger.lock().add(finding(shard, block)));
         // Saving always fails on a read-only engine.
-        let _ = self.damage.lock().save(&*self.vfs, &self.options.dir);
+        let _ = self.save();
     }
 
-    /// Replaces damaged blocks with salvaged copies and quarantines their files. Also closes the entries whose time
-    /// range has expired.
-    pub(super) fn quarantine(&self, maintenance: &Maintenance) -> Result<()> {
-        self.forget_expired()?;
-        let damaged = self.damaged_blocks();
-        if damaged.is_empty() {
+    /// Gives a block's entry a new number, so that a repair started under the old number cannot close it.
+    pub fn renew(&self, shard: &ShardStore, block: &block::Reader) {
+        let (finding, mut ledger) = (finding(shard, block), self.ledger.lock());
+        ledger.withdraw(&finding.source);
+        ledger.add(finding);
+    }
+
+    pub fn save(&self) -> Result<()> {
+        self.ledger.lock().save(&self.dir)
+    }
+
+    /// Writes the ledger into a snapshot.
+    pub fn copy_to(&self, dir: &Directory) -> Result<()> {
+        let ledger = self.ledger.lock();
+        if ledger.entries.is_empty() { Ok(()) } else { dir.write_note(FILE, &ledger.render()) }
+    }
+
+    /// See [`model::Replica::mended`].
+    pub fn mend(&self, number: u64) -> Result<()> {
+        let file = {
+            let mut ledger = self.ledger.lock();
+            let file = ledger.mend(number, self.shards);
+            // Force a rescan: a damaged block that was not quarantined yet must be reported again.
+            self.scanned.store(u64::MAX, SeqCst);
+            ledger.save(&self.dir)?;
+            file
+        };
+        let folder = self.dir.path.join(quarantine::FOLDER);
+        file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &folder.join(file)))
+    }
+
+    /// Closes the entries whose time range ends before `cut_off`.
+    pub fn expire(&self, cut_off: i64) -> Result<()> {
+        let ledger = self.ledger.lock();
+        if !ledger.entries.iter().any(|entry| entry.is_open() && entry.range.max.0 < cut_off) {
             return Ok(());
         }
-        self.note(&damaged);
-        // The damage must be durable before any block is replaced.
-        self.damage.lock().save(&*self.vfs, &self.options.dir)?;
-        for (shard, block) in damaged {
-            // Block deletions until the salvaged block has replaced the damaged one.
-            let _deleted = self.deleted.read();
-            let salvaged = self.salvage(shard, &block)?;
-            let change = Change {
-                remove: vec![block.clone()],
-                add: salvaged.iter().cloned().collect(),
-                differs: Some(block.meta().span),
-            };
-            match self.change(shard, change, Fate::SetAside(shard.number), |_| ()) {
-                Some(()) => self.damage.lock().renew(finding(shard, &block)),
-                None => salvaged.iter().for_each(|block| self.left_over.add(block.meta().path.clone())),
-            }
-        }
-        self.sweep(maintenance)
-    }
-
-    fn forget_expired(&self) -> Result<()> {
-        let cut_off = self.removable();
-        let expired: Vec<u64> = {
-            let ledger = self.damage.lock();
-            let gone = |entry: &&Entry| entry.is_open() && entry.range.max.0 < cut_off;
-            let gone = ledger.entries.iter().filter(gone).map(|entry| entry.number).collect::<Vec<_>>();
-            let of = |damage: &Damage| gone.contains(&(damage.number >> 16));
-            if gone.is_empty() {
-                return Ok(());
-            }
-            ledger.damages(self.options.shards).iter().filter(|d| of(d)).map(|d| d.number).collect()
-        };
-        expired.into_iter().try_for_each(|number| self.mend(number))
-    }
-
-    /// Writes a new block with the readable series of a damaged block. Returns `None` if there are none.
-    fn salvage(&self, shard: &ShardStore, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
-        let meta = damaged.meta();
-        let header = block::Header {
-            shard: shard.number,
-            range: meta.range,
-            level: meta.level,
-            id: (self.options.random)(),
-        };
-        let mut builder = self.builder(header)?;
-        damaged.try_again();
-        // Match deletions against each series' labels, because the index may be corrupt.
-        let (deletions, damaged) = (damaged.deletions().clone(), &damaged.hiding(Arc::default()));
-        let (mut cursor, mut reading) = (damaged.cursor(), block::Reading::default());
-        let (mut samples, mut last) = (Samples::default(), None::<Labels>);
-        for series in 0..damaged.series_count() {
-            samples.clear();
-            let read = cursor.labels(series).and_then(|labels| {
-                reading.read(damaged, series, TimeRange::ALL, &mut samples).map(|()| labels)
-            });
-            let labels = match read {
-                Ok(labels) => labels,
-                Err(Error::Corrupt { .. }) => continue,
-                // Other errors, such as running out of files or memory, must not drop data. Maintenance retries.
-                Err(e) => return Err(e),
-            };
-            let id = self.key.id(labels.as_bytes());
-            // Drop series that pass their checksums but are inconsistent.
-            let sound = last.as_ref().is_none_or(|last| block::order(last, &labels).is_lt())
-                && id.shard(self.options.shards) == shard.number
-                && samples.timestamps.is_sorted_by(|a, b| a < b)
-                && samples.histograms.is_sorted_by(|a, b| a.0 < b.0)
-                && samples
-                    .timestamps
-                    .iter()
-                    .chain(samples.histograms.iter().map(|h| &h.0))
-                    .all(|t| meta.range.contains(*t));
-            for deletion in deletions.iter().filter(|deletion| deletion.concerns(&labels)) {
-                samples.cut_out(0, 0, deletion.range);
-            }
-            if sound {
-                builder.add(id, &labels, &samples)?;
-                last = Some(labels);
-            }
-        }
-        if builder.is_empty() {
-            return Ok(None);
-        }
-        let meta = builder.finish()?;
-        Ok(Some(Arc::new(block::Reader::open(&self.files, &meta.path)?)))
+        let all = ledger.damages(self.shards);
+        drop(ledger);
+        all.iter().filter(|one| one.range.max.0 < cut_off).try_for_each(|one| self.mend(one.number))
     }
 }
 
+pub(super) fn damaged_blocks(shards: &[ShardStore]) -> Vec<Damaged<'_>> {
+    let mut damaged = Vec::new();
+    for shard in shards {
+        let state = shard.state.lock();
+        damaged.extend(state.blocks.iter().filter(|b| b.damaged().is_some()).map(|b| (shard, b.clone())));
+    }
+    damaged
+}
+
+/// The end of a damaged block's description.
+pub(super) const BLOCK_ADVICE: &str = "missing from query results until repair fetches them from other replicas, or you restore the file from a backup and restart the server (to accept the loss, remove the file `damage`)";
+
 fn finding(shard: &ShardStore, block: &block::Reader) -> Finding {
-    let meta = block.meta();
-    let name = meta.path.file_name().unwrap_or_default().to_string_lossy();
-    let what = format!(
-        "{}; what is readable of it is served, the rest is missing from answers until other replicas have brought it, or the file is put back from a copy and the server restarted (removing the file `damage` accepts the loss)",
-        block.damaged().unwrap_or_default()
-    );
-    Finding { shard: Some(shard.number), range: meta.range, source: block_source(shard.number, &name), what }
+    let (meta, error) = (block.meta(), block.damaged().unwrap_or_default());
+    let what = format!("{error}; the block's unreadable samples are {BLOCK_ADVICE}");
+    let source = block_source(shard.number, &meta.file_name());
+    Finding { shard: Some(shard.number), range: meta.range, source, what }
 }
 
 #[cfg(test)]
@@ -547,15 +430,13 @@ mod tests {
 
     #[test]
     fn what_is_written_down_is_found_again_and_each_place_once() {
-        let vfs = disk::CrashVfs::new();
-        let dir = Path::new("/data");
-        vfs.create_dir_all(dir).unwrap();
-        let mut ledger = Ledger::open(&vfs, dir).unwrap();
+        let dir = Directory::in_memory();
+        let mut ledger = Ledger::open(&dir).unwrap();
         ledger.add(finding(Some(3), "block/3/a.block"));
         ledger.add(finding(None, "log/1/20"));
         ledger.add(finding(Some(3), "block/3/a.block"));
-        ledger.save(&vfs, dir).unwrap();
-        let mut again = Ledger::open(&vfs, dir).unwrap();
+        ledger.save(&dir).unwrap();
+        let mut again = Ledger::open(&dir).unwrap();
         assert_eq!(again, ledger);
         let damages = again.damages(2);
         assert_eq!(
@@ -582,12 +463,10 @@ mod tests {
 
     #[test]
     fn a_list_that_is_damaged_itself_says_that_everything_may_be() {
-        let vfs = disk::CrashVfs::new();
-        let dir = Path::new("/data");
-        vfs.create_dir_all(dir).unwrap();
-        let file = vfs.open(&dir.join(FILE), OpenMode::Create).unwrap();
+        let dir = Directory::in_memory();
+        let file = dir.vfs.open(&dir.path.join(FILE), OpenMode::Create).unwrap();
         file.write_all_at(b"sarsen damage\nnext = 1\n", 0).unwrap();
-        let ledger = Ledger::open(&vfs, dir).unwrap();
+        let ledger = Ledger::open(&dir).unwrap();
         assert_eq!(ledger.damages(8).len(), 8);
         assert_eq!(ledger.warnings(TimeRange::new(5, 5), None).len(), 1);
     }
@@ -625,18 +504,18 @@ mod tests {
 
     #[test]
     fn asking_for_damage_does_not_wait_for_shards_that_are_busy() {
-        let (vfs, drawn) = (Arc::new(disk::CrashVfs::new()), std::sync::atomic::AtomicU64::new(1));
+        let (vfs, drawn) = (Arc::new(disk::CrashVfs::new()), AtomicU64::new(1));
         let random = move || u128::from(drawn.fetch_add(1, SeqCst));
         let options = crate::Options { shards: 4, ..crate::Options::new("/data", random) };
-        let engine = Engine::open(vfs, options, Arc::new(|| model::Timestamp(1)), &|_| ()).unwrap();
+        let engine = crate::Engine::open(vfs, options, Arc::new(|| model::Timestamp(1)), &|_| ()).unwrap();
         // Retry, because concurrent tests in this process also find damaged blocks, which forces a rescan.
         let answered = (0..10).any(|_| {
-            engine.damages();
+            engine.damage.list(&engine.shards);
             let busy: Vec<_> = engine.shards.iter().map(|shard| shard.state.lock()).collect();
             std::thread::scope(|scope| {
                 let (tell, told) = std::sync::mpsc::channel();
                 let engine = &engine;
-                scope.spawn(move || tell.send(engine.damages()));
+                scope.spawn(move || tell.send(engine.damage.list(&engine.shards)));
                 let answer = told.recv_timeout(std::time::Duration::from_secs(1));
                 drop(busy);
                 answer.is_ok()
@@ -647,9 +526,7 @@ mod tests {
 
     #[test]
     fn the_format_page_shows_the_text_that_is_written() {
-        let vfs = disk::CrashVfs::new();
-        let dir = Path::new("/data");
-        vfs.create_dir_all(dir).unwrap();
+        let dir = Directory::in_memory();
         let mut ledger = Ledger::default();
         let page_3 = "-1000-999-0-00000000000000000000000000000007.block";
         let mut block = finding(Some(3), &block_source(model::Shard(3), page_3));
@@ -659,11 +536,8 @@ mod tests {
         log.range = TimeRange::ALL;
         log.what = "log segment 12, bytes 4096 to 8192: damaged".to_owned();
         ledger.add(log);
-        ledger.save(&vfs, dir).unwrap();
-        let file = vfs.open(&dir.join(FILE), OpenMode::Read).unwrap();
-        let mut text = vec![0; file.len().unwrap() as usize];
-        file.read_exact_at(&mut text, 0).unwrap();
-        let text = String::from_utf8(text).unwrap();
+        ledger.save(&dir).unwrap();
+        let text = dir.text_of(FILE);
         let page = include_str!("../../../docs/format/damage.md");
         assert!(page.contains(&text), "docs/format/damage.md does not show:\n{text}");
     }

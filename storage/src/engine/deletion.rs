@@ -33,20 +33,20 @@ impl Engine {
         let new: Vec<_> =
             deletions.iter().filter(|deletion| deletion.number > noted.made()).cloned().collect();
         if !new.is_empty() {
-            let (log, mut record) = (self.log(), Vec::new());
+            let (log, mut record) = (self.wal.log(), Vec::new());
             for deletion in &new {
                 wal::encode_deletion(deletion, &mut record);
-                self.log_record(&log, &record)?;
+                self.wal.append(&log, &record)?;
             }
-            self.commit_log(&log)?;
+            self.wal.commit(&log)?;
             for shard in &self.shards {
                 self.delete_in(shard, &new)?;
             }
             self.delete_metadata(&new)?;
         }
-        self.delete_exemplars(upto, &new)?;
+        self.exemplars.delete(upto, &new)?;
         let after = noted.after(upto, &new, self)?;
-        after.write(&*self.vfs, &self.options.dir)?;
+        after.write(&self.dir)?;
         *noted = after;
         Ok(())
     }
@@ -65,7 +65,7 @@ impl Engine {
         let mut noted = self.deleted.write();
         let after = noted.after(noted.made(), &[], self)?;
         if after != *noted {
-            after.write(&*self.vfs, &self.options.dir)?;
+            after.write(&self.dir)?;
             *noted = after;
         }
         Ok(())
@@ -74,7 +74,7 @@ impl Engine {
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
         // An import may contain deleted series, and its series are unknown until it is complete.
         self.give_up_imports(shard, None)?;
-        let now = (self.clock)().0;
+        let now = self.clock.now().0;
         let mut state = shard.state.lock();
         let mut has_empty = false;
         for deletion in new {
@@ -114,7 +114,7 @@ impl Engine {
             add: vec![Arc::new(block.hiding(Arc::default()))],
             differs: None,
         };
-        if shard.state.lock().change_blocks((self.clock)().0, change) {
+        if shard.state.lock().change_blocks(self.clock.now().0, change) {
             block.detach();
         }
         Ok(true)

@@ -3,7 +3,7 @@
 //! ```text
 //! <dir>/exemplars/   segments (`disk::log`), created when the first exemplar arrives: docs/format/exemplars.md
 //!
-//! exemplify ─▶ memory and log ─▶ maintain: fsync, and rewrite the log if it has grown too long
+//! append ─▶ memory and log ─▶ maintain: fsync, and rewrite the log if it has grown too long
 //! ```
 //!
 //! Writes do not wait for the fsync, so a crash may lose the last few seconds of exemplars. Corruption in this log
@@ -13,21 +13,21 @@
 //! Forgetting a shard keeps its exemplars until they expire or are deleted. Exemplar queries ask all nodes.
 //!
 //! Invariants:
-//! * The log is rewritten only under the [`Engine::deleted`] lock, so deleted exemplars cannot reappear.
+//! * The log is rewritten only under the engine's deletion lock, so deleted exemplars cannot reappear.
 //! * Each record carries the number of the last deletion. If a release without exemplar support applied a later
 //!   deletion, the whole log is discarded.
 
 mod latest;
 
-use super::{Engine, Options};
 use crate::Result;
-use disk::Vfs;
+use crate::directory::Directory;
 use disk::log::{self, Log};
 use latest::Latest;
-use model::{Deletion, Error, Exemplar, exemplar, varint};
-use std::path::{Path, PathBuf};
+use model::{Deletion, Exemplar, Matcher, TimeRange, exemplar, varint};
+use parking_lot::Mutex;
 use std::sync::Arc;
 
+const FOLDER: &str = "exemplars";
 /// Maximum record size in bytes, unless the record has a single exemplar.
 const RECORD_BYTES: usize = 1 << 20;
 /// Unsynced bytes that trigger a commit while the log is rewritten.
@@ -35,9 +35,14 @@ const PENDING_BYTES: usize = 8 << 20;
 /// The log is rewritten when it exceeds twice its size after the last rewrite plus this many bytes.
 const GROWTH_BYTES: u64 = 16 << 20;
 
-/// The exemplars of a node.
+/// The exemplars of a node. Methods that take `deleted`, the number of the last deletion, need the deletion lock.
 pub(super) struct Exemplars {
-    pub latest: Latest,
+    dir: Directory,
+    state: Mutex<State>,
+}
+
+struct State {
+    latest: Latest,
     journal: Journal,
     /// Size of the log after the last rewrite.
     written_bytes: u64,
@@ -64,14 +69,10 @@ fn read(record: &[u8]) -> Option<(i64, Vec<Exemplar>)> {
     Some((varint::unzigzag(deleted), exemplar::decode(exemplars)?))
 }
 
-fn folder(dir: &Path) -> PathBuf {
-    dir.join("exemplars")
-}
-
 /// Opens or creates the exemplar log in `dir`.
-fn open(vfs: &Arc<dyn Vfs>, dir: &Path, visit: &mut dyn FnMut(log::Record<'_>)) -> Result<Arc<Log>> {
+fn open(dir: &Directory, visit: &mut dyn FnMut(log::Record<'_>)) -> Result<Arc<Log>> {
     let options = log::Options { preallocate: false, ..log::Options::default() };
-    Ok(Arc::new(Log::recover(vfs.clone(), dir, options, visit)?.0))
+    Ok(Arc::new(Log::recover(dir.vfs.clone(), &dir.path.join(FOLDER), options, visit)?.0))
 }
 
 fn length(log: &Log) -> u64 {
@@ -91,69 +92,56 @@ fn write(log: &Log, deleted: i64, exemplars: &[Exemplar]) -> Result<()> {
 }
 
 impl Exemplars {
-    /// Loads the exemplars from disk. `deleted` is the number of the last applied deletion.
-    pub fn open(vfs: &Arc<dyn Vfs>, options: &Options, deleted: i64, only_read: bool) -> Result<Exemplars> {
-        let mut exemplars = Exemplars {
-            latest: Latest::new(options.exemplars_max),
-            journal: Journal::None,
-            written_bytes: 0,
-        };
-        let dir = folder(&options.dir);
-        match vfs.list(&dir) {
-            Err(error) if error.is_not_found() => return Ok(exemplars),
-            entries => drop(entries?),
-        }
-        let mut last = i64::MIN;
-        let mut visit = |record: log::Record<'_>| {
-            if let Some((deleted, all)) = read(record.payload) {
-                last = deleted;
-                for one in &all {
-                    exemplars.latest.insert(one);
+    /// Loads at most `max` exemplars from disk.
+    pub fn open(dir: &Directory, max: usize, deleted: i64, is_read_only: bool) -> Result<Exemplars> {
+        let (mut latest, mut journal, folder) = (Latest::new(max), Journal::None, dir.path.join(FOLDER));
+        if disk::if_exists(dir.vfs.list(&folder))?.is_some() {
+            let mut last = i64::MIN;
+            let mut visit = |record: log::Record<'_>| {
+                if let Some((deleted, all)) = read(record.payload) {
+                    last = deleted;
+                    all.iter().for_each(|one| _ = latest.insert(one));
                 }
+            };
+            if is_read_only {
+                Log::read(dir.vfs.clone(), &folder, &mut visit)?;
+            } else {
+                journal = Journal::Open(open(dir, &mut visit)?);
             }
-        };
-        if only_read {
-            Log::read(vfs.clone(), &dir, &mut visit)?;
-        } else {
-            exemplars.journal = Journal::Open(open(vfs, &dir, &mut visit)?);
-        }
-        if last < deleted {
-            exemplars.latest = Latest::new(options.exemplars_max);
-            exemplars.journal = Journal::Failed;
-        }
-        Ok(exemplars)
-    }
-
-    /// Appends to the log. On failure, the next maintenance run rewrites it.
-    fn log(&mut self, deleted: i64, new: &[Exemplar]) {
-        if let Journal::Open(log) = &self.journal {
-            let mut parts = exemplar::parts(new, RECORD_BYTES);
-            if parts.any(|part| log.append_part(&record(deleted, part)).is_err()) {
-                self.journal = Journal::Failed;
+            if last < deleted {
+                (latest, journal) = (Latest::new(max), Journal::Failed);
             }
         }
-    }
-}
-
-impl Engine {
-    /// See [`model::Sink::exemplify`].
-    pub(super) fn keep_exemplars(&self, new: &[Exemplar]) -> std::result::Result<u64, Error> {
-        self.check_writable()?;
-        let deleted = self.deleted.read();
-        let (oldest, newest) = self.accepted();
-        let mut exemplars = self.exemplars.lock();
-        let Exemplars { latest, .. } = &mut *exemplars;
-        let mut is_new = |one: &Exemplar| (oldest..=newest).contains(&one.timestamp) && latest.insert(one);
-        let unknown: Vec<Exemplar> = new.iter().filter(|one| is_new(one)).cloned().collect();
-        let kept = new.iter().filter(|one| latest.contains(one)).count();
-        exemplars.log(deleted.made(), &unknown);
-        Ok(kept as u64)
+        Ok(Exemplars { dir: dir.clone(), state: Mutex::new(State { latest, journal, written_bytes: 0 }) })
     }
 
-    /// Removes deleted exemplars from memory and disk. The caller holds the write lock on [`Engine::deleted`].
-    pub(super) fn delete_exemplars(&self, deleted: i64, new: &[Arc<Deletion>]) -> Result<()> {
+    pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
+        self.state.lock().latest.select(selectors, range)
+    }
+
+    /// Removes the exemplars before timestamp `oldest` from memory.
+    pub fn expire(&self, oldest: i64) {
+        self.state.lock().latest.expire(oldest);
+    }
+
+    /// Stores the exemplars in the range `accepted`, and returns how many of `new` are now stored.
+    pub fn append(&self, deleted: i64, accepted: TimeRange, new: &[Exemplar]) -> u64 {
+        let State { latest, journal, .. } = &mut *self.state.lock();
+        let is_new = |one: &&Exemplar| accepted.contains(one.timestamp) && latest.insert(one);
+        let added: Vec<Exemplar> = new.iter().filter(is_new).cloned().collect();
+        if let Journal::Open(log) = journal
+            && exemplar::parts(&added, RECORD_BYTES)
+                .any(|part| log.append_part(&record(deleted, part)).is_err())
+        {
+            *journal = Journal::Failed;
+        }
+        new.iter().filter(|one| latest.contains(one)).count() as u64
+    }
+
+    /// Removes deleted exemplars from memory and disk. The caller holds the deletion lock exclusively.
+    pub fn delete(&self, deleted: i64, new: &[Arc<Deletion>]) -> Result<()> {
         let log = {
-            let Exemplars { latest, journal, .. } = &mut *self.exemplars.lock();
+            let State { latest, journal, .. } = &mut *self.state.lock();
             new.iter().for_each(|deletion| latest.delete(deletion));
             match journal {
                 Journal::None if latest.is_empty() => return Ok(()),
@@ -162,60 +150,56 @@ impl Engine {
                 _ => None,
             }
         };
-        self.settle(match log {
+        self.observe(match log {
             Some(log) => write(&log, deleted, &[]),
-            None => self.write_exemplars(deleted),
+            None => self.rewrite(deleted),
         })
     }
 
     /// Makes new exemplars durable, rewriting the log if necessary.
-    pub(super) fn save_exemplars(&self) -> Result<()> {
-        if self.check_writable().is_err() {
-            return Ok(());
-        }
-        let deleted = self.deleted.read();
-        let log = match &*self.exemplars.lock() {
-            Exemplars { journal: Journal::None, latest, .. } if latest.is_empty() => return Ok(()),
-            Exemplars { journal: Journal::Open(log), written_bytes, .. } => {
+    pub fn save(&self, deleted: i64) -> Result<()> {
+        let log = match &*self.state.lock() {
+            State { journal: Journal::None, latest, .. } if latest.is_empty() => return Ok(()),
+            State { journal: Journal::Open(log), written_bytes, .. } => {
                 (length(log) <= 2 * written_bytes + GROWTH_BYTES).then(|| log.clone())
             }
             _ => None,
         };
-        self.settle(match log {
+        self.observe(match log {
             Some(log) => log.commit(log.appended()).map_err(Into::into),
-            None => self.write_exemplars(deleted.made()),
+            None => self.rewrite(deleted),
         })
     }
 
     /// Passes `outcome` through, and schedules a rewrite of the log if it is an error.
-    fn settle(&self, outcome: Result<()>) -> Result<()> {
-        outcome.inspect_err(|_| self.exemplars.lock().journal = Journal::Failed)
+    fn observe(&self, outcome: Result<()>) -> Result<()> {
+        outcome.inspect_err(|_| self.state.lock().journal = Journal::Failed)
     }
 
     /// Rewrites the log from memory.
-    fn write_exemplars(&self, deleted: i64) -> Result<()> {
-        let known = match &self.exemplars.lock().journal {
+    fn rewrite(&self, deleted: i64) -> Result<()> {
+        let known = match &self.state.lock().journal {
             Journal::Open(log) => Some(log.clone()),
             Journal::None | Journal::Failed => None,
         };
-        let log = known.map_or_else(|| open(&self.vfs, &folder(&self.options.dir), &mut |_| ()), Ok)?;
+        let log = known.map_or_else(|| open(&self.dir, &mut |_| ()), Ok)?;
         let first = log.rotate()?;
         let all = {
-            let mut exemplars = self.exemplars.lock();
-            exemplars.journal = Journal::Open(log.clone());
-            exemplars.latest.all()
+            let mut state = self.state.lock();
+            state.journal = Journal::Open(log.clone());
+            state.latest.all()
         };
         write(&log, deleted, &all)?;
         log.remove_before(first)?;
-        self.exemplars.lock().written_bytes = length(&log);
+        self.state.lock().written_bytes = length(&log);
         Ok(())
     }
 
     /// Writes all exemplars into the snapshot directory `dir`, whose last deletion number is 0.
-    pub(super) fn copy_exemplars(&self, dir: &Path) -> Result<()> {
-        let all = self.exemplars.lock().latest.all();
+    pub fn copy_to(&self, dir: &Directory) -> Result<()> {
+        let all = self.state.lock().latest.all();
         if !all.is_empty() {
-            let log = open(&self.vfs, &folder(dir), &mut |_| ())?;
+            let log = open(dir, &mut |_| ())?;
             write(&log, 0, &all)?;
             log.close();
         }

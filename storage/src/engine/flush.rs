@@ -148,9 +148,9 @@ impl Engine {
     /// Runs due background work: retention, the free space check, quarantining, flushes, and deleting obsolete files.
     /// Call it every few seconds. Work that fails is retried by the next call.
     pub fn maintain(&self) -> Result<Maintained> {
-        let mut maintenance = self.maintenance.lock();
+        let mut maintenance = self.tasks.maintenance.lock();
         let mut done = Maintained::default();
-        let read = self.read_cut_off();
+        let read = self.retention.observe();
         // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);
         let looked = self.look_at_space(&mut maintenance);
@@ -161,6 +161,15 @@ impl Engine {
         let saved = self.save_exemplars();
         let outcome = read.and(expired).and(looked).and(quarantined).and(flushed).and(listed).and(forgotten);
         outcome.and(saved).map(|()| done)
+    }
+
+    /// Makes new exemplars durable, unless the engine is read-only.
+    pub(super) fn save_exemplars(&self) -> Result<()> {
+        if self.wal.health.check_writable().is_err() {
+            return Ok(());
+        }
+        let deleted = self.deleted.read();
+        self.exemplars.save(deleted.made())
     }
 
     fn flush_what_is_due(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
@@ -178,7 +187,7 @@ impl Engine {
     /// Flushes everything in memory to blocks.
     pub fn flush_all(&self) -> Result<Maintained> {
         let mut done = Maintained::default();
-        self.flush_everything(&mut self.maintenance.lock(), &mut done)?;
+        self.flush_everything(&mut self.tasks.maintenance.lock(), &mut done)?;
         Ok(done)
     }
 
@@ -204,13 +213,13 @@ impl Engine {
             sample_bytes += state.head.sample_bytes as u64;
         }
         View {
-            now: (self.clock)().0,
+            now: self.clock.now().0,
             window: self.options.block_window_ms,
             head,
             head_bytes,
             sample_bytes,
             head_bytes_max: self.options.head_bytes_max,
-            wal_bytes: self.log().segments().iter().map(|segment| segment.bytes).sum(),
+            wal_bytes: self.wal.log().segments().iter().map(|segment| segment.bytes).sum(),
             wal_bytes_max: self.options.wal_bytes_max,
             flushed: maintenance.flushed,
             pending: maintenance.pending.map(|cut| cut.before),
@@ -223,8 +232,8 @@ impl Engine {
     fn cut(&self, maintenance: &mut Maintenance, before: i64) -> Result<Cut> {
         // Block deletions: samples carried over after a deletion's record must not include the deleted ones.
         let _deleted = self.deleted.read();
-        let log = self.log();
-        let segment = self.noted(log.rotate())?;
+        let log = self.wal.log();
+        let segment = self.wal.rotate(&log)?;
         let generation = maintenance.next_generation();
         let (mut writer, mut record) = (RowsWriter::default(), Vec::new());
         for shard in &self.shards {
@@ -241,12 +250,8 @@ impl Engine {
                 self.commit()?;
             }
         }
-        let metadata = self.metadata.lock();
-        if !metadata.is_empty() {
-            wal::encode_metadata(metadata.values(), &mut record);
-            self.log_record(&log, &record)?;
-        }
-        Ok(Cut { before, segment, generation, at: (self.clock)() })
+        self.metadata.log_all(|record| self.wal.append(&log, record))?;
+        Ok(Cut { before, segment, generation, at: self.clock.now() })
     }
 
     /// Logs the shard's head samples in `range` again.
@@ -293,10 +298,10 @@ impl Engine {
             done.flushed += self.flush_shard(shard, cut.before)?;
         }
         self.list_contents(Some(cut.segment))?;
-        let log = self.log();
+        let log = self.wal.log();
         let mut record = Vec::new();
         wal::encode_checkpoint(cut.generation, &mut record);
-        self.log_record(&log, &record)?;
+        self.wal.append(&log, &record)?;
         self.log_listed(&log)?;
         // Carried-over samples must be durable before their original segments are deleted.
         self.commit()?;
@@ -327,13 +332,13 @@ impl Engine {
             let series: Vec<(SeriesId, Labels, Snapshot)> = frozen.iter().filter_map(snapshot).collect();
             (frozen, series)
         };
-        let removable = self.removable();
+        let removable = self.retention.removable();
         let mut blocks = Vec::new();
         if !series.is_empty()
             && let Err(error) = self.write_blocks(shard, &mut series, removable, &mut blocks)
         {
             // Discard the blocks written so far; the retry writes them again.
-            blocks.iter().for_each(|block| self.left_over.add(block.meta().path.clone()));
+            self.blocks.discard(&blocks);
             return Err(error);
         }
         drop(series);
@@ -344,7 +349,7 @@ impl Engine {
         // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };
-        let changed = self.change(shard, change, Fate::Removed, |state| {
+        let changed = self.blocks.change(shard, change, Fate::Removed, |state| {
             last.into_iter().for_each(|last| state.head.minutes.seal(last));
             (state.head.forget(&frozen), state.head.shrink())
         });
@@ -361,8 +366,7 @@ impl Engine {
         removable: i64,
         blocks: &mut Vec<Arc<block::Reader>>,
     ) -> Result<()> {
-        let dir = self.blocks_dir(shard.number);
-        self.vfs.create_dir_all(&dir)?;
+        self.dir.vfs.create_dir_all(&self.dir.blocks(shard.number))?;
         series.sort_by(|a, b| block::order(&a.1, &b.1));
         let mut windows = BTreeSet::new();
         for (_, _, snapshot) in series.iter() {
@@ -384,21 +388,12 @@ impl Engine {
             if range.min > range.max {
                 continue;
             }
-            let header = block::Header {
-                shard: shard.number,
-                range: TimeRange::new(first, range.max.0),
-                level: 0,
-                id: (self.options.random)(),
-            };
-            let mut builder = self.builder(header)?;
+            let mut builder = self.blocks.builder(shard.number, TimeRange::new(first, last), 0)?;
             for (id, labels, snapshot) in series.iter() {
                 super::read::combine(range, Some(snapshot), &[], &mut Default::default(), &mut samples)?;
                 builder.add(*id, labels, &samples)?;
             }
-            if !builder.is_empty() {
-                let meta = builder.finish()?;
-                blocks.push(Arc::new(block::Reader::open(&self.files, &meta.path)?));
-            }
+            blocks.extend(self.blocks.finish(builder)?);
         }
         Ok(())
     }

@@ -18,13 +18,14 @@ impl Engine {
         let shard = self.shard(shard)?;
         let busy = || Error::Busy { reason: "blocks are being written", retry_after_s: 1 };
         // Exclude flushes: a running flush holds head slots and blocks that are not listed yet.
-        let _maintenance = self.maintenance.try_lock().ok_or_else(busy)?;
-        let remove = shard.state.lock().blocks.to_vec();
+        let _maintenance = self.tasks.maintenance.try_lock().ok_or_else(busy)?;
+        let remove = shard.blocks();
         let blocks = remove.len() as u64;
-        let head = self.change(shard, Change { remove, ..Change::default() }, Fate::Removed, |state| {
-            state.digests = super::Digests::default();
-            std::mem::take(&mut state.head)
-        });
+        let head =
+            self.blocks.change(shard, Change { remove, ..Change::default() }, Fate::Removed, |state| {
+                state.digests = super::Digests::default();
+                std::mem::take(&mut state.head)
+            });
         let head = head.ok_or_else(busy)?;
         self.count_dropped(head.series.len());
         Ok(Forgotten { series: head.series.len() as u64, blocks })

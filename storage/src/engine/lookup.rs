@@ -336,7 +336,7 @@ impl Engine {
     /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
     pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>> {
         let question = Question { name: name.map(str::to_owned), selectors: query.selectors.clone() };
-        self.lookups.ask(question, |question, found| {
+        self.caches.lookups.ask(question, |question, found| {
             let marks = self.mark(question, query, found)?;
             Ok(found.texts.marked(&marks, query.limit))
         })
@@ -370,7 +370,7 @@ impl Engine {
         let selectors = if query.selectors.is_empty() { &everything[..] } else { &query.selectors };
         let mut seen: HashMap<SeriesId, Labels> = HashMap::new();
         for matchers in selectors {
-            self.selections.ask(matchers.clone(), |matchers, found| {
+            self.caches.selections.ask(matchers.clone(), |matchers, found| {
                 let mut matchers = matchers.iter().collect();
                 for shard in self.wanted(query.shards.as_ref()) {
                     let (head, blocks) = self.view_shard(shard, range, |head| {

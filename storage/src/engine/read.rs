@@ -230,7 +230,7 @@ impl Engine {
         shards: Option<&ShardSet>,
     ) -> Result<Vec<Selected>, Error> {
         let mut series = Vec::new();
-        self.selections.ask(matchers.to_vec(), |matchers, found| {
+        self.caches.selections.ask(matchers.to_vec(), |matchers, found| {
             let mut matchers = matchers.iter().collect();
             for shard in self.wanted(shards) {
                 let mut gather = self.gather(range, true, &mut series);
@@ -294,9 +294,9 @@ impl Source for Engine {
         let visible = self.visible(selection.range);
         let series =
             self.gather_all(&selection.matchers, visible, selection.series_max, selection.shards.as_ref())?;
-        let warnings = self.damage.lock().warnings(visible, selection.shards.as_ref());
+        let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
-        let visible = TimeRange { min: Timestamp(self.cut_off()), max: Timestamp::MAX };
+        let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
         Ok(Box::new(Set { series, visible, warnings, places: ThreadLocal::new() }))
     }
 
@@ -313,15 +313,11 @@ impl Source for Engine {
     }
 
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
-        let known = self.metadata.lock();
-        Ok(match family {
-            Some(family) => known.get(family).cloned().into_iter().collect(),
-            None => known.values().cloned().collect(),
-        })
+        Ok(self.metadata.get(family))
     }
 
     fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Limited<Exemplar>, Error> {
-        let items = self.exemplars.lock().latest.select(selectors, self.visible(range));
+        let items = self.exemplars.select(selectors, self.visible(range));
         Ok(Limited { items, ..Limited::default() })
     }
 }

@@ -2,31 +2,31 @@
 
 mod replay;
 
-use super::blocks::LeftOver;
+use super::blocks::BlockStore;
 use super::contents::{self, List};
-use super::damage::{self, Finding, Ledger};
+use super::damage::{self, DamageLog, Finding, Ledger};
 use super::deletion::Noted;
 use super::digests::Digests;
 use super::exemplars::Exemplars;
-use super::expiry::Expiry;
-use super::health::ReadOnly;
+use super::metadata::MetadataStore;
 use super::recent::Recent;
+use super::retention::Retention;
 use super::scrub::Scrub;
-use super::sealed::Imports;
-use super::{Counters, Engine, Options, Progress, flush};
+use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush, quarantine};
+use crate::directory::Directory;
 use crate::faults::{Mistake, planted};
 use crate::head::Head;
 use crate::identity::Identity;
 use crate::shard::{Blocks, ShardStore, State};
+use crate::wal::{Health, Wal};
 use crate::{Error, Result, block};
 use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
 use model::{Clock, TimeRange};
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Mutex, RwLock};
 use replay::Replay;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 /// The mode in which a directory is opened, with its directory lock.
 enum Use {
@@ -41,21 +41,21 @@ impl Engine {
     /// [`Options::alone`], it also fails if files are missing. Other damage is reported in [`super::Stats::suspect`].
     pub fn open(
         vfs: Arc<dyn Vfs>,
-        mut options: Options,
+        options: Options,
         clock: impl Into<Clock>,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Arc<Engine>> {
-        let dir = options.dir.clone();
-        vfs.create_dir_all(&dir)?;
-        let Some(lock) = vfs.lock(&dir.join("lock"))? else {
-            let why =
-                "another process has it open; stop that process, or choose another directory".to_owned();
-            return Err(Error::Refused { dir, why });
+        let dir = Directory { vfs, path: options.dir.clone() };
+        dir.vfs.create_dir_all(&dir.path)?;
+        let Some(lock) = dir.vfs.lock(&dir.path.join("lock"))? else {
+            return Err(
+                dir.refusal("another process has it open; stop that process, or choose another directory")
+            );
         };
-        let identity = Identity::open(&*vfs, &dir, options.identity, options.shards, &*options.random)?;
-        options.shards = identity.shards;
-        vfs.create_dir_all(&dir.join("wal"))?;
-        Engine::load(vfs, options, clock.into(), progress, identity, Use::Serve(lock))
+        let identity =
+            Identity::open(&*dir.vfs, &dir.path, options.identity, options.shards, &*options.random)?;
+        dir.vfs.create_dir_all(&dir.wal())?;
+        Engine::load(dir, options, clock.into(), progress, identity, Use::Serve(lock))
     }
 
     /// Opens a data directory for offline inspection. The engine never modifies it: it creates no segment, truncates no
@@ -65,50 +65,41 @@ impl Engine {
     /// Fails like [`Engine::open`], and also if a server has the directory open or there is no data.
     pub fn open_read_only(
         vfs: Arc<dyn Vfs>,
-        mut options: Options,
+        options: Options,
         clock: impl Into<Clock>,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Arc<Engine>> {
-        let dir = &options.dir;
-        let vfs: Arc<dyn Vfs> = Arc::new(ReadOnlyVfs(vfs));
-        let lock = match vfs.lock_shared(&dir.join("lock")) {
-            Ok(Some(lock)) => Some(lock),
-            Ok(None) => {
-                let why = "a server has it open; ask that server (`--url`), or stop it first".to_owned();
-                return Err(Error::Refused { dir: dir.clone(), why });
-            }
-            // No lock file, so this is a copy. A running server would have created one.
-            Err(e) if e.is_not_found() => None,
-            Err(e) => return Err(e.into()),
-        };
-        let identity = Identity::existing(&*vfs, dir)?;
-        options.shards = identity.shards;
-        Engine::load(vfs, options, clock.into(), progress, identity, Use::Inspect(lock))
+        let dir = Directory { vfs: Arc::new(ReadOnlyVfs(vfs)), path: options.dir.clone() };
+        // A directory without a lock file is a copy. A running server would have created one.
+        let lock = disk::if_exists(dir.vfs.lock_shared(&dir.path.join("lock")))?;
+        if matches!(lock, Some(None)) {
+            return Err(dir.refusal("a server has it open; ask that server (`--url`), or stop it first"));
+        }
+        let identity = Identity::existing(&*dir.vfs, &dir.path)?;
+        Engine::load(dir, options, clock.into(), progress, identity, Use::Inspect(lock.flatten()))
     }
 
     fn load(
-        vfs: Arc<dyn Vfs>,
+        dir: Directory,
         mut options: Options,
-        time: Clock,
+        clock: Clock,
         progress: &(dyn Fn(Progress) + Sync),
         identity: Identity,
         usage: Use,
     ) -> Result<Arc<Engine>> {
-        let reading = time.clone();
-        let clock = Arc::new(move || reading.now());
-        let dir = options.dir.clone();
+        let (vfs, is_read_only) = (&dir.vfs, matches!(usage, Use::Inspect(_)));
+        options.shards = identity.shards;
         options.wal.reach = true;
-        let list = List::open(&*vfs, &dir)?;
-        let mut ledger = Ledger::open(&*vfs, &dir)?;
+        let list = List::open(&dir)?;
+        let mut ledger = Ledger::open(&dir)?;
         let mut unreadable = Vec::new();
         let mut blocks = Vec::new();
         // The label cache and the selector cache get an eighth each, and the page cache gets the rest.
         let eighth = options.block_cache_bytes / 8;
         let files = block::Files::new(vfs.clone(), options.block_cache_bytes - 2 * eighth);
         for shard in 0..options.shards {
-            let dir = dir.join("blocks").join("default").join(shard.to_string());
             let number = model::Shard(shard as u16);
-            blocks.push(open_blocks(&vfs, &files, number, &dir, &usage, &mut ledger, &mut unreadable)?);
+            blocks.push(open_blocks(&dir, &files, number, is_read_only, &mut ledger, &mut unreadable)?);
             progress(Progress {
                 phase: "blocks",
                 done_bytes: u64::from(shard) + 1,
@@ -117,12 +108,9 @@ impl Engine {
         }
 
         let mut lost: Vec<(String, String)> = Vec::new();
-        let deleted = Noted::open(&*vfs, &dir, &mut blocks, &mut lost)?;
-        let wal = dir.join("wal");
-        let total_bytes = match vfs.list(&wal) {
-            Err(e) if e.is_not_found() => 0,
-            entries => entries?.iter().map(|entry| entry.len).sum(),
-        };
+        let deleted = Noted::open(&dir, &mut blocks, &mut lost)?;
+        let wal = dir.wal();
+        let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
         let head = |blocks: &Vec<Arc<block::Reader>>| {
             let mut head = Head::default();
             if let Some(last) = blocks.iter().map(|block| block.meta().span.max.0).max() {
@@ -131,7 +119,7 @@ impl Engine {
             head
         };
         let heads = blocks.iter().map(head).collect();
-        let (threads, key, now) = (options.replay_threads, identity.key(), clock().0);
+        let (threads, key, now) = (options.replay_threads, identity.key(), clock.now().0);
         let (outcome, replayed) = Replay::run(threads, key, now, heads, deleted.logged(), |replay| {
             let (mut done_bytes, mut told) = (0u64, 0u64);
             let mut visit = |record: disk::log::Record<'_>| {
@@ -149,8 +137,7 @@ impl Engine {
         });
         let (log, recovered) = outcome?;
         progress(Progress { phase: "wal", done_bytes: total_bytes, total_bytes });
-        let expired = options.retention_ms.map_or(i64::MIN, |retention| now.saturating_sub(retention));
-        let removable = Expiry::removable_at_start(&*vfs, &options, expired)?;
+        let removable = Retention::removable_at_start(&dir, &options, now)?;
         let mut missing = match list.as_ref().filter(|_| replayed.is_listed) {
             None => Vec::new(),
             Some(list) => list.missing(&contents::Found {
@@ -187,11 +174,11 @@ impl Engine {
             .filter(|finding| finding.shard.is_none())
             .for_each(|gap| ledger.withdraw_outgrown(gap));
         // Without a list, the operator has accepted the loss or an older version has already run with it.
-        if options.alone && list.is_some() && matches!(usage, Use::Serve(_)) {
+        if options.alone && list.is_some() && !is_read_only {
             let news = missing.iter().filter(|finding| !ledger.knows(&finding.source));
             let news: Vec<&str> = news.map(|finding| &*finding.what).collect();
             if !news.is_empty() {
-                return Err(Error::Refused { dir, why: contents::refusal(&news) });
+                return Err(dir.refusal(contents::refusal(&news)));
             }
         }
         lost.extend(replayed.malformed.iter().map(|(segment, offset)| {
@@ -199,8 +186,7 @@ impl Engine {
             let source = format!("log/record/{}", place.replace(' ', "-"));
             (source, format!("{place}: the record makes no sense and was left out"))
         }));
-        let only_read = matches!(usage, Use::Inspect(_));
-        let exemplars = Exemplars::open(&vfs, &options, deleted.made(), only_read)?;
+        let exemplars = Exemplars::open(&dir, options.exemplars_max, deleted.made(), is_read_only)?;
         let orphans: u64 = replayed.orphans.values().sum();
         if let Some((newest, _)) = replayed.orphans.last_key_value().filter(|_| orphans > 0) {
             let what = format!(
@@ -217,18 +203,18 @@ impl Engine {
         for (source, what) in lost {
             ledger.add(Finding { shard: None, range: TimeRange::ALL, source, what });
         }
-        if let Use::Serve(_) = usage {
-            ledger.save(&*vfs, &dir)?;
+        if !is_read_only {
+            ledger.save(&dir)?;
             for (shard, path) in unreadable {
-                damage::quarantine_file(&*vfs, &dir, shard, &path)?;
+                quarantine::add(&dir, shard, &path)?;
             }
-            damage::sweep(&*vfs, &dir, &ledger)?;
+            ledger.sweep_quarantine(&dir)?;
         }
-        let scrub = Scrub::open(&*vfs, &dir)?;
+        let scrub = Scrub::open(&dir)?;
 
         let log = Arc::new(log);
         let generation = replayed.generation + 1;
-        let mut series = 0;
+        let mut series = 0u64;
         let shards = replayed.heads.into_iter().zip(blocks).enumerate().map(|(number, (head, blocks))| {
             series += head.series.len() as u64;
             let state = State {
@@ -238,53 +224,42 @@ impl Engine {
                 next_number: 0,
                 logged: None,
                 blocks: Blocks::opened(blocks),
-                blocks_since_ms: time.running_ms(),
+                blocks_since_ms: clock.running_ms(),
                 digests: Digests::default(),
             };
             ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
         });
         let shards: Box<[ShardStore]> = shards.collect();
-        let expiry = Expiry::open(&*vfs, &options, &time, &shards)?;
-        let maintenance = flush::Maintenance::new(generation, clock());
-        let (lock, read_only) = match usage {
-            Use::Serve(lock) => (Some(lock), None),
-            Use::Inspect(lock) => (lock, Some(ReadOnly::Failed("it was opened only to be read".to_owned()))),
+        let retention = Retention::open(&dir, &options, &clock, &shards)?;
+        let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
+        let (lock, health) = match usage {
+            Use::Serve(lock) => (Some(lock), Health::default()),
+            Use::Inspect(lock) => (lock, Health::read_only()),
         };
+        let wal = Wal::new(log, options.wal.clone(), health);
+        wal.set_durability(options.durability);
         let engine = Arc::new(Engine {
-            key: identity.key(),
-            kept: super::Kept::new(&options),
-            counters: Counters { series: AtomicU64::new(series), ..Counters::default() },
-            maintenance: Mutex::new(maintenance),
-            compacting: Mutex::new(()),
-            metadata: Mutex::new(replayed.metadata),
-            exemplars: Mutex::new(exemplars),
-            is_read_only: read_only.is_some().into(),
-            read_only: Mutex::new(read_only),
-            closing: Mutex::new(false),
-            closed: Condvar::new(),
-            _lock: lock,
-            vfs,
-            files,
-            lookups: Recent::new(eighth),
-            selections: Recent::new(eighth),
-            options,
-            clock,
-            time,
-            expiry: Mutex::new(expiry),
             identity,
-            log: RwLock::new(log),
+            key,
             shards,
-            damage: Mutex::new(ledger),
-            damage_seen: u64::MAX.into(),
+            wal,
+            blocks: BlockStore::new(&dir, files, &clock, &options),
+            retention,
+            damage: DamageLog::new(&dir, options.shards, ledger),
             deleted: RwLock::new(deleted),
-            scrub: Mutex::new(scrub),
-            imports: Imports::default(),
-            left_over: LeftOver::default(),
-            contents: contents::Contents::default(),
+            metadata: MetadataStore::new(replayed.metadata, options.metadata_max),
+            exemplars,
+            caches: Caches { lookups: Recent::new(eighth), selections: Recent::new(eighth) },
+            tasks: Tasks { compaction: Mutex::new(()), maintenance, scrub: Mutex::new(scrub) },
+            counters: Counters { series: series.into(), ..Counters::default() },
+            options,
+            dir,
+            clock,
+            _lock: lock,
         });
-        if engine.read_only.lock().is_none() {
+        if !is_read_only {
             engine.begin_list(replayed.is_listed)?;
-            engine.look_at_space(&mut engine.maintenance.lock())?;
+            engine.look_at_space(&mut engine.tasks.maintenance.lock())?;
         }
         Ok(engine)
     }
@@ -293,25 +268,19 @@ impl Engine {
 /// Opens the blocks of one shard and deletes temporary files. Records corrupt blocks in `ledger`, and adds them to
 /// `unreadable` to be quarantined.
 fn open_blocks(
-    vfs: &Arc<dyn Vfs>,
+    dir: &Directory,
     files: &Arc<block::Files>,
     shard: model::Shard,
-    dir: &Path,
-    usage: &Use,
+    is_read_only: bool,
     ledger: &mut Ledger,
     unreadable: &mut Vec<(model::Shard, PathBuf)>,
 ) -> Result<Vec<Arc<block::Reader>>> {
-    let mut blocks = Vec::new();
-    let entries = match vfs.list(dir) {
-        Ok(entries) => entries,
-        Err(e) if e.is_not_found() => return Ok(blocks),
-        Err(e) => return Err(e.into()),
-    };
-    for entry in entries {
-        let path = dir.join(&entry.name);
+    let (mut blocks, folder) = (Vec::new(), dir.blocks(shard));
+    for entry in dir.list(&folder)? {
+        let path = folder.join(&entry.name);
         if entry.name.ends_with(".tmp") {
-            if matches!(usage, Use::Serve(_)) {
-                vfs.remove(&path)?;
+            if !is_read_only {
+                dir.vfs.remove(&path)?;
             }
         } else if entry.name.ends_with(".block") {
             match block::Reader::open(files, &path) {
@@ -324,14 +293,12 @@ fn open_blocks(
                     blocks.push(Arc::new(reader));
                 }
                 Err(e @ Error::Corrupt { .. }) => {
-                    if let Some(found) = block::later_version(&**vfs, &path) {
+                    if let Some(found) = block::later_version(&*dir.vfs, &path) {
                         return Err(disk::Error::Version { path, found, known: block::FORMAT_VERSION }.into());
                     }
                     // Only the file name can still provide the time range.
                     let range = block::Header::range_of_file_name(&entry.name).unwrap_or(TimeRange::ALL);
-                    let what = format!(
-                        "{e}; its samples are missing from answers until other replicas have brought them, or the file is put back from a copy and the server restarted (removing the file `damage` accepts the loss)"
-                    );
+                    let what = format!("{e}; the block's samples are {}", damage::BLOCK_ADVICE);
                     let source = damage::block_source(shard, &entry.name);
                     ledger.add(Finding { shard: Some(shard), range, source, what });
                     unreadable.push((shard, path));

@@ -36,7 +36,7 @@ impl Replica for Engine {
 
     fn commit(&self) -> Result<(), Error> {
         Engine::commit(self)?;
-        self.check_logged()
+        self.wal.health.check_logged()
     }
 
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {
@@ -105,7 +105,7 @@ impl Replica for Engine {
     }
 
     fn damage(&self) -> Vec<Damage> {
-        self.damages()
+        self.damage.list(&self.shards)
     }
 
     fn is_at_series_limit(&self) -> bool {
@@ -117,7 +117,7 @@ impl Replica for Engine {
     }
 
     fn mended(&self, number: u64) -> Result<(), Error> {
-        Ok(self.mend(number)?)
+        Ok(self.damage.mend(number)?)
     }
 
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {

@@ -5,15 +5,12 @@
 //! Progress is saved periodically, so that a round completes despite restarts.
 
 use super::Engine;
-use crate::note::{self, Note};
+use crate::directory::Directory;
 use crate::{Result, block};
-use disk::Vfs;
 use model::Timestamp;
-use std::path::Path;
 use std::sync::Arc;
 
 const FILE: &str = "scrub";
-const TITLE: &str = "sarsen scrub";
 /// Number of bytes scrubbed between saves of the progress.
 const SAVE_BYTES: u64 = 1 << 30;
 /// Maximum number of bytes that [`pace`] returns, however far behind the scrub is.
@@ -92,11 +89,8 @@ impl Scrub {
     }
 
     /// Loads the saved progress, or starts from scratch if it is missing or corrupt.
-    pub fn open(vfs: &dyn Vfs, dir: &Path) -> Result<Scrub> {
-        let found = match note::read(vfs, dir, FILE, TITLE)? {
-            Note::Body(body) => Scrub::parse(&body),
-            Note::Missing | Note::Damaged => None,
-        };
+    pub fn open(dir: &Directory) -> Result<Scrub> {
+        let found = dir.read_note(FILE, Scrub::parse)?.valid();
         let fresh = ScrubProgress { started: Timestamp::MIN, complete: true, ..ScrubProgress::default() };
         Ok(found.unwrap_or(Scrub { progress: fresh, ..Scrub::default() }))
     }
@@ -104,22 +98,21 @@ impl Scrub {
 
 impl Engine {
     pub fn scrub_progress(&self) -> ScrubProgress {
-        let total_bytes = self.blocks().iter().map(|meta| meta.bytes).sum();
-        ScrubProgress { total_bytes, ..self.scrub.lock().progress }
+        let total_bytes = self.map_blocks(|block| block.meta().bytes).iter().sum();
+        ScrubProgress { total_bytes, ..self.tasks.scrub.lock().progress }
     }
 
     /// Verifies about `budget_bytes` of block data, starting a new round if the last one is complete. The next
     /// [`Engine::maintain`] records and quarantines any damaged block. Blocks the thread; calls are serialized.
     pub fn scrub_step(&self, budget_bytes: u64) -> Result<ScrubProgress> {
-        let mut scrub = self.scrub.lock();
-        let mut blocks: Vec<Arc<block::Reader>> =
-            self.shards.iter().flat_map(|shard| shard.state.lock().blocks.to_vec()).collect();
+        let mut scrub = self.tasks.scrub.lock();
+        let mut blocks = self.map_blocks(Arc::clone);
         let place = |block: &block::Reader| (block.meta().shard.0, block.meta().id);
         blocks.sort_unstable_by_key(|block| place(block));
         scrub.progress.total_bytes = blocks.iter().map(|block| block.meta().bytes).sum();
         if scrub.progress.complete && budget_bytes > 0 {
             let (rounds, total_bytes) = (scrub.progress.rounds, scrub.progress.total_bytes);
-            let started = (self.clock)();
+            let started = self.clock.now();
             *scrub = Scrub {
                 progress: ScrubProgress { started, rounds, total_bytes, ..ScrubProgress::default() },
                 ..Scrub::default()
@@ -157,7 +150,7 @@ impl Engine {
             scrub.unsaved_bytes = SAVE_BYTES;
         }
         if scrub.unsaved_bytes >= SAVE_BYTES {
-            note::write(&*self.vfs, &self.options.dir, FILE, TITLE, &scrub.render())?;
+            self.dir.write_note(FILE, &scrub.render())?;
             scrub.unsaved_bytes = 0;
         }
         Ok(scrub.progress)

@@ -46,13 +46,13 @@ impl Engine {
 
     /// Checks that a file of `bytes` bytes fits on the disk without using the reserve.
     fn check_room(&self, bytes: u64) -> Result<(), Error> {
-        let free = self.vfs.space(&self.options.dir).map_err(crate::Error::from)?.free;
+        let free = self.dir.free_bytes()?;
         let reserve = self.options.disk_reserve_bytes;
         if free < bytes.saturating_add(reserve) {
             return Err(Error::ReadOnly {
                 reason: format!(
                     "a block of {bytes} bytes is to be copied here, {free} are free where {} lies and {reserve} are kept in reserve (`limits.disk_free_min`); free some space",
-                    self.options.dir.display()
+                    self.dir.path.display()
                 ),
             });
         }
@@ -61,7 +61,7 @@ impl Engine {
 
     fn begin(&self, shard: Shard, block: &SealedBlock, tail: &[u8]) -> Result<Import, Error> {
         let open = {
-            let mut imports = self.imports.0.lock();
+            let mut imports = self.blocks.imports.0.lock();
             if imports.len() >= IMPORTS_MAX && !imports.contains_key(&(shard, block.id)) {
                 return Err(Error::Busy {
                     reason: "too many imports of blocks are under way",
@@ -75,9 +75,9 @@ impl Engine {
             Some(part) if !part.has_failed() => part.missing(),
             _ => {
                 self.check_room(block.bytes)?;
-                let dir = self.blocks_dir(shard);
-                self.vfs.create_dir_all(&dir).map_err(crate::Error::from)?;
-                part.insert(Part::open(&*self.vfs, &dir, shard, block, tail)?).missing()
+                let dir = self.dir.blocks(shard);
+                self.dir.vfs.create_dir_all(&dir).map_err(crate::Error::from)?;
+                part.insert(Part::open(&*self.dir.vfs, &dir, shard, block, tail)?).missing()
             }
         };
         Ok(Import::Missing(missing))
@@ -86,7 +86,7 @@ impl Engine {
     /// Makes an imported block visible and, in the same step, invalidates the digests of its time span.
     fn enter(&self, shard: Shard, block: Arc<block::Reader>) -> Result<(), Error> {
         let change = Change { differs: Some(block.meta().span), add: vec![block], ..Change::default() };
-        self.change(self.shard(shard)?, change, Fate::Removed, |_| ());
+        self.blocks.change(self.shard(shard)?, change, Fate::Removed, |_| ());
         Ok(())
     }
 
@@ -96,9 +96,9 @@ impl Engine {
         shard: &crate::shard::ShardStore,
         only: Option<u128>,
     ) -> crate::Result<()> {
-        let (number, dir) = (shard.number, self.blocks_dir(shard.number));
+        let (number, dir) = (shard.number, self.dir.blocks(shard.number));
         let open: Vec<Open> = {
-            let mut imports = self.imports.0.lock();
+            let mut imports = self.blocks.imports.0.lock();
             let (first, last) = only.map_or((0, u128::MAX), |id| (id, id));
             let ids: Vec<u128> =
                 imports.range((number, first)..=(number, last)).map(|(key, _)| key.1).collect();
@@ -106,15 +106,12 @@ impl Engine {
         };
         // Taking the write lock waits for piece writes in progress.
         open.iter().for_each(|open| drop(open.write().take()));
-        let entries = match self.vfs.list(&dir) {
-            Err(e) if e.is_not_found() => return Ok(()),
-            entries => entries?,
-        };
+        let entries = self.dir.list(&dir)?;
         let ending = only.map_or(PART.to_owned(), |id| format!("-{id:032x}{PART}"));
         for entry in entries.iter().filter(|entry| entry.name.ends_with(&ending)) {
-            self.vfs.remove(&dir.join(&entry.name))?;
+            self.dir.vfs.remove(&dir.join(&entry.name))?;
             // The file may contain deleted samples, so a crash must not bring it back.
-            self.vfs.sync_dir(&dir)?;
+            self.dir.vfs.sync_dir(&dir)?;
         }
         Ok(())
     }
@@ -122,7 +119,7 @@ impl Engine {
 
 impl SealedBlocks for Engine {
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error> {
-        let blocks = self.shard(shard)?.state.lock().blocks.to_vec();
+        let blocks = self.shard(shard)?.blocks();
         // Include expired blocks, so that the new replica can restore them if the retention is extended. Exclude blocks
         // with pending deletions, because their files still contain the deleted samples.
         let whole = |block: &&Arc<block::Reader>| block.damaged().is_none() && block.deletions().is_empty();
@@ -132,10 +129,8 @@ impl SealedBlocks for Engine {
     fn read(&self, shard: Shard, id: u128, at: u64, into: &mut [u8]) -> Result<bool, Error> {
         let found = self.find_block(shard, id)?.filter(|block| block.deletions().is_empty());
         let Some(block) = found else { return Ok(false) };
-        let file = match self.vfs.open(&block.meta().path, OpenMode::Read) {
-            Err(e) if e.is_not_found() => return Ok(false),
-            file => file.map_err(crate::Error::from)?,
-        };
+        let file = disk::if_exists(self.dir.vfs.open(&block.meta().path, OpenMode::Read));
+        let Some(file) = file.map_err(crate::Error::from)? else { return Ok(false) };
         Ok(block.read_raw(&*file, at, into)?)
     }
 
@@ -148,7 +143,7 @@ impl SealedBlocks for Engine {
     ) -> Result<Import, Error> {
         let noted = self.deleted.read();
         noted.admit(deleted)?;
-        self.check_writable()?;
+        self.wal.health.check_writable()?;
         if self.find_block(shard, block.id)?.is_some() {
             return Ok(Import::Here);
         }
@@ -160,18 +155,18 @@ impl SealedBlocks for Engine {
                 got: tail.len() as u64,
             });
         }
-        self.begin(shard, block, tail).inspect_err(|_| self.imports.forget(shard, block.id))
+        self.begin(shard, block, tail).inspect_err(|_| self.blocks.imports.forget(shard, block.id))
     }
 
     fn import(&self, shard: Shard, id: u128, at: u64, piece: &[u8]) -> Result<(), Error> {
         let not_begun = || Error::Busy { reason: "the import of the block has not begun", retry_after_s: 1 };
-        let open = self.imports.get(shard, id).ok_or_else(not_begun)?;
+        let open = self.blocks.imports.get(shard, id).ok_or_else(not_begun)?;
         let part = open.read();
         let part = part.as_ref().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
         let written = part.write(at, piece);
         if part.has_failed() {
             // The OS page cache may show bytes that never reach the disk, even after a process restart.
-            part.discard(&*self.vfs)?;
+            part.discard(&*self.dir.vfs)?;
         }
         Ok(written?)
     }
@@ -183,22 +178,23 @@ impl SealedBlocks for Engine {
             return Ok(());
         }
         let not_begun = || Error::Busy { reason: "the import of the block has not begun", retry_after_s: 1 };
-        let open = self.imports.get(shard, id).ok_or_else(not_begun)?;
+        let open = self.blocks.imports.get(shard, id).ok_or_else(not_begun)?;
         let mut part = open.write();
-        self.imports.forget(shard, id);
+        self.blocks.imports.forget(shard, id);
         let taken = part.take().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
         // An earlier copy of this block may still be scheduled for deletion under the same path.
-        self.left_over.keep(&self.blocks_dir(shard).join(taken.file_name()));
-        let finished = taken.finish(&self.files, &self.blocks_dir(shard), self.key, self.options.shards);
+        self.blocks.keep(&self.dir.blocks(shard).join(taken.file_name()));
+        let finished =
+            taken.finish(&self.blocks.files, &self.dir.blocks(shard), self.key, self.options.shards);
         let meta = match finished {
             Ok(meta) => meta,
             Err(e) => {
                 // It is unknown which part of the file is bad, so the import must start over.
-                let _ = taken.discard(&*self.vfs);
+                let _ = taken.discard(&*self.dir.vfs);
                 return Err(e.into());
             }
         };
-        self.enter(shard, Arc::new(block::Reader::open(&self.files, &meta.path)?))
+        self.enter(shard, self.blocks.open(&meta.path)?)
     }
 
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error> {

@@ -1,12 +1,11 @@
 //! Size-based retention: when the blocks exceed the size limit, the oldest windows are deleted in all shards.
-//! A lowered limit takes effect only after the grace period ([`super::expiry`]).
+//! A lowered limit takes effect only after the grace period ([`super::retention`]).
 //!
 //! Blocks are deleted whole, so no block may hold a large share of the data. Compaction therefore treats the time span
 //! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
 use model::TimeRange;
-use std::sync::atomic::Ordering::Relaxed;
 
 impl Engine {
     /// Limits the total size of the blocks in bytes. `None` means unlimited. A lower limit than before applies after
@@ -14,23 +13,12 @@ impl Engine {
     ///
     /// Use this only without replication, because repair would restore the deleted data from another replica.
     pub fn keep_bytes(&self, max: Option<u64>) {
-        self.kept.bytes_max.store(max.unwrap_or(u64::MAX), Relaxed);
-    }
-
-    /// Returns the configured size limit; `u64::MAX` means unlimited.
-    pub(super) fn bytes_max(&self) -> u64 {
-        self.kept.bytes_max.load(Relaxed)
+        self.retention.set_bytes_max(max);
     }
 
     /// Returns the time span and the size in bytes of every block.
     fn block_sizes(&self) -> Vec<(TimeRange, u64)> {
-        let mut sizes = Vec::new();
-        for shard in &self.shards {
-            sizes.extend(
-                shard.state.lock().blocks.iter().map(|block| (block.meta().span, block.meta().bytes)),
-            );
-        }
-        sizes
+        self.map_blocks(|block| (block.meta().span, block.meta().bytes))
     }
 
     /// Returns the timestamp before which blocks must be deleted to fit in `max` bytes, or `i64::MIN` if they fit.
@@ -44,9 +32,9 @@ impl Engine {
 
     /// Returns the effective retention: the configured one, or the time span that fits in the size limit if shorter.
     pub(super) fn kept_ms(&self) -> i64 {
-        match self.bytes_max() {
-            u64::MAX => self.retention_ms(),
-            max => self.retention_ms().min(fitting_ms(self.block_sizes(), max)),
+        match self.retention.bytes_max() {
+            u64::MAX => self.retention.ms(),
+            max => self.retention.ms().min(fitting_ms(self.block_sizes(), max)),
         }
     }
 }

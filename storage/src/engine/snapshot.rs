@@ -9,7 +9,8 @@
 
 use super::flush::Maintained;
 use super::{Engine, contents};
-use crate::{Error, Result, identity, wal};
+use crate::directory::Directory;
+use crate::{Result, identity};
 use disk::log::{self, Log};
 use std::path::Path;
 
@@ -27,54 +28,45 @@ impl Engine {
     /// it contains all acknowledged samples, otherwise only those in blocks. It can be opened like any data directory.
     pub fn snapshot(&self, to: &Path, with_head: bool) -> Result<Snapshot> {
         // The maintenance lock keeps block files from being deleted.
-        let mut maintenance = self.maintenance.lock();
+        let mut maintenance = self.tasks.maintenance.lock();
         if with_head {
             self.flush_everything(&mut maintenance, &mut Maintained::default())?;
         }
-        let vfs = &*self.vfs;
+        let (vfs, copy) = (&*self.dir.vfs, Directory { path: to.to_owned(), ..self.dir.clone() });
         vfs.create_dir_all(to)?;
         if !vfs.list(to)?.is_empty() {
-            let why = "a snapshot needs a folder that is new or empty".to_owned();
-            return Err(Error::Refused { dir: to.to_owned(), why });
+            return Err(copy.refusal("a snapshot needs a new or empty directory"));
         }
         let mut snapshot = Snapshot::default();
         let mut all = Vec::new();
         for shard in &self.shards {
             let blocks = shard.state.lock().blocks.shared().clone();
-            let folder = to.join("blocks").join("default").join(shard.number.0.to_string());
+            let folder = copy.blocks(shard.number);
             vfs.create_dir_all(&folder)?;
             for block in blocks.iter() {
-                vfs.link(
-                    &block.meta().path,
-                    &folder.join(block.meta().path.file_name().unwrap_or_default()),
-                )?;
+                vfs.link(&block.meta().path, &folder.join(&*block.meta().file_name()))?;
                 snapshot.blocks += 1;
                 snapshot.bytes += block.meta().bytes;
             }
             vfs.sync_dir(&folder)?;
             all.push(blocks);
         }
-        let log = self.log_of_metadata(&to.join("wal"))?;
-        self.copy_exemplars(to)?;
+        let log = self.log_of_metadata(&copy.wal())?;
+        self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
-        self.damage.lock().copy_to(vfs, to)?;
-        self.deletions_of_copy()?.write(vfs, to)?;
-        contents::write(vfs, to, (log.id(), first), &all)?;
+        self.damage.copy_to(&copy)?;
+        self.deletions_of_copy()?.write(&copy)?;
+        contents::write(&copy, (log.id(), first), &all)?;
         identity::write(vfs, to, &self.identity)?;
         Ok(snapshot)
     }
 
     /// Creates a WAL in `dir` that contains only the metric metadata.
     fn log_of_metadata(&self, dir: &Path) -> Result<Log> {
-        self.vfs.create_dir_all(dir)?;
+        self.dir.vfs.create_dir_all(dir)?;
         let options = log::Options { preallocate: false, ..self.options.wal.clone() };
-        let (log, _) = Log::recover(self.vfs.clone(), dir, options, &mut |_| ())?;
-        let metadata = self.metadata.lock();
-        if !metadata.is_empty() {
-            let mut record = Vec::new();
-            wal::encode_metadata(metadata.values(), &mut record);
-            log.append(&record)?;
-        }
+        let (log, _) = Log::recover(self.dir.vfs.clone(), dir, options, &mut |_| ())?;
+        self.metadata.log_all(|record| Ok(log.append(record).map(drop)?))?;
         log.commit(log.appended())?;
         log.close();
         Ok(log)

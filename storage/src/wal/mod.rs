@@ -20,8 +20,12 @@
 //! deleted without a separate series snapshot. A checkpoint makes all records of earlier generations obsolete,
 //! including those in its own segment.
 
+mod handle;
+mod health;
 mod record;
 
+pub use handle::Wal;
+pub use health::Health;
 pub use record::{
     LISTED, Other, Record, Rows, RowsWriter, encode_checkpoint, encode_deletion, encode_metadata,
     encode_metadata_removal, shard_of,

@@ -4,7 +4,7 @@
 //! deletion emptied. It removes each family that the deletion's name matchers admit and that has no local series left.
 
 use crate::engine::Engine;
-use crate::{Result, block, wal};
+use crate::{Result, block};
 use model::labels::METRIC_NAME;
 use model::{Deletion, Matcher};
 use std::collections::BTreeSet;
@@ -45,9 +45,7 @@ impl Engine {
     /// Durably removes the metadata that `new` has left without series. The caller holds the write lock on
     /// [`Engine::deleted`], and has applied `new` to all shards.
     pub(super) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
-        let is_concerned = |family: &&String| new.iter().any(|deletion| may_concern(deletion, family));
-        let mut families: BTreeSet<String> =
-            self.metadata.lock().keys().filter(is_concerned).cloned().collect();
+        let mut families = self.metadata.families(|family| new.iter().any(|one| may_concern(one, family)));
         let mut blocks = Vec::new();
         for shard in &self.shards {
             let state = shard.state.lock();
@@ -68,13 +66,8 @@ impl Engine {
         if families.is_empty() {
             return Ok(());
         }
-        let (log, mut record) = (self.log(), Vec::new());
-        wal::encode_metadata_removal(&families, &mut record);
-        {
-            let mut known = self.metadata.lock();
-            self.log_record(&log, &record)?;
-            known.retain(|family, _| !families.contains(family));
-        }
-        self.commit_log(&log)
+        let log = self.wal.log();
+        self.metadata.remove(&self.wal, &log, &families)?;
+        self.wal.commit(&log)
     }
 }

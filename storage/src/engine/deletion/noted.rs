@@ -6,20 +6,18 @@
 //!
 //! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
 
-use crate::engine::{Engine, damage};
+use crate::directory::Directory;
+use crate::engine::{Engine, quarantine};
 use crate::faults::{Mistake, planted};
-use crate::note::{self, Note};
+use crate::note::Note;
 use crate::{Result, block};
-use disk::Vfs;
 use disk::log::SegmentNumber;
 use model::{Deletion, Error};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
-use std::path::Path;
 use std::sync::Arc;
 
 const FILE: &str = "deletions";
-const TITLE: &str = "sarsen deletions";
 
 /// The contents of the `deletions` note.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,15 +78,13 @@ impl Noted {
 
     /// Loads the note of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt note in `lost`.
     pub fn open(
-        vfs: &dyn Vfs,
-        dir: &Path,
+        dir: &Directory,
         blocks: &mut [Vec<Arc<block::Reader>>],
         lost: &mut Vec<(String, String)>,
     ) -> Result<Noted> {
-        let read = match note::read(vfs, dir, FILE, TITLE)? {
+        let read = match dir.read_note(FILE, Noted::parse)? {
             Note::Missing => Some(Noted::default()),
-            Note::Body(body) => Noted::parse(&body),
-            Note::Damaged => None,
+            note => note.valid(),
         };
         let mut noted = read.unwrap_or_else(|| {
             // The cluster reapplies the deletions that it still knows about.
@@ -146,16 +142,16 @@ impl Noted {
             let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
-        // Leftover files are loaded again after a crash and quarantined files may be put back, so they need entries
-        // too. A block moves from its shard to the leftovers to quarantine, so looking in that order cannot miss it.
-        let left_over = engine.left_over.ids();
-        let quarantined = damage::quarantined(&*engine.vfs, &engine.options.dir)?;
-        for id in left_over.into_iter().chain(quarantined.iter().map(|file| file.id)) {
+        // Obsolete files are loaded again after a crash and quarantined files may be put back, so they need entries
+        // too. A block moves from its shard to the obsolete files to quarantine, so this order cannot miss it.
+        let obsolete = engine.blocks.obsolete_ids();
+        let quarantined = quarantine::list(&engine.dir)?;
+        for id in obsolete.into_iter().chain(quarantined.iter().map(|file| file.id)) {
             let free = self.blocks.get(&id).copied().unwrap_or(self.made);
             let known = blocks.entry(id).or_insert(free);
             *known = free.min(*known);
         }
-        let segments = engine.log().segments();
+        let segments = engine.wal.log().segments();
         let mut logged = self.logged.clone();
         if let (Some(first), Some(last)) = (segments.first(), segments.last()) {
             logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));
@@ -197,8 +193,8 @@ impl Noted {
         }
     }
 
-    pub fn write(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        note::write(vfs, dir, FILE, TITLE, &self.render())
+    pub fn write(&self, dir: &Directory) -> Result<()> {
+        dir.write_note(FILE, &self.render())
     }
 }
 

@@ -1,0 +1,74 @@
+//! The metadata of metric families. It is kept in memory, and logged again in each WAL generation.
+//!
+//! Invariant: a change is logged under the lock, so the WAL has the changes in the order in which they were applied.
+
+use crate::wal::{self, Wal};
+use disk::log::Log;
+use model::{Error, Metadata};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct MetadataStore {
+    families: Mutex<BTreeMap<String, Metadata>>,
+    families_max: usize,
+}
+
+impl MetadataStore {
+    pub fn new(families: BTreeMap<String, Metadata>, families_max: usize) -> MetadataStore {
+        MetadataStore { families: Mutex::new(families), families_max }
+    }
+
+    /// Returns the metadata of `family`, or of all families.
+    pub fn get(&self, family: Option<&str>) -> Vec<Metadata> {
+        let known = self.families.lock();
+        match family {
+            Some(family) => known.get(family).cloned().into_iter().collect(),
+            None => known.values().cloned().collect(),
+        }
+    }
+
+    pub fn families(&self, wanted: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        self.families.lock().keys().filter(|family| wanted(family)).cloned().collect()
+    }
+
+    /// Stores and logs the entries that changed. New families beyond the limit are ignored.
+    pub fn update(&self, wal: &Wal, metadata: &[Metadata]) -> Result<(), Error> {
+        let mut known = self.families.lock();
+        let mut changed: Vec<&Metadata> =
+            metadata.iter().filter(|m| known.get(&m.family) != Some(*m)).collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let log = wal.admit()?;
+        changed.retain(|&m| {
+            let fits = known.len() < self.families_max || known.contains_key(&m.family);
+            if fits {
+                known.insert(m.family.clone(), m.clone());
+            }
+            fits
+        });
+        let mut record = Vec::new();
+        wal::encode_metadata(changed.into_iter(), &mut record);
+        Ok(wal.append(&log, &record)?)
+    }
+
+    /// Logs the removal of `families`, and removes them.
+    pub fn remove(&self, wal: &Wal, log: &Log, families: &BTreeSet<String>) -> crate::Result<()> {
+        let mut record = Vec::new();
+        wal::encode_metadata_removal(families, &mut record);
+        let mut known = self.families.lock();
+        wal.append(log, &record)?;
+        known.retain(|family, _| !families.contains(family));
+        Ok(())
+    }
+
+    /// Calls `append` with one record of all metadata, unless there is none.
+    pub fn log_all(&self, append: impl FnOnce(&[u8]) -> crate::Result<()>) -> crate::Result<()> {
+        let (known, mut record) = (self.families.lock(), Vec::new());
+        if known.is_empty() {
+            return Ok(());
+        }
+        wal::encode_metadata(known.values(), &mut record);
+        append(&record)
+    }
+}

@@ -1,0 +1,394 @@
+//! Time-based retention. Expired samples are hidden immediately and deleted after a grace period.
+//!
+//! ```text
+//!  cut-off readings  │ minimum │ minimum │  …  │ minimum │ now     the last `retention_grace` of running time
+//!                    └─────────┴─────────┴─ … ─┴─────────┘
+//!  deleted: before the minimum of all readings     hidden from reads: before the current cut-off
+//! ```
+//!
+//! A wrong clock or retention setting can be corrected, but deleting a file cannot be undone. So a file is deleted only
+//! if it was expired throughout the grace period. Downtime and time with a doubted clock are not counted.
+//!
+//! The same holds for the size limit ([`super::size`]): the highest limit of the grace period is in force.
+//!
+//! The readings are persisted, so that a frequently restarted node also frees space:
+//!
+//! ```text
+//! <dir>/retention   a note (`crate::note`) with its write time and the readings: docs/format/retention.md
+//! ```
+
+use super::Options;
+use crate::Result;
+use crate::directory::Directory;
+use crate::faults::{Mistake, planted};
+use crate::shard::{ShardStore, State};
+use model::{Clock, Timestamp};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+
+const FILE: &str = "retention";
+/// Number of readings that the grace period is divided into.
+const READINGS: u64 = 24;
+/// Maximum running time between saves of the readings.
+const SAVE_MS: u64 = 15 * 60_000;
+/// Minimum running time between saves of the readings.
+const SAVE_MIN_MS: u64 = 5_000;
+
+/// The most conservative values observed during one interval of running time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Reading {
+    /// Earliest retention cut-off.
+    cut_off: i64,
+    /// The highest limits.
+    limits: Limits,
+    ran_ms: u64,
+}
+
+/// The settings whose lowering removes data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Limits {
+    /// `i64::MAX` means forever.
+    retention_ms: i64,
+    /// `u64::MAX` means unlimited, and 0 that an older release did not record it.
+    bytes: u64,
+}
+
+impl Limits {
+    fn max(self, other: Limits) -> Limits {
+        Limits { retention_ms: self.retention_ms.max(other.retention_ms), bytes: self.bytes.max(other.bytes) }
+    }
+}
+
+/// The readings that cover the last grace period.
+#[derive(Debug, Default)]
+struct Expiry {
+    readings: VecDeque<Reading>,
+    /// Running time of the last observation.
+    counted_ms: u64,
+    unsaved_ms: u64,
+    /// Whether a limit was raised or first set since the last save. That is saved at once, to survive a crash.
+    is_raised: bool,
+}
+
+impl Expiry {
+    /// Restores the saved readings and tells `clock` when the directory was last in use. Without a note, the newest
+    /// sample provides that time.
+    fn open(dir: &Directory, options: &Options, clock: &Clock, shards: &[ShardStore]) -> Result<Expiry> {
+        let newest = |shard: &ShardStore| {
+            let state = shard.state.lock();
+            state.blocks.iter().map(|block| block.meta().span.max.0).chain(state.head.newest).max()
+        };
+        let (at, mut expiry) = match dir.read_note(FILE, Expiry::parse)?.valid() {
+            Some((at, expiry)) => (Some(at), expiry),
+            None => (shards.iter().filter_map(newest).max().map(Timestamp), Expiry::default()),
+        };
+        if let Some(at) = at {
+            clock.kept(at);
+        }
+        expiry.counted_ms = clock.running_ms();
+        // Record the configured limits now, because they may be changed right after startup.
+        let mut limits = Limits {
+            retention_ms: options.retention_ms.unwrap_or(i64::MAX),
+            bytes: options.retention_bytes.unwrap_or(u64::MAX),
+        };
+        // If the previous size limit is unknown, data beyond the configured one shows that it was higher.
+        let total =
+            |bytes: fn(&State) -> u64| shards.iter().map(|shard| bytes(&shard.state.lock())).sum::<u64>();
+        let in_blocks = total(|state| state.blocks.iter().map(|block| block.meta().bytes).sum());
+        let in_heads = total(|state| state.head.rows_bytes() as u64);
+        let is_new_limit = options.retention_bytes.is_some() && expiry.bytes_max() == 0;
+        if is_new_limit && in_blocks.max(in_heads) > limits.bytes {
+            limits.bytes = u64::MAX;
+        }
+        expiry.see(
+            expiry.counted_ms,
+            clock.cut_off(options.retention_ms),
+            limits,
+            options.retention_grace_ms,
+        );
+        Ok(Expiry { unsaved_ms: 0, is_raised: expiry.is_raised || is_new_limit, ..expiry })
+    }
+
+    fn render(&self, now: Timestamp) -> String {
+        let reading = |Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &Reading| {
+            format!("reading = {cut_off} {retention_ms} {ran_ms} {bytes}\n")
+        };
+        format!("time = {now}\n{}", self.readings.iter().map(reading).collect::<String>())
+    }
+
+    fn parse(body: &str) -> Option<(Timestamp, Expiry)> {
+        let mut lines = body.lines();
+        let at = Timestamp(lines.next()?.strip_prefix("time = ")?.parse().ok()?);
+        let reading = |line: &str| {
+            let mut numbers = line.strip_prefix("reading = ")?.split(' ');
+            let (cut_off, retention_ms) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+            let (ran_ms, bytes) =
+                (numbers.next()?.parse().ok()?, numbers.next().unwrap_or("0").parse().ok()?);
+            Some(Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
+        };
+        let readings = lines.map(reading).collect::<Option<_>>()?;
+        Some((at, Expiry { readings, ..Expiry::default() }))
+    }
+
+    /// Records the current cut-off and limits. Without a cut-off the clock is doubted, and the elapsed time is ignored.
+    fn see(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
+        let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
+        let piece_ms = grace_ms.div_ceil(READINGS);
+        let (cut_off, elapsed_ms) = match cut_off {
+            // A long gap between observations counts as at most one interval.
+            Some(cut_off) => (cut_off, elapsed_ms.min(piece_ms)),
+            None => (self.readings.back().map_or(i64::MIN, |last| last.cut_off), 0),
+        };
+        self.unsaved_ms += elapsed_ms.max(1);
+        self.is_raised |= self.readings.back().is_some_and(|last| last.limits.max(limits) != last.limits);
+        match self.readings.back_mut().filter(|last| last.ran_ms + elapsed_ms <= piece_ms) {
+            Some(last) => {
+                last.cut_off = last.cut_off.min(cut_off);
+                last.limits = last.limits.max(limits);
+                last.ran_ms += elapsed_ms;
+            }
+            None => self.readings.push_back(Reading { cut_off, limits, ran_ms: elapsed_ms }),
+        }
+        while self.readings.front().is_some_and(|first| self.ran_ms() - first.ran_ms >= grace_ms) {
+            self.readings.pop_front();
+        }
+    }
+
+    /// Returns the highest size limit of the grace period, or 0 if none is recorded.
+    fn bytes_max(&self) -> u64 {
+        self.readings.iter().map(|reading| reading.limits.bytes).max().unwrap_or(0)
+    }
+
+    fn ran_ms(&self) -> u64 {
+        self.readings.iter().map(|reading| reading.ran_ms).sum()
+    }
+
+    /// Returns the timestamp before which samples were expired throughout the grace period.
+    fn removable(&self, cut_off: i64, grace_ms: u64) -> i64 {
+        match self.ran_ms() >= grace_ms {
+            true => self.readings.iter().map(|reading| reading.cut_off).fold(cut_off, i64::min),
+            false => i64::MIN,
+        }
+    }
+
+    /// If `limit` was higher than `now` during the grace period, returns its highest value and the running time left.
+    fn lowered<T: Ord + Copy>(&self, limit: fn(&Limits) -> T, now: T, grace_ms: u64) -> Option<(T, u64)> {
+        let limits = || self.readings.iter().map(|reading| limit(&reading.limits));
+        let last = limits().rposition(|limit| limit > now)?;
+        let since_ms: u64 = self.readings.range(last + 1..).map(|reading| reading.ran_ms).sum();
+        Some((limits().max()?, grace_ms.saturating_sub(since_ms)))
+    }
+}
+
+/// The retention and the size limit, with their values during the last grace period.
+pub(super) struct Retention {
+    dir: Directory,
+    clock: Clock,
+    /// `i64::MAX` means forever.
+    ms: AtomicI64,
+    /// Maximum total size of all blocks. `u64::MAX` means unlimited.
+    bytes_max: AtomicU64,
+    grace_ms: u64,
+    future_max_ms: i64,
+    expiry: Mutex<Expiry>,
+}
+
+/// The highest value of a lowered limit during the grace period, and the running time until it no longer applies.
+type Previous<T> = Option<(T, u64)>;
+
+impl Retention {
+    pub fn open(
+        dir: &Directory,
+        options: &Options,
+        clock: &Clock,
+        shards: &[ShardStore],
+    ) -> Result<Retention> {
+        Ok(Retention {
+            expiry: Mutex::new(Expiry::open(dir, options, clock, shards)?),
+            dir: dir.clone(),
+            clock: clock.clone(),
+            ms: options.retention_ms.unwrap_or(i64::MAX).into(),
+            bytes_max: options.retention_bytes.unwrap_or(u64::MAX).into(),
+            grace_ms: options.retention_grace_ms,
+            future_max_ms: options.future_max_ms,
+        })
+    }
+
+    /// Returns the timestamp before which the previous run may have deleted data, capped at the cut-off at `now`.
+    pub fn removable_at_start(dir: &Directory, options: &Options, now: i64) -> Result<i64> {
+        let (_, expiry) = dir.read_note(FILE, Expiry::parse)?.valid().unwrap_or_default();
+        let cut_off = options.retention_ms.map_or(i64::MIN, |retention| now.saturating_sub(retention));
+        Ok(expiry.removable(cut_off, options.retention_grace_ms))
+    }
+
+    /// Returns the retention; `i64::MAX` means forever.
+    pub fn ms(&self) -> i64 {
+        self.ms.load(Relaxed)
+    }
+
+    pub fn set_ms(&self, ms: Option<i64>) {
+        self.ms.store(ms.unwrap_or(i64::MAX), Relaxed);
+    }
+
+    /// Returns the configured size limit; `u64::MAX` means unlimited.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max.load(Relaxed)
+    }
+
+    pub fn set_bytes_max(&self, max: Option<u64>) {
+        self.bytes_max.store(max.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Returns the highest size limit of the grace period.
+    pub fn effective_bytes_max(&self) -> u64 {
+        self.expiry.lock().bytes_max().max(self.bytes_max())
+    }
+
+    fn limits(&self) -> Limits {
+        Limits { retention_ms: self.ms(), bytes: self.bytes_max() }
+    }
+
+    fn finite_ms(&self) -> Option<i64> {
+        Some(self.ms()).filter(|ms| *ms < i64::MAX)
+    }
+
+    /// Returns the oldest timestamp within the retention, or `None` while the clock is doubted.
+    pub fn trusted_cut_off(&self) -> Option<i64> {
+        self.clock.cut_off(self.finite_ms())
+    }
+
+    /// Returns the earliest timestamp that is visible to reads.
+    pub fn cut_off(&self) -> i64 {
+        self.trusted_cut_off().unwrap_or(i64::MIN)
+    }
+
+    /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the clock is doubted.
+    pub fn removable(&self) -> i64 {
+        if planted(Mistake::RemoveAtOnce) {
+            return self.clock.now().0.saturating_sub(self.ms());
+        }
+        self.expiry.lock().removable(self.cut_off(), self.grace_ms)
+    }
+
+    /// Returns the earliest and latest timestamp accepted from a client.
+    pub fn accepted(&self) -> (i64, i64) {
+        self.clock.bounds(self.finite_ms(), self.future_max_ms)
+    }
+
+    /// Records the current cut-off, and periodically saves the readings.
+    pub fn observe(&self) -> Result<()> {
+        let (limits, cut_off, grace_ms) = (self.limits(), self.trusted_cut_off(), self.grace_ms);
+        let mut expiry = self.expiry.lock();
+        expiry.see(self.clock.running_ms(), cut_off, limits, grace_ms);
+        let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
+        if expiry.unsaved_ms >= often || expiry.is_raised { self.write(&mut expiry) } else { Ok(()) }
+    }
+
+    pub fn save(&self) -> Result<()> {
+        self.write(&mut self.expiry.lock())
+    }
+
+    fn write(&self, expiry: &mut Expiry) -> Result<()> {
+        // Do not save a doubted time: it would make the correct time look wrong after a restart.
+        if expiry.unsaved_ms > 0 && self.clock.doubt().is_none() {
+            self.dir.write_note(FILE, &expiry.render(self.clock.now()))?;
+            (expiry.unsaved_ms, expiry.is_raised) = (0, false);
+        }
+        Ok(())
+    }
+
+    /// Treats `cut_off` and the current limits as if they had applied for the whole grace period.
+    pub fn skip_grace(&self, cut_off: i64) {
+        let mut expiry = self.expiry.lock();
+        expiry.readings = [Reading { cut_off, limits: self.limits(), ran_ms: self.grace_ms }].into();
+        expiry.unsaved_ms += 1;
+    }
+
+    /// Returns the previous retention and size limit, where they were higher during the grace period.
+    pub fn lowered(&self) -> (Previous<i64>, Previous<u64>) {
+        let (now, expiry) = (self.limits(), self.expiry.lock());
+        let retention_ms = expiry.lowered(|limits| limits.retention_ms, now.retention_ms, self.grace_ms);
+        (retention_ms, expiry.lowered(|limits| limits.bytes, now.bytes, self.grace_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+    const DAY: u64 = 24 * HOUR;
+
+    fn limits(retention_ms: i64) -> Limits {
+        Limits { retention_ms, bytes: u64::MAX }
+    }
+
+    /// Simulates `hours` hours with an observation every five minutes and an advancing cut-off.
+    fn run(expiry: &mut Expiry, hours: u64, cut_off: i64, retention_ms: i64) {
+        for step in 0..hours * 12 {
+            let running_ms = expiry.counted_ms + HOUR / 12;
+            expiry.see(running_ms, Some(cut_off + step as i64), limits(retention_ms), DAY);
+        }
+    }
+
+    #[test]
+    fn nothing_goes_before_the_reason_has_held_for_the_whole_grace() {
+        let mut expiry = Expiry::default();
+        run(&mut expiry, 23, 1_000, 5);
+        assert_eq!(expiry.removable(2_000, DAY), i64::MIN);
+        run(&mut expiry, 2, 2_000, 5);
+        assert!((1_000..1_100).contains(&expiry.removable(3_000, DAY)));
+        // The clock is far ahead for 23 hours.
+        run(&mut expiry, 23, 1_000_000, 5);
+        assert!(expiry.removable(1_000_000, DAY) < 3_000);
+        assert_eq!(expiry.removable(500, DAY), 500, "it is right again");
+        run(&mut expiry, 3, 1_000_000, 5);
+        assert!(expiry.removable(2_000_000, DAY) >= 1_000_000);
+        assert!(expiry.readings.len() <= READINGS as usize + 2, "{}", expiry.readings.len());
+    }
+
+    #[test]
+    fn time_without_a_reading_does_not_count() {
+        let mut expiry = Expiry::default();
+        expiry.see(10 * DAY, Some(1), limits(1), DAY);
+        assert!(expiry.ran_ms() <= HOUR);
+        for step in 1..1_000 {
+            expiry.see(10 * DAY + step * HOUR, None, limits(1), DAY);
+        }
+        assert!(expiry.ran_ms() <= HOUR);
+    }
+
+    #[test]
+    fn a_shorter_retention_can_be_taken_back_for_the_grace() {
+        let mut expiry = Expiry::default();
+        run(&mut expiry, 30, 1_000, i64::MAX);
+        let shortened = |expiry: &Expiry, now| expiry.lowered(|limits| limits.retention_ms, now, DAY);
+        assert_eq!(shortened(&expiry, i64::MAX), None);
+        assert_eq!(shortened(&expiry, 7), Some((i64::MAX, DAY)));
+        run(&mut expiry, 20, 9_000, 7);
+        let Some((i64::MAX, left_ms)) = shortened(&expiry, 7) else { panic!("{expiry:?}") };
+        assert!((3 * HOUR..=5 * HOUR).contains(&left_ms), "{left_ms}");
+        run(&mut expiry, 6, 9_000, 7);
+        assert_eq!(shortened(&expiry, 7), None);
+    }
+
+    #[test]
+    fn the_format_page_shows_the_text_that_is_written_and_it_is_read_again() {
+        let mut expiry = Expiry::default();
+        expiry.readings.push_back(Reading { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
+        expiry.readings.push_back(Reading {
+            cut_off: 1_697_408_000_000,
+            limits: Limits { retention_ms: 2_592_000_000, bytes: 50 << 30 },
+            ran_ms: 5_000,
+        });
+        let body = expiry.render(Timestamp(1_700_000_000_000));
+        let (at, again) = Expiry::parse(&body).unwrap();
+        assert_eq!((at.0, &again.readings), (1_700_000_000_000, &expiry.readings));
+        let page = include_str!("../../../docs/format/retention.md");
+        assert!(page.contains(&body), "docs/format/retention.md does not show:\n{body}");
+        assert!(Expiry::parse(&body.replace("reading", "other")).is_none());
+        let (_, older) = Expiry::parse("time = 1\nreading = 2 3 4\n").unwrap();
+        assert_eq!((older.ran_ms(), older.bytes_max()), (4, 0));
+    }
+}

@@ -1,0 +1,65 @@
+//! The disk reserve: stops writes while the disk is nearly full, and resumes them. See [`crate::wal::Health`].
+
+use super::{Engine, flush};
+use crate::Result;
+use crate::shard::ShardStore;
+
+/// Upper bound of [`Engine::free_floor`].
+const FLOOR_BYTES_MAX: u64 = 16 << 20;
+
+impl Engine {
+    /// Returns the part of the reserve that even cleaning leaves free, for the small files that record its progress.
+    pub(super) fn free_floor(&self) -> u64 {
+        (self.options.disk_reserve_bytes / 2).min(FLOOR_BYTES_MAX)
+    }
+
+    /// Returns whether a flush of everything would stay above [`Engine::free_floor`].
+    pub(super) fn has_room_to_flush(&self) -> Result<bool> {
+        let of_head = |shard: &ShardStore| {
+            let state = shard.state.lock();
+            (state.head.rows_bytes() + state.head.index.bytes()) as u64
+        };
+        // The last segment returns its unused space before the next one is allocated.
+        let last = self.wal.log().segments().last().map_or(0, |segment| segment.bytes);
+        self.dir.has_room(self.shards.iter().map(of_head).sum::<u64>() + last, self.free_floor())
+    }
+
+    /// Returns the message for rejected writes if free space is below the reserve.
+    fn shortage(&self) -> Result<Option<String>> {
+        let (free, reserve) = (self.dir.free_bytes()?, self.options.disk_reserve_bytes);
+        Ok((free < reserve).then(|| {
+            format!(
+                "the disk of {} has {free} bytes free, less than the reserve of {reserve} (`limits.disk_free_min`); free some space, or shorten the retention and run `sarsen ns purge`; writes then resume automatically",
+                self.dir.path.display()
+            )
+        }))
+    }
+
+    /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
+    pub(super) fn look_at_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
+        let shortage = self.shortage()?;
+        let has_space = shortage.is_none();
+        // Reopen the WAL even below the reserve, because a deletion needs it.
+        if self.wal.health.report_shortage(shortage) && (has_space || self.has_room_to_flush()?) {
+            self.resume(maintenance)?;
+        }
+        Ok(())
+    }
+
+    /// Reopens the WAL after it hit a full disk, flushes the heads, and resumes writes if there is enough space.
+    fn resume(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
+        let log = self.wal.reopen(&self.dir)?;
+        let generation = maintenance.next_generation();
+        for shard in &self.shards {
+            let mut state = shard.state.lock();
+            state.log = log.clone();
+            state.logged = None;
+            // Series definitions may have been lost in the failure, so start a new generation.
+            state.generation = generation;
+            state.next_number = 0;
+        }
+        self.flush_everything(maintenance, &mut flush::Maintained::default())?;
+        self.wal.resume(self.shortage()?);
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! The engine's handle on the WAL: appends, group commits, and reopening after a full disk.
+//!
+//! Invariant: a failed append, commit or rotation makes the engine read-only before the error is returned.
+//!
+//! Lock order: `closing` ▸ `log` or the health state.
+
+use super::Health;
+use crate::critical::Critical;
+use crate::directory::Directory;
+use crate::{Durability, Result, Stats};
+use disk::log::{self, Log, Position, SegmentNumber};
+use model::Error;
+use parking_lot::{Condvar, Mutex, RwLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+pub struct Wal {
+    pub health: Health,
+    /// The current log. Rows are appended to the handle in their shard's state, which is replaced under its lock.
+    log: RwLock<Arc<Log>>,
+    options: log::Options,
+    /// Interval between fsyncs. 0 means that each write waits for its fsync.
+    interval_ms: AtomicU64,
+    closing: Mutex<bool>,
+    /// Wakes the commit loop when the log is closed or replaced.
+    changed: Condvar,
+    bytes: AtomicU64,
+    commits: AtomicU64,
+}
+
+impl Wal {
+    pub fn new(log: Arc<Log>, options: log::Options, health: Health) -> Wal {
+        Wal {
+            health,
+            log: RwLock::new(log),
+            options,
+            interval_ms: AtomicU64::new(0),
+            closing: Mutex::new(false),
+            changed: Condvar::new(),
+            bytes: AtomicU64::new(0),
+            commits: AtomicU64::new(0),
+        }
+    }
+
+    pub fn log(&self) -> Arc<Log> {
+        self.log.read().clone()
+    }
+
+    pub fn durability(&self) -> Durability {
+        match self.interval_ms.load(Relaxed) {
+            0 => Durability::Fsync,
+            ms => Durability::Interval(Duration::from_millis(ms)),
+        }
+    }
+
+    pub fn set_durability(&self, durability: Durability) {
+        let interval_ms = match durability {
+            Durability::Fsync => 0,
+            Durability::Interval(interval) => u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1),
+        };
+        self.interval_ms.store(interval_ms, Relaxed);
+    }
+
+    /// Returns the log, or an error if the engine is read-only or too many bytes are waiting for an fsync.
+    pub fn admit(&self) -> std::result::Result<Arc<Log>, Error> {
+        self.health.check_writable()?;
+        let log = self.log();
+        if log.pending_bytes() > self.options.pending_bytes_max {
+            return Err(Error::Busy {
+                reason: "the disk is behind with the write-ahead log",
+                retry_after_s: 1,
+            });
+        }
+        Ok(log)
+    }
+
+    /// Appends a record and wakes the commit loop.
+    pub fn append(&self, log: &Log, record: &[u8]) -> Result<()> {
+        self.append_part(log, record).map(|_| log.call())
+    }
+
+    /// Appends a record without waking the commit loop. The caller must wake it or commit.
+    pub fn append_part(&self, log: &Log, record: &[u8]) -> Result<Position> {
+        let position = self.health.observe(log.append_part(record))?;
+        self.bytes.fetch_add(record.len() as u64, Relaxed);
+        Ok(position)
+    }
+
+    pub fn rotate(&self, log: &Log) -> Result<SegmentNumber> {
+        self.health.observe(log.rotate())
+    }
+
+    pub fn commit(&self, log: &Log) -> Result<()> {
+        let _critical = Critical::begin("a commit");
+        self.health.observe(log.commit(log.appended()))?;
+        self.commits.fetch_add(1, Relaxed);
+        Ok(())
+    }
+
+    /// See [`crate::Engine::commit_loop`].
+    pub fn commit_loop(&self) -> Result<()> {
+        let _critical = Critical::begin("the commit loop");
+        loop {
+            let log = self.log();
+            let outcome = self.commit_until_closed(&log);
+            let mut closing = self.closing.lock();
+            while !*closing && Arc::ptr_eq(&log, &*self.log.read()) {
+                if self.health.failed().is_some() {
+                    return outcome;
+                }
+                self.changed.wait(&mut closing);
+            }
+            if *closing {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Commits pending records until the log is closed or fails.
+    fn commit_until_closed(&self, log: &Log) -> Result<()> {
+        while log.wait_pending() {
+            if let Durability::Interval(interval) = self.durability() {
+                let mut closing = self.closing.lock();
+                if !*closing {
+                    self.changed.wait_for(&mut closing, interval);
+                }
+            }
+            self.commit(log)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces a log that failed on a full disk. Nothing is replayed, because the heads have all logged rows.
+    pub fn reopen(&self, dir: &Directory) -> Result<Arc<Log>> {
+        let log = Arc::new(Log::recover(dir.vfs.clone(), &dir.wal(), self.options.clone(), &mut |_| ())?.0);
+        *self.log.write() = log.clone();
+        Ok(log)
+    }
+
+    /// Ends an interruption, and switches the commit loop to the reopened log.
+    pub fn resume(&self, shortage: Option<String>) {
+        self.health.resume(shortage);
+        let _closing = self.closing.lock();
+        self.changed.notify_all();
+    }
+
+    /// Ends the commit loop, commits the pending records, and closes the log.
+    pub fn close(&self) -> Result<()> {
+        *self.closing.lock() = true;
+        self.changed.notify_all();
+        let log = self.log();
+        let outcome = self.commit(&log);
+        log.close();
+        outcome
+    }
+
+    /// Returns statistics in which only the WAL's fields are set.
+    pub fn stats(&self) -> Stats {
+        let log = self.log();
+        Stats {
+            wal_segments: log.segments().len() as u64,
+            wal_bytes: self.bytes.load(Relaxed),
+            wal_pending_bytes: log.pending_bytes() as u64,
+            wal_commits: self.commits.load(Relaxed),
+            read_only: self.health.reason(),
+            ..Stats::default()
+        }
+    }
+}
