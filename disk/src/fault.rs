@@ -77,8 +77,7 @@ pub struct Rule {
     operation: Operation,
     fault: Fault,
     path: String,
-    first: u64,
-    last: u64,
+    nth: Option<u64>,
     percent: u64,
     bytes: Range<u64>,
     seen: u64,
@@ -87,16 +86,7 @@ pub struct Rule {
 impl Rule {
     /// Creates a rule that matches every call of `operation`. The other methods narrow it.
     pub fn new(operation: Operation, fault: Fault) -> Rule {
-        Rule {
-            operation,
-            fault,
-            path: String::new(),
-            first: 1,
-            last: u64::MAX,
-            percent: 100,
-            bytes: 0..u64::MAX,
-            seen: 0,
-        }
+        Rule { operation, fault, path: String::new(), nth: None, percent: 100, bytes: 0..u64::MAX, seen: 0 }
     }
 
     /// Restricts the rule to paths that contain `part`.
@@ -106,12 +96,7 @@ impl Rule {
 
     /// Restricts the rule to the n-th matching operation after it is added, counting from 1.
     pub fn nth(self, n: u64) -> Rule {
-        Rule { first: n, last: n, ..self }
-    }
-
-    /// Restricts the rule to the n-th and all later matching operations.
-    pub fn from_nth(self, n: u64) -> Rule {
-        Rule { first: n, last: u64::MAX, ..self }
+        Rule { nth: Some(n), ..self }
     }
 
     /// Restricts the rule to reads and writes that overlap this byte range, to simulate a bad sector.
@@ -237,7 +222,7 @@ impl Plan {
                 continue;
             }
             rule.seen += 1;
-            let due = (rule.first..=rule.last).contains(&rule.seen);
+            let due = rule.nth.is_none_or(|nth| nth == rule.seen);
             if found.is_none() && due && (rule.percent >= 100 || lots.percent(rule.percent)) {
                 found = Some((rule.fault, lots.next()));
             }

@@ -24,13 +24,9 @@ pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) 
 /// Sets the series of `exemplars[first..]` to the label bytes `raw`. Drops those exemplars if `raw` is invalid.
 #[cold]
 pub(crate) fn give(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8], limits: &Limits) {
-    let mut canonical = Vec::new();
-    match series::check(raw, &mut canonical, limits) {
-        Ok(form) => {
-            let series = Labels::from_canonical(match form {
-                series::Form::Canonical => raw,
-                series::Form::Rewritten => &canonical,
-            });
+    match series::check(raw, &mut Vec::new(), limits) {
+        Ok(rewritten) => {
+            let series = Labels::from_canonical(rewritten.unwrap_or(raw));
             exemplars.iter_mut().skip(first).for_each(|one| one.series = series.clone());
         }
         Err(_) => exemplars.truncate(first),

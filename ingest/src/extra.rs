@@ -3,8 +3,7 @@
 //! The decoders hash label bytes in place and never look at single labels. This is a separate pass, so that requests
 //! without extra labels do not pay for it.
 
-use crate::series::{self, Form};
-use crate::{Limits, Refusal};
+use crate::{Limits, Refusal, series};
 use model::{Batch, Labels, SeriesKey, labels};
 
 /// Sets `extra` on every series and exemplar of `batch`, replacing labels of the same name. An empty value removes the
@@ -33,13 +32,11 @@ pub fn add_labels(
     }
     let mut canonical = Vec::new();
     for mut exemplar in std::mem::take(&mut batch.exemplars) {
-        canonical.clear();
         if merge(exemplar.series.as_bytes(), &extra, &mut merged).is_some()
-            && let Ok(form) = series::check(&merged, &mut canonical, limits)
+            && let Ok(rewritten) = series::check(&merged, &mut canonical, limits)
         {
             budget.take(merged.len())?;
-            exemplar.series =
-                Labels::from_canonical(if form == Form::Canonical { &merged } else { &canonical });
+            exemplar.series = Labels::from_canonical(rewritten.unwrap_or(&merged));
             batch.exemplars.push(exemplar);
         }
     }

@@ -19,29 +19,19 @@ pub struct Limits {
     pub label_name_bytes_max: usize,
     /// Maximum length of a label value. Key [`LABEL_VALUE_BYTES_MAX`].
     pub label_value_bytes_max: usize,
-    /// Maximum length of a metric family's name, help or unit. Longer help is truncated. Key [`METADATA_BYTES_MAX`].
+    /// Maximum length of a metric family's name, help or unit. Longer help is truncated.
     pub metadata_bytes_max: usize,
     /// Maximum length of a line of imported text. Key [`LINE_BYTES_MAX`].
     pub line_bytes_max: usize,
 }
 
-/// Key of [`Limits::body_bytes_max`].
 pub const BODY_BYTES_MAX: &str = "limits.write_body_bytes_max";
-/// Key of [`Limits::decoded_bytes_max`].
 pub const DECODED_BYTES_MAX: &str = "limits.write_decoded_bytes_max";
-/// Key of [`Limits::decoded_ratio_max`].
 pub const DECODED_RATIO_MAX: &str = "limits.write_decoded_ratio_max";
-/// Key of [`Limits::batch_bytes_max`].
 pub const BATCH_BYTES_MAX: &str = "limits.write_batch_bytes_max";
-/// Key of [`Limits::labels_max`].
 pub const LABELS_MAX: &str = "limits.labels_per_series_max";
-/// Key of [`Limits::label_name_bytes_max`].
 pub const LABEL_NAME_BYTES_MAX: &str = "limits.label_name_bytes_max";
-/// Key of [`Limits::label_value_bytes_max`].
 pub const LABEL_VALUE_BYTES_MAX: &str = "limits.label_value_bytes_max";
-/// Key of [`Limits::metadata_bytes_max`].
-pub const METADATA_BYTES_MAX: &str = "limits.metadata_bytes_max";
-/// Key of [`Limits::line_bytes_max`].
 pub const LINE_BYTES_MAX: &str = "limits.import_line_bytes_max";
 
 /// Hard cap on the decoded and batch sizes in bytes, regardless of configuration. Offsets into a batch, and sums of two
@@ -83,9 +73,46 @@ impl Limits {
         Ok(())
     }
 
+    pub(crate) fn check_label_count(&self, count: usize) -> Result<(), Exceeded> {
+        Exceeded::check("labels of one series", count, self.labels_max, LABELS_MAX)
+    }
+
+    #[inline]
+    pub(crate) fn check_label(&self, name: &[u8], value: &[u8]) -> Result<(), Exceeded> {
+        Exceeded::check(
+            "bytes of a label name",
+            name.len(),
+            self.label_name_bytes_max,
+            LABEL_NAME_BYTES_MAX,
+        )?;
+        Exceeded::check(
+            "bytes of a label value",
+            value.len(),
+            self.label_value_bytes_max,
+            LABEL_VALUE_BYTES_MAX,
+        )
+    }
+
     pub(crate) fn budget(&self) -> Budget {
         let max = self.batch_bytes_max.min(ADDRESSABLE);
         Budget { left: max, max }
+    }
+}
+
+/// An exceeded limit that rejects one series or line, and not the whole request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}: {got} is over the limit of {max} (raise `{key}` to allow more)")]
+pub(crate) struct Exceeded {
+    what: &'static str,
+    got: usize,
+    max: usize,
+    key: &'static str,
+}
+
+impl Exceeded {
+    #[inline]
+    pub fn check(what: &'static str, got: usize, max: usize, key: &'static str) -> Result<(), Exceeded> {
+        if got > max { Err(Exceeded { what, got, max, key }) } else { Ok(()) }
     }
 }
 

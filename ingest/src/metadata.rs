@@ -1,30 +1,30 @@
 //! Metric metadata. Invalid metadata is dropped or truncated and never causes a request to be rejected.
 
-use crate::Limits;
+use crate::limits::Budget;
+use crate::{Limits, Refusal};
 use model::{Metadata, MetricType};
 
-/// Builds a metadata entry, truncating long help. Returns `None` if the name is invalid, the name or unit is too long,
-/// or the entry has no content.
-pub(crate) fn entry(
-    family: &[u8],
+/// Adds a family's metadata to `into`, truncating long help. Does nothing if the name is invalid, the name or unit is
+/// too long, or there is no content.
+pub(crate) fn add(
+    [family, help, unit]: [&[u8]; 3],
     metric_type: MetricType,
-    help: &[u8],
-    unit: &[u8],
     limits: &Limits,
-) -> Option<Metadata> {
+    budget: &mut Budget,
+    into: &mut Vec<Metadata>,
+) -> Result<(), Refusal> {
     let max = limits.metadata_bytes_max;
     let nothing = metric_type == MetricType::Unknown && help.is_empty() && unit.is_empty();
     if family.is_empty() || nothing || family.len() > max || unit.len() > max {
-        return None;
+        return Ok(());
     }
-    let help = &help[..help.len().min(max)];
+    let Ok(family) = std::str::from_utf8(family) else { return Ok(()) };
     // Truncation may split a character. Help and unit are only for display, so lossy conversion is acceptable.
-    Some(Metadata {
-        family: std::str::from_utf8(family).ok()?.to_string(),
-        metric_type,
-        help: String::from_utf8_lossy(help).into_owned(),
-        unit: String::from_utf8_lossy(unit).into_owned(),
-    })
+    let [help, unit] =
+        [&help[..help.len().min(max)], unit].map(|text| String::from_utf8_lossy(text).into_owned());
+    budget.take(size_of::<Metadata>() + family.len() + help.len() + unit.len())?;
+    into.push(Metadata { family: family.to_owned(), metric_type, help, unit });
+    Ok(())
 }
 
 /// Derives the family name from a series' metric name and type. Remote write 2 sends metadata with each series, but

@@ -4,7 +4,7 @@
 use crate::limits::{self, Budget};
 use crate::{Limits, Refusal, exemplars, metadata};
 use model::labels::{self, METRIC_NAME};
-use model::{Batch, BatchSeries, Exemplar, Labels, Metadata, MetricType, SeriesKey};
+use model::{Batch, BatchSeries, Exemplar, Labels, MetricType, SeriesKey};
 use std::borrow::Cow;
 
 /// A label name and value, borrowed from the body where possible.
@@ -21,19 +21,12 @@ pub(crate) enum Fault {
     EmptyName,
     #[error("duplicated label {0}")]
     Duplicate(String),
-    #[error("{what}: {got} is over the limit of {max} (raise `{key}` to allow more)")]
-    Limit { what: &'static str, got: usize, max: usize, key: &'static str },
+    #[error(transparent)]
+    Limit(#[from] limits::Exceeded),
 }
 
 const NOT_UTF8_HINT: &str =
     "save the file as UTF-8, or name its code page, as in `Content-Type: text/plain; charset=windows-1252`";
-
-impl Fault {
-    /// Fails if `got` exceeds the limit `max`.
-    pub fn check(what: &'static str, got: usize, max: usize, key: &'static str) -> Result<(), Fault> {
-        if got > max { Err(Fault::Limit { what, got, max, key }) } else { Ok(()) }
-    }
-}
 
 /// A builder that adds the series of one request to its batch.
 pub(crate) struct Rows<'a> {
@@ -68,12 +61,13 @@ impl<'a> Rows<'a> {
         help: &[u8],
         unit: &[u8],
     ) -> Result<(), Refusal> {
-        if let Some(entry) = metadata::entry(family, metric_type, help, unit, self.limits) {
-            self.budget
-                .take(size_of::<Metadata>() + entry.family.len() + entry.help.len() + entry.unit.len())?;
-            self.batch.metadata.push(entry);
-        }
-        Ok(())
+        metadata::add(
+            [family, help, unit],
+            metric_type,
+            self.limits,
+            &mut self.budget,
+            &mut self.batch.metadata,
+        )
     }
 
     /// Adds a series with the labels in `pairs` and `(milliseconds, value)` samples. The inner error affects only this
@@ -138,16 +132,13 @@ impl<'a> Rows<'a> {
             return Err(Fault::EmptyName);
         }
         pairs.retain(|(_, value)| !value.is_empty());
-        let max = self.limits;
-        Fault::check("labels of one series", pairs.len(), max.labels_max, limits::LABELS_MAX)?;
+        self.limits.check_label_count(pairs.len())?;
         let mut named = false;
         for (name, value) in pairs.iter() {
             if !self.utf8 && (std::str::from_utf8(name).is_err() || std::str::from_utf8(value).is_err()) {
                 return Err(Fault::NotUtf8("a label name or value"));
             }
-            let (names, values) = (limits::LABEL_NAME_BYTES_MAX, limits::LABEL_VALUE_BYTES_MAX);
-            Fault::check("bytes of a label name", name.len(), max.label_name_bytes_max, names)?;
-            Fault::check("bytes of a label value", value.len(), max.label_value_bytes_max, values)?;
+            self.limits.check_label(name, value)?;
             named |= name.as_ref() == METRIC_NAME.as_bytes();
         }
         if named { Ok(()) } else { Err(Fault::NoName) }

@@ -1,7 +1,7 @@
 //! Validation and canonicalization of label bytes. Series that the sink already knows skip this step.
 
 use crate::Limits;
-use crate::limits::{LABEL_NAME_BYTES_MAX, LABEL_VALUE_BYTES_MAX, LABELS_MAX};
+use crate::limits::Exceeded;
 use crate::problems::Reason;
 use crate::remote_write::wire::{Cursor, Malformed, len};
 use model::labels::{self, METRIC_NAME};
@@ -12,22 +12,13 @@ const LABEL: u32 = len(1);
 const NAME: u32 = len(1);
 const VALUE: u32 = len(2);
 
-/// The outcome for label bytes that passed validation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// The bytes are already canonical.
-    Canonical,
-    /// The bytes are valid but had to be rewritten in canonical form.
-    Rewritten,
-}
-
 /// The reason why a label set is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Malformed(Malformed),
     Invalid,
     Duplicate(String),
-    Limit { what: &'static str, key: &'static str, max: usize, got: usize },
+    Limit(Exceeded),
     TooLarge,
 }
 
@@ -37,7 +28,7 @@ impl Fault {
             Fault::Malformed(_) => Reason::Malformed,
             Fault::Invalid => Reason::InvalidLabels,
             Fault::Duplicate(_) => Reason::DuplicateLabel,
-            Fault::Limit { .. } | Fault::TooLarge => Reason::Limit,
+            Fault::Limit(_) | Fault::TooLarge => Reason::Limit,
         }
     }
 
@@ -50,11 +41,7 @@ impl Fault {
             Fault::Duplicate(name) => {
                 format!("invalid labels for series, labels {text}, duplicated label {name}")
             }
-            Fault::Limit { what, key, max, got } => {
-                format!(
-                    "{what}: {got} is over the limit of {max} (raise `{key}` to allow more) for series {text}"
-                )
-            }
+            Fault::Limit(exceeded) => format!("{exceeded} for series {text}"),
             Fault::TooLarge => {
                 format!("the request is too large to take series {text}; send smaller requests")
             }
@@ -82,13 +69,18 @@ fn label<'a>(cursor: &mut Cursor<'a>) -> Result<(&'a [u8], &'a [u8]), Malformed>
     if key != LABEL {
         return Err(cursor.wrong_type(key));
     }
-    let mut label = cursor.message()?;
+    label_fields(cursor.message()?, 0b110)
+}
+
+/// Reads the name and value of a `Label` message. For `known`, see [`Cursor::unknown`].
+#[inline]
+pub(crate) fn label_fields(mut label: Cursor<'_>, known: u32) -> Result<(&[u8], &[u8]), Malformed> {
     let (mut name, mut value) = (&[][..], &[][..]);
     while !label.is_done() {
         match label.key()? {
             NAME => name = label.bytes()?,
             VALUE => value = label.bytes()?,
-            key => label.unknown(key, 1 << 1 | 1 << 2)?,
+            key => label.unknown(key, known)?,
         }
     }
     Ok((name, value))
@@ -105,12 +97,17 @@ fn is_fit(raw: &[u8], limits: &Limits) -> bool {
     labels::is_canonical_and(raw, is_within) && is_named && count <= limits.labels_max
 }
 
-/// Validates the labels of a series before it is created. For [`Form::Rewritten`], `canonical` receives the bytes to
-/// use instead of `raw`: sorted and without empty values.
-pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Result<Form, Fault> {
+/// Validates the labels of a series before it is created. Returns `None` if `raw` is canonical, and otherwise the bytes
+/// to use instead, which are built in `canonical`: sorted and without empty values.
+pub(crate) fn check<'a>(
+    raw: &[u8],
+    canonical: &'a mut Vec<u8>,
+    limits: &Limits,
+) -> Result<Option<&'a [u8]>, Fault> {
     if is_fit(raw, limits) {
-        return Ok(Form::Canonical);
+        return Ok(None);
     }
+    canonical.clear();
     let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(16);
     // Labels beyond the limit are only counted, not collected, to save memory on a huge label set.
     let (mut count, mut has_empty_name) = (0usize, false);
@@ -131,9 +128,7 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
     if (!named && !over) || has_empty_name || !found.iter().all(|(n, v)| utf8(n) && utf8(v)) {
         return Err(Fault::Invalid);
     }
-    let limit =
-        |what, key, max, got| if got > max { Err(Fault::Limit { what, key, max, got }) } else { Ok(()) };
-    limit("labels of one series", LABELS_MAX, limits.labels_max, count)?;
+    limits.check_label_count(count).map_err(Fault::Limit)?;
     let sorted = found.is_sorted_by(|a, b| a.0 < b.0);
     if !sorted {
         found.sort_by(|a, b| a.0.cmp(b.0));
@@ -141,15 +136,12 @@ pub(crate) fn check(raw: &[u8], canonical: &mut Vec<u8>, limits: &Limits) -> Res
             return Err(Fault::Duplicate(String::from_utf8_lossy(twice.0).into_owned()));
         }
     }
-    for (name, value) in &found {
-        limit("bytes of a label name", LABEL_NAME_BYTES_MAX, limits.label_name_bytes_max, name.len())?;
-        limit("bytes of a label value", LABEL_VALUE_BYTES_MAX, limits.label_value_bytes_max, value.len())?;
-    }
+    found.iter().try_for_each(|(name, value)| limits.check_label(name, value)).map_err(Fault::Limit)?;
     for (name, value) in &found {
         labels::push(canonical, name, value);
     }
     // Comparing bytes also catches other non-canonical encodings: overlong lengths, unknown fields, value before name.
-    Ok(if canonical == raw { Form::Canonical } else { Form::Rewritten })
+    Ok((canonical != raw).then_some(canonical.as_slice()))
 }
 
 /// Displays wire-encoded labels, sorted, as in Prometheus's errors: `{__name__="up", job="x"}`. Long label sets are

@@ -137,22 +137,16 @@ fn check_one(
     limits: &Limits,
     problems: &mut Problems,
 ) -> bool {
-    let mut one = batch.series[index];
-    canonical.clear();
-    match series::check(batch.labels(&one), canonical, limits) {
-        Ok(series::Form::Canonical) => {}
-        Ok(series::Form::Rewritten) => {
-            let at = batch.bytes.len();
-            let (Ok(at), true) = (u32::try_from(at), at + canonical.len() <= u32::MAX as usize) else {
-                let fault = Fault::TooLarge;
-                let rows = u64::from(one.floats_len) + u64::from(one.histograms_len);
-                problems.add(fault.reason(), rows, || fault.message(batch.labels(&one)));
-                return false;
-            };
-            batch.bytes.extend_from_slice(canonical);
-            one.labels_at = at;
-            one.labels_len = canonical.len() as u32;
-            one.id = key.id(canonical);
+    let (mut one, at) = (batch.series[index], batch.bytes.len());
+    let checked = match series::check(batch.labels(&one), canonical, limits) {
+        Ok(Some(rewritten)) if at + rewritten.len() > u32::MAX as usize => Err(Fault::TooLarge),
+        checked => checked,
+    };
+    match checked {
+        Ok(None) => {}
+        Ok(Some(rewritten)) => {
+            batch.bytes.extend_from_slice(rewritten);
+            (one.labels_at, one.labels_len, one.id) = (at as u32, rewritten.len() as u32, key.id(rewritten));
         }
         Err(fault) => {
             let rows = u64::from(one.floats_len) + u64::from(one.histograms_len);
@@ -169,16 +163,11 @@ fn reject(batch: &Batch, appended: &Appended, problems: &mut Problems) {
     for rejection in &appended.rejected {
         let Some(series) = batch.series.get(rejection.series as usize) else { continue };
         problems.add(Reason::Rejected(rejection.reason), u64::from(rejection.rows), || {
+            let (reason, labels) = (rejection.reason.as_str(), series::Text(batch.labels(series)));
+            let noun = if rejection.rows == 1 { "sample" } else { "samples" };
             format!(
-                "{} for series {} ({} from timestamp {})",
-                rejection.reason.as_str(),
-                series::Text(batch.labels(series)),
-                if rejection.rows == 1 {
-                    "1 sample".to_string()
-                } else {
-                    format!("{} samples", rejection.rows)
-                },
-                rejection.timestamp
+                "{reason} for series {labels} ({} {noun} from timestamp {})",
+                rejection.rows, rejection.timestamp
             )
         });
     }

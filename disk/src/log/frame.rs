@@ -83,44 +83,37 @@ pub(super) struct Header {
 
 impl Header {
     pub fn encode(&self) -> [u8; HEADER_BYTES as usize] {
-        let mut bytes = [0; HEADER_BYTES as usize];
-        let fields: [&[u8]; 5] = [
+        with_checksum(&[
             &MAGIC,
             &self.version.to_le_bytes(),
             &self.place.log.to_le_bytes(),
             &self.place.segment.0.to_le_bytes(),
             &self.base.to_le_bytes(),
-        ];
-        let mut rest = bytes.as_mut_slice();
-        for field in fields {
-            let (here, after) = rest.split_at_mut(field.len());
-            here.copy_from_slice(field);
-            rest = after;
-        }
-        let checksum = checksum_of_header(&bytes);
-        if let Some(tail) = bytes.last_chunk_mut() {
-            *tail = checksum.to_le_bytes();
-        }
-        bytes
+        ])
     }
 
     /// Returns `None` if the checksum or the magic is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Header> {
-        let bytes: &[u8; HEADER_BYTES as usize] = bytes.first_chunk()?;
-        let mut rest = bytes.as_slice();
-        let magic: [u8; 8] = take(&mut rest)?;
+        let mut rest = checked(bytes.get(..HEADER_BYTES as usize)?)?.strip_prefix(&MAGIC)?;
         let version = u32::from_le_bytes(take(&mut rest)?);
         let log = u64::from_le_bytes(take(&mut rest)?);
         let segment = SegmentNumber(u64::from_le_bytes(take(&mut rest)?));
         let base = u64::from_le_bytes(take(&mut rest)?);
-        let checksum = u32::from_le_bytes(take(&mut rest)?);
-        let valid = magic == MAGIC && checksum == checksum_of_header(bytes);
-        valid.then_some(Header { version, place: Place { log, segment }, base })
+        Some(Header { version, place: Place { log, segment }, base })
     }
 }
 
-fn checksum_of_header(bytes: &[u8; HEADER_BYTES as usize]) -> u32 {
-    bytes.split_last_chunk::<4>().map_or(0, |(head, _)| crc32fast::hash(head))
+/// Concatenates `fields` and their CRC-32, which must add up to `N` bytes.
+pub(super) fn with_checksum<const N: usize>(fields: &[&[u8]]) -> [u8; N] {
+    let mut bytes = fields.concat();
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    bytes.try_into().expect("BUG: the fields have the wrong length")
+}
+
+/// Returns the fields of the output of [`with_checksum`], or `None` if the checksum is wrong.
+pub(super) fn checked(bytes: &[u8]) -> Option<&[u8]> {
+    let (fields, checksum) = bytes.split_last_chunk()?;
+    (crc32fast::hash(fields) == u32::from_le_bytes(*checksum)).then_some(fields)
 }
 
 pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {

@@ -32,7 +32,7 @@ pub use frame::RECORD_BYTES_MAX;
 pub use ticket::Ticket;
 
 use crate::Error;
-use crate::vfs::{OpenMode, Vfs};
+use crate::vfs::{OpenMode, Vfs, if_exists};
 use frame::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Kind, Place};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use reach::Reach;
@@ -376,10 +376,8 @@ impl Log {
                 _ => return Ok(()),
             };
             let home = &shared.home;
-            match home.vfs.remove(&home.path(Place { log: shared.log, segment: first })) {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => home.vfs.sync_dir(&home.dir)?,
-            }
+            if_exists(home.vfs.remove(&home.path(Place { log: shared.log, segment: first })))?;
+            home.vfs.sync_dir(&home.dir)?;
             shared.state.lock().segments.retain(|info| info.segment != first);
         }
     }

@@ -13,10 +13,10 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::SegmentNumber;
-use super::frame::{Place, take};
+use super::frame::{Place, checked, take, with_checksum};
 use super::writer::Home;
 use crate::Error;
-use crate::vfs::{File, OpenMode, Vfs};
+use crate::vfs::{File, OpenMode, Vfs, if_exists};
 use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 8] = *b"SarsnEnd";
@@ -35,44 +35,24 @@ pub(super) struct Reach {
 
 impl Reach {
     fn encode(&self, count: u64) -> [u8; BYTES] {
-        let mut bytes = [0; BYTES];
-        let fields: [&[u8]; 6] = [
+        with_checksum(&[
             &MAGIC,
             &VERSION.to_le_bytes(),
             &count.to_le_bytes(),
             &self.place.log.to_le_bytes(),
             &self.place.segment.0.to_le_bytes(),
             &self.position.to_le_bytes(),
-        ];
-        let mut rest = bytes.as_mut_slice();
-        for field in fields {
-            let (here, after) = rest.split_at_mut(field.len());
-            here.copy_from_slice(field);
-            rest = after;
-        }
-        let checksum = checksum(&bytes);
-        if let Some(tail) = bytes.last_chunk_mut() {
-            *tail = checksum.to_le_bytes();
-        }
-        bytes
+        ])
     }
 
     fn decode(bytes: &[u8; BYTES]) -> Option<(u64, Reach)> {
-        let mut rest = bytes.as_slice();
-        let magic: [u8; 8] = take(&mut rest)?;
-        let version = u32::from_le_bytes(take(&mut rest)?);
+        let mut rest = checked(bytes)?.strip_prefix(&MAGIC)?.strip_prefix(&VERSION.to_le_bytes())?;
         let count = u64::from_le_bytes(take(&mut rest)?);
         let log = u64::from_le_bytes(take(&mut rest)?);
         let segment = SegmentNumber(u64::from_le_bytes(take(&mut rest)?));
         let position = u64::from_le_bytes(take(&mut rest)?);
-        let sound = u32::from_le_bytes(take(&mut rest)?) == checksum(bytes);
-        let known = sound && magic == MAGIC && version == VERSION;
-        known.then_some((count, Reach { place: Place { log, segment }, position }))
+        Some((count, Reach { place: Place { log, segment }, position }))
     }
-}
-
-fn checksum(bytes: &[u8; BYTES]) -> u32 {
-    bytes.split_last_chunk::<4>().map_or(0, |(head, _)| crc32fast::hash(head))
 }
 
 fn path(dir: &Path) -> PathBuf {
@@ -92,11 +72,8 @@ fn read_from(file: &dyn File) -> Result<Option<(u64, Reach)>, Error> {
 
 /// Reads the end marker of the log in `dir`. Returns `None` if the file is missing or neither slot is valid.
 pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Reach>, Error> {
-    match vfs.open(&path(dir), OpenMode::Read) {
-        Ok(file) => Ok(read_from(&*file)?.map(|(_, reach)| reach)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
-    }
+    let Some(file) = if_exists(vfs.open(&path(dir), OpenMode::Read))? else { return Ok(None) };
+    Ok(read_from(&*file)?.map(|(_, reach)| reach))
 }
 
 /// The end marker file, open for writing.

@@ -6,7 +6,7 @@ use super::scan::{self, Bytes, Durable, FileBytes, Walked};
 use super::writer::{Home, Writer};
 use super::{CorruptRange, Record, Recovered, SegmentInfo, SegmentNumber, Torn};
 use crate::Error;
-use crate::vfs::OpenMode;
+use crate::vfs::{OpenMode, if_exists};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,10 +171,7 @@ impl Tail {
 /// Returns the log id and its segments in order. The id with the most files wins, and the highest segment number breaks
 /// ties. Files of other logs are reported and left untouched.
 fn places(home: &Home, known: Option<Reach>, recovered: &mut Recovered) -> Result<(u64, Vec<Place>), Error> {
-    let entries = match home.vfs.list(&home.dir) {
-        Err(error) if error.is_not_found() => Vec::new(),
-        entries => entries?,
-    };
+    let entries = if_exists(home.vfs.list(&home.dir))?.unwrap_or_default();
     let mut places: Vec<Place> =
         entries.iter().filter(|e| !e.is_dir).filter_map(|e| Place::from_file_name(&e.name)).collect();
     places.sort_by_key(|place| place.segment);

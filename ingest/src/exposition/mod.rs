@@ -209,7 +209,8 @@ impl<'a> Parser<'a> {
             }
             let (got, max) = (lexer.at() - start, self.limits.line_bytes_max);
             let line = line.and_then(|line| {
-                rows::Fault::check("bytes of one line", got, max, limits::LINE_BYTES_MAX)?;
+                limits::Exceeded::check("bytes of one line", got, max, limits::LINE_BYTES_MAX)
+                    .map_err(rows::Fault::Limit)?;
                 Ok(line)
             });
             // Concatenated files continue after `# EOF`, so only the last non-blank line counts.

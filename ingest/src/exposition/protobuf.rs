@@ -24,7 +24,7 @@ use crate::problems::{Problems, Reason};
 use crate::remote_write::wire::{Cursor, Malformed, fixed64, len, varint};
 use crate::rows::{Pair, Rows};
 use crate::store::Decoded;
-use crate::{Limits, Refusal, exemplars};
+use crate::{Limits, Refusal, exemplars, series};
 use model::labels::METRIC_NAME;
 use model::{Batch, MetricType, SeriesKey};
 
@@ -276,16 +276,8 @@ fn milliseconds(mut fields: Cursor<'_>) -> Result<i64, Malformed> {
     Ok(seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000))
 }
 
-fn label<'a>(mut fields: Cursor<'a>) -> Result<Pair<'a>, Malformed> {
-    let (mut name, mut value) = (&[][..], &[][..]);
-    while !fields.is_done() {
-        match fields.key()? {
-            key if key == len(1) => name = fields.bytes()?,
-            key if key == len(2) => value = fields.bytes()?,
-            key => fields.unknown(key, 0)?,
-        }
-    }
-    Ok((name.into(), value.into()))
+fn label(fields: Cursor<'_>) -> Result<Pair<'_>, Malformed> {
+    series::label_fields(fields, 0).map(|(name, value)| (name.into(), value.into()))
 }
 
 /// Reads fields 1 and 2 of a message as doubles. A missing field is 0.

@@ -1,7 +1,7 @@
 //! Encodes remote read responses.
 
 use super::chunks;
-use crate::remote_write::encode::{bytes_always, histogram, key, message, number};
+use crate::remote_write::encode::{bytes_always, compress, histogram, key, message, number};
 use model::{Labels, Samples, varint};
 
 /// A builder for a `ReadResponse`.
@@ -55,7 +55,7 @@ impl Results {
     /// Returns the compressed response.
     pub fn finish(mut self) -> Vec<u8> {
         self.end();
-        snap::raw::Encoder::new().compress_vec(&self.done).expect("BUG: an answer of more than 4 GiB")
+        compress(&self.done)
     }
 }
 

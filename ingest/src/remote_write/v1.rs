@@ -21,10 +21,10 @@ use super::seen::{Known, Seen};
 use super::wire::{Cursor, Malformed, fixed64, len, six_byte_varint_behind, varint};
 use crate::limits::Budget;
 use crate::problems::{Problems, Reason};
-use crate::series::Text;
+use crate::series::{Text, label_fields};
 use crate::store::Decoded;
 use crate::{Limits, Refusal, exemplars, metadata};
-use model::{Batch, BatchSeries, Exemplar, Labels, Metadata, MetricType, SeriesId, SeriesKey};
+use model::{Batch, BatchSeries, Exemplar, Labels, MetricType, SeriesId, SeriesKey};
 use std::ops::Range;
 
 const TIMESERIES: u32 = len(1);
@@ -37,8 +37,6 @@ const SAMPLES: u32 = len(2);
 const EXEMPLARS: u32 = len(3);
 const HISTOGRAMS: u32 = len(4);
 
-const LABEL_NAME: u32 = len(1);
-const LABEL_VALUE: u32 = len(2);
 const SAMPLE_VALUE: u32 = fixed64(1);
 const SAMPLE_TIMESTAMP: u32 = varint(2);
 const EXEMPLAR_LABELS: u32 = len(1);
@@ -255,12 +253,13 @@ impl Visitor<'_> {
             }
         }
         let metric_type = MetricType::from_wire(metric_type & u64::from(u32::MAX));
-        if let Some(entry) = metadata::entry(family, metric_type, help, unit, self.limits) {
-            self.budget
-                .take(size_of::<Metadata>() + entry.family.len() + entry.help.len() + entry.unit.len())?;
-            self.batch.metadata.push(entry);
-        }
-        Ok(())
+        metadata::add(
+            [family, help, unit],
+            metric_type,
+            self.limits,
+            &mut self.budget,
+            &mut self.batch.metadata,
+        )
     }
 }
 
@@ -296,18 +295,10 @@ fn exemplar(mut message: Cursor) -> Result<Option<Exemplar>, Malformed> {
     while !message.is_done() {
         match message.key()? {
             EXEMPLAR_LABELS => {
-                let mut label = message.message()?;
-                let (mut name, mut text) = (&[][..], &[][..]);
-                while !label.is_done() {
-                    match label.key()? {
-                        LABEL_NAME => name = label.bytes()?,
-                        LABEL_VALUE => text = label.bytes()?,
-                        key => label.unknown(key, 0b110)?,
-                    }
-                }
+                let label = label_fields(message.message()?, 0b110)?;
                 // Bound memory use: one label over the limit is enough to drop the exemplar.
                 if pairs.len() <= exemplars::CHARACTERS_MAX {
-                    pairs.push((name, text));
+                    pairs.push(label);
                 }
             }
             EXEMPLAR_VALUE => value = message.fixed64()?,

@@ -25,7 +25,7 @@ use crate::store::Decoded;
 use crate::{Limits, Refusal, exemplars, metadata};
 use model::histogram::Invalid;
 use model::labels::METRIC_NAME;
-use model::{Batch, BatchSeries, Exemplar, Labels, Metadata, MetricType, SeriesKey};
+use model::{Batch, BatchSeries, Exemplar, Labels, MetricType, SeriesKey};
 use std::ops::Range;
 
 const SYMBOLS: u32 = len(4);
@@ -448,11 +448,13 @@ impl Visitor<'_> {
         let family = metadata::family(symbol(name_ref).unwrap_or_default(), metric_type);
         let help = symbol(described.help_ref).unwrap_or_default();
         let unit = symbol(described.unit_ref).unwrap_or_default();
-        if let Some(entry) = metadata::entry(family, metric_type, help, unit, self.limits) {
-            self.budget
-                .take(size_of::<Metadata>() + entry.family.len() + entry.help.len() + entry.unit.len())?;
-            self.batch.metadata.push(entry);
-        }
+        metadata::add(
+            [family, help, unit],
+            metric_type,
+            self.limits,
+            &mut self.budget,
+            &mut self.batch.metadata,
+        )?;
         if let Some(slot) = slot {
             *slot = Some(described);
         }

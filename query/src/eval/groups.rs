@@ -343,45 +343,22 @@ pub mod state {
         }
     }
 
-    /// `min`
+    /// `max` if `IS_MAX`, and otherwise `min`.
     #[derive(Clone, Copy)]
-    pub struct Min(f64);
+    pub struct Extreme<const IS_MAX: bool>(f64);
+    pub type Min = Extreme<false>;
+    pub type Max = Extreme<true>;
 
-    impl State for Min {
+    impl<const IS_MAX: bool> State for Extreme<IS_MAX> {
         const HISTOGRAMS: Histograms = Histograms::Ignored;
 
         fn first(value: f64) -> Self {
-            Min(value)
+            Extreme(value)
         }
 
         fn add(&mut self, value: f64) {
-            if value < self.0 || self.0.is_nan() {
-                self.0 = value;
-            }
-        }
-
-        fn merge(&mut self, other: Self) {
-            self.add(other.0);
-        }
-
-        fn finish(self) -> f64 {
-            self.0
-        }
-    }
-
-    /// `max`
-    #[derive(Clone, Copy)]
-    pub struct Max(f64);
-
-    impl State for Max {
-        const HISTOGRAMS: Histograms = Histograms::Ignored;
-
-        fn first(value: f64) -> Self {
-            Max(value)
-        }
-
-        fn add(&mut self, value: f64) {
-            if value > self.0 || self.0.is_nan() {
+            let is_beyond = if IS_MAX { value > self.0 } else { value < self.0 };
+            if is_beyond || self.0.is_nan() {
                 self.0 = value;
             }
         }

@@ -273,6 +273,12 @@ impl Fields<'_> {
     }
 }
 
+/// Returns whether the page at byte `offset` of the block `id` matches its entry in `checksums`.
+pub(super) fn is_page_intact(checksums: &[u8], content: &[u8], id: u128, offset: usize) -> bool {
+    let stored = checksums.get(offset / PAGE * 4..).and_then(|rest| rest.first_chunk::<4>());
+    stored.is_some_and(|stored| u32::from_le_bytes(*stored) == page_checksum(content, id, offset as u64))
+}
+
 /// Returns the checksum of the page `content` at byte `offset` of the block `id`.
 pub(super) fn page_checksum(content: &[u8], id: u128, offset: u64) -> u32 {
     let mut hasher = crc32fast::Hasher::new();

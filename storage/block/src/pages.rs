@@ -12,10 +12,10 @@
 //! * The checksums are loaded when the block is opened and stay in memory, so any later change to the file is detected
 //!   as corruption.
 
+use super::Reader;
 use super::files::{Files, filled};
-use super::format::{FOOTER_LEN, Footer, PAGE, Section, page_checksum};
+use super::format::{FOOTER_LEN, Footer, PAGE, Section, is_page_intact};
 use super::reading::Near;
-use super::{Meta, Reader};
 use crate::faults::{Mistake, planted};
 use crate::{Error, Result};
 use bytes::Bytes;
@@ -62,10 +62,6 @@ impl Tail {
             return Err(corrupt((body as u64, "the checksums fail their checksum".into())));
         }
         Ok(Tail { footer, checksums: checksums.into(), len })
-    }
-
-    pub fn meta(&self, path: &Path) -> Meta {
-        self.footer.meta(path, self.len)
     }
 }
 
@@ -194,9 +190,7 @@ impl Reader {
 
     /// Verifies the checksum of the page at offset `start`.
     pub(super) fn check(&self, start: usize, page: &[u8]) -> Result<()> {
-        let stored = self.checksums.get(start / PAGE * 4..).and_then(|rest| rest.first_chunk::<4>());
-        let sum = page_checksum(page, self.meta().id, start as u64);
-        if stored.is_none_or(|stored| u32::from_le_bytes(*stored) != sum) {
+        if !is_page_intact(&self.checksums, page, self.meta().id, start) {
             return Err(self.defect(start, "the page fails its checksum"));
         }
         Ok(())

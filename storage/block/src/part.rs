@@ -13,7 +13,7 @@
 //! * After a failed write or fsync the part is abandoned, because its state on disk is unknown.
 
 use super::files::Files;
-use super::format::{Footer, PAGE, page_checksum};
+use super::format::{Footer, PAGE, is_page_intact};
 use super::reader::Reader;
 use super::{Header, Meta};
 use crate::faults::{Mistake, planted};
@@ -39,8 +39,8 @@ pub struct Part {
     /// The tail without the footer; starts with the page checksums.
     checksums: Vec<u8>,
     file: Box<dyn File>,
-    /// Bitmap of the pages that are present in the file.
-    held: Mutex<Vec<u64>>,
+    /// Whether each page is present in the file.
+    held: Mutex<Vec<bool>>,
     unsynced: AtomicU64,
     failed: AtomicBool,
 }
@@ -61,7 +61,7 @@ impl Part {
         let part = |file| Part {
             checksums: checksums.clone(),
             footer: footer.clone(),
-            held: Mutex::new(vec![0; pages.div_ceil(64)]),
+            held: Mutex::new(vec![false; pages]),
             unsynced: AtomicU64::new(0),
             failed: AtomicBool::new(false),
             path: path.clone(),
@@ -107,9 +107,7 @@ impl Part {
     }
 
     fn page_is(&self, page: usize, content: &[u8]) -> bool {
-        let stored = self.checksums.get(4 * page..).and_then(|rest| rest.first_chunk::<4>());
-        let sum = page_checksum(content, self.footer.header.id, (page * PAGE) as u64);
-        stored.is_some_and(|stored| u32::from_le_bytes(*stored) == sum)
+        is_page_intact(&self.checksums, content, self.footer.header.id, page * PAGE)
     }
 
     /// Scans the file and marks the pages with valid checksums as present.
@@ -124,9 +122,7 @@ impl Part {
             }
             for (number, content) in piece.chunks(PAGE).enumerate() {
                 let page = at / PAGE + number;
-                if self.page_is(page, content) {
-                    hold(&mut held, page);
-                }
+                held[page] = self.page_is(page, content);
             }
             at += piece.len();
         }
@@ -137,10 +133,7 @@ impl Part {
     pub fn missing(&self) -> Vec<Range<u64>> {
         let held = self.held.lock();
         let mut missing: Vec<Range<u64>> = Vec::new();
-        for page in 0..self.body().div_ceil(PAGE) {
-            if holds(&held, page) {
-                continue;
-            }
+        for page in (0..held.len()).filter(|&page| !held[page]) {
             let (from, to) = ((page * PAGE) as u64, ((page + 1) * PAGE).min(self.body()) as u64);
             match missing.last_mut().filter(|last| last.end == from) {
                 Some(last) => last.end = to,
@@ -166,10 +159,7 @@ impl Part {
             }
         }
         self.on_disk(self.file.write_all_at(piece, at))?;
-        {
-            let mut held = self.held.lock();
-            (first..first + piece.len().div_ceil(PAGE)).for_each(|page| hold(&mut held, page));
-        }
+        self.held.lock()[first..first + piece.len().div_ceil(PAGE)].fill(true);
         let unsynced = self.unsynced.fetch_add(piece.len() as u64, Relaxed) + piece.len() as u64;
         if unsynced >= SYNC_BYTES && self.unsynced.compare_exchange(unsynced, 0, Relaxed, Relaxed).is_ok() {
             self.on_disk(self.file.sync_data())?;
@@ -224,16 +214,6 @@ impl Part {
     /// Deletes the part file.
     pub fn discard(&self, vfs: &dyn Vfs) -> Result<()> {
         Ok(if_exists(vfs.remove(&self.path)).map(drop)?)
-    }
-}
-
-fn holds(held: &[u64], page: usize) -> bool {
-    held.get(page / 64).is_some_and(|word| word >> (page % 64) & 1 == 1)
-}
-
-fn hold(held: &mut [u64], page: usize) {
-    if let Some(word) = held.get_mut(page / 64) {
-        *word |= 1 << (page % 64);
     }
 }
 

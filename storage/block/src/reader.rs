@@ -82,7 +82,7 @@ impl Reader {
         let tail = surely(|| Tail::read(files, path))?;
         let number = files.number();
         Ok(Reader {
-            meta: tail.meta(path),
+            meta: tail.footer.meta(path, tail.len),
             footer: tail.footer,
             checksums: tail.checksums.into(),
             files: files.clone(),
@@ -160,11 +160,7 @@ impl Reader {
     /// Returns all label names, sorted.
     pub fn label_names(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
-        let map = self.fst()?;
-        let mut stream = map.search(BareNames).into_stream();
-        while let Some((name, _)) = stream.next() {
-            names.push(self.text(name)?);
-        }
+        self.each_text(None, |name, _| self.text(name).map(|name| names.push(name)))?;
         Ok(names)
     }
 
@@ -177,7 +173,7 @@ impl Reader {
 
     /// Calls `visit` with every value of the label `name`, in order.
     pub fn visit_values(&self, name: &str, visit: &mut dyn FnMut(&str)) -> Result<()> {
-        self.each_value(name, |value, _| {
+        self.each_text(Some(name), |value, _| {
             visit(std::str::from_utf8(value).map_err(|_| self.not_utf8())?);
             Ok(())
         })
@@ -186,32 +182,15 @@ impl Reader {
     /// Calls `visit` with each value of the label `name` and its posting list, in order. If `name` is `None`, visits
     /// label names instead.
     pub fn visit_lists(&self, name: Option<&str>, visit: &mut dyn FnMut(&str, &[u32])) -> Result<()> {
-        let mut each = |text: &[u8], list| {
+        self.each_text(name, |text, list| {
             visit(std::str::from_utf8(text).map_err(|_| self.not_utf8())?, &self.list(list)?);
             Ok(())
-        };
-        let Some(name) = name else {
-            let map = self.fst()?;
-            let mut stream = map.search(BareNames).into_stream();
-            while let Some((name, list)) = stream.next() {
-                each(name, list)?;
-            }
-            return Ok(());
-        };
-        self.each_value(name, each)
+        })
     }
 
     /// Returns the sorted label names that occur in `series`, which must be ascending.
     pub fn label_names_among(&self, series: &[u32]) -> Result<Vec<String>> {
-        let mut names = Vec::new();
-        let map = self.fst()?;
-        let mut stream = map.search(BareNames).into_stream();
-        while let Some((name, value)) = stream.next() {
-            if self.meets(value, series)? {
-                names.push(self.text(name)?);
-            }
-        }
-        Ok(names)
+        self.texts_among(None, series)
     }
 
     /// Returns the sorted values of the label `name` that occur in `series`, which must be ascending.
@@ -228,14 +207,7 @@ impl Reader {
             }
             return Ok(values.into_iter().collect());
         }
-        let mut values = Vec::new();
-        self.each_value(name, |value, list| {
-            if self.meets(list, series)? {
-                values.push(self.text(value)?);
-            }
-            Ok(())
-        })?;
-        Ok(values)
+        self.texts_among(Some(name), series)
     }
 
     pub fn stats(&self) -> Stats {
@@ -245,9 +217,16 @@ impl Reader {
         Stats { meta: self.meta.clone(), sections, frame_bytes }
     }
 
-    /// Calls `each` with every value of the label `name` and its FST value.
-    fn each_value(&self, name: &str, mut each: impl FnMut(&[u8], u64) -> Result<()>) -> Result<()> {
+    /// Calls `each` with every value of the label `name`, or every label name if `None`, and its FST value.
+    fn each_text(&self, name: Option<&str>, mut each: impl FnMut(&[u8], u64) -> Result<()>) -> Result<()> {
         let map = self.fst()?;
+        let Some(name) = name else {
+            let mut stream = map.search(BareNames).into_stream();
+            while let Some((name, list)) = stream.next() {
+                each(name, list)?;
+            }
+            return Ok(());
+        };
         let from = key(name, "");
         let mut to = from.clone();
         to.push(SEPARATOR);
@@ -258,11 +237,18 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns whether the posting list of an FST value intersects `series`.
-    fn meets(&self, list: u64, series: &[u32]) -> Result<bool> {
-        let mut list = self.list(list)?;
-        intersect(&mut list, series);
-        Ok(!list.is_empty())
+    /// Returns the texts of [`Reader::each_text`] whose posting lists intersect `series`.
+    fn texts_among(&self, name: Option<&str>, series: &[u32]) -> Result<Vec<String>> {
+        let mut texts = Vec::new();
+        self.each_text(name, |text, list| {
+            let mut list = self.list(list)?;
+            intersect(&mut list, series);
+            if !list.is_empty() {
+                texts.push(self.text(text)?);
+            }
+            Ok(())
+        })?;
+        Ok(texts)
     }
 
     fn fst(&self) -> Result<fst::Map<Bytes>> {
@@ -434,7 +420,7 @@ impl Index for Reader {
                 lists.push(Cow::Owned(self.list(list)?));
             }
         } else {
-            self.each_value(name, |value, list| {
+            self.each_text(Some(name), |value, list| {
                 if values.contain(&self.text(value)?) {
                     lists.push(Cow::Owned(self.list(list)?));
                 }

@@ -16,7 +16,7 @@
 //! windows that it touches.
 
 use super::Engine;
-use super::read::{Places, Selected};
+use super::read::Places;
 use crate::block::Reader;
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
@@ -377,7 +377,7 @@ impl Engine {
         let touches = |window: TimeRange| in_head.contains(&window.min.0.div_euclid(window_ms));
         let (mut digest, rest) = settle(&blocks, range, window_ms, (span, &touches));
         for block in blocks.iter().filter(|block| rest.iter().any(|part| part.overlaps(&block.meta().span))) {
-            gather.block(block, 0..block.series_count(), |_| true)?;
+            gather.block(block, |_| true)?;
         }
         let (mut places, mut samples) = (Places::default(), Samples::default());
         for series in &series {
@@ -396,9 +396,13 @@ impl Engine {
         shard: &shard::ShardStore,
         range: TimeRange,
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
-        let mut digests = Vec::new();
+        let (mut all, mut digests) = (Vec::new(), Vec::new());
+        let mut gather = self.gather(range, false, &mut all);
+        let (head, blocks) = self.view_shard(shard, range, |head| gather.head(head, head.slots()));
+        head?;
+        blocks.iter().try_for_each(|block| gather.block(block, |_| true))?;
         let (mut places, mut samples) = (Places::default(), Samples::default());
-        for series in self.everything(shard, range)? {
+        for series in all {
             series.read(range, &mut places, &mut samples)?;
             if !samples.is_empty() {
                 digests.push((series.id, Digest::of(series.id, &samples)));
@@ -406,17 +410,6 @@ impl Engine {
         }
         digests.sort_unstable_by_key(|series| series.0);
         Ok(digests)
-    }
-
-    fn everything(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Vec<Selected>, Error> {
-        let mut series = Vec::new();
-        let mut gather = self.gather(range, false, &mut series);
-        let (head, blocks) = self.view_shard(shard, range, |head| gather.head(head, head.slots()));
-        head?;
-        for block in &blocks {
-            gather.block(block, 0..block.series_count(), |_| true)?;
-        }
-        Ok(series)
     }
 }
 

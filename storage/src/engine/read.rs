@@ -159,17 +159,16 @@ impl Gather<'_> {
         windows
     }
 
-    /// Adds the block series in `numbers` that overlap the range and satisfy `wanted`.
+    /// Adds the block's series that overlap the range and satisfy `wanted`.
     pub fn block(
         &mut self,
         block: &Arc<block::Reader>,
-        numbers: impl IntoIterator<Item = u32>,
         wanted: impl Fn(SeriesId) -> bool,
     ) -> Result<(), Error> {
         let span = block.meta().span;
         let inside = self.range.min <= span.min && span.max <= self.range.max;
         let (mut cursor, mut reading, mut bytes) = (block.cursor(), block::Reading::default(), Vec::new());
-        for number in numbers {
+        for number in 0..block.series_count() {
             if !inside && !reading.span(block, number)?.overlaps(&self.range) {
                 continue;
             }

@@ -73,7 +73,7 @@ impl Replica for Engine {
         });
         head?;
         for block in &blocks {
-            gather.block(block, 0..block.series_count(), |id| series.binary_search(&id).is_ok())?;
+            gather.block(block, |id| series.binary_search(&id).is_ok())?;
         }
         found.sort_unstable_by_key(|series| series.id);
         let (mut places, mut samples) = (Places::default(), Samples::default());
@@ -95,13 +95,7 @@ impl Replica for Engine {
     fn labels_of(&self, id: SeriesId, into: &mut Vec<u8>) -> bool {
         let Ok(shard) = self.shard(id.shard(self.options.shards)) else { return false };
         let state = shard.state.lock();
-        match state.head.find(id) {
-            Some(slot) => {
-                state.head.labels_bytes(slot, into);
-                true
-            }
-            None => false,
-        }
+        state.head.find(id).map(|slot| state.head.labels_bytes(slot, into)).is_some()
     }
 
     fn damage(&self) -> Vec<Damage> {

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of concurrent imports. Each holds an open file and 4 bytes per page.
+/// Maximum number of concurrent imports. Each holds an open file and 5 bytes per page.
 const IMPORTS_MAX: usize = 256;
 /// Maximum size of a block's tail in bytes, enough for a 32 GiB block.
 const TAIL_MAX: usize = 4 << 20;
@@ -81,13 +81,6 @@ impl Engine {
             }
         };
         Ok(Import::Missing(missing))
-    }
-
-    /// Makes an imported block visible and, in the same step, invalidates the digests of its time span.
-    fn enter(&self, shard: Shard, block: Arc<block::Reader>) -> Result<(), Error> {
-        let change = Change { differs: Some(block.meta().span), add: vec![block], ..Change::default() };
-        self.blocks.change(self.shard(shard)?, change, Fate::Removed, |_| ());
-        Ok(())
     }
 
     /// See [`SealedBlocks::abandon_imports`].
@@ -194,7 +187,10 @@ impl SealedBlocks for Engine {
                 return Err(e.into());
             }
         };
-        self.enter(shard, self.blocks.open(&meta.path)?)
+        let block = self.blocks.open(&meta.path)?;
+        let change = Change { differs: Some(meta.span), add: vec![block], ..Change::default() };
+        self.blocks.change(self.shard(shard)?, change, Fate::Removed, |_| ());
+        Ok(())
     }
 
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error> {
