@@ -24,7 +24,7 @@ pub enum Error {
         what: String,
     },
     /// The log accepts no more writes, because an earlier write or fsync failed or the log is closed.
-    #[error("{} takes no more writes ({reason}); restart on a healthy disk with free space", path.display())]
+    #[error("{} no longer accepts writes ({reason}); restart on a healthy disk with free space", path.display())]
     Failed {
         /// The log's directory.
         path: PathBuf,
@@ -34,7 +34,9 @@ pub enum Error {
         full: bool,
     },
     /// A memory limit was exceeded.
-    #[error("{name} is {max} bytes and {got} were asked for; commit and try again, or split the record")]
+    #[error(
+        "{name} would be {got} bytes, over the limit of {max}; retry after the next commit, or write less at once"
+    )]
     Limit {
         name: &'static str,
         /// The limit, in bytes.
@@ -43,7 +45,7 @@ pub enum Error {
         got: u64,
     },
     /// The file is intact, but this program does not support its format version.
-    #[error("{} has format version {found} and this program reads up to {known}; start a newer one", path.display())]
+    #[error("{} has format version {found} but this program reads up to {known}; use a newer release", path.display())]
     Version {
         path: PathBuf,
         found: u32,

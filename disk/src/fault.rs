@@ -17,7 +17,7 @@
 
 use crate::Error;
 use crate::crash::{CrashVfs, Dropped};
-use crate::lots::Lots;
+use crate::rng::Rng;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use foldhash::HashMap;
 use parking_lot::Mutex;
@@ -132,7 +132,7 @@ struct State {
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
     bytes_read: u64,
-    lots: Lots,
+    rng: Rng,
 }
 
 impl<V: Vfs> FaultVfs<V> {
@@ -152,7 +152,7 @@ impl<V: Vfs> FaultVfs<V> {
             calls: HashMap::default(),
             injected: 0,
             bytes_read: 0,
-            lots: Lots(seed),
+            rng: Rng(seed),
         };
         FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
     }
@@ -210,7 +210,7 @@ impl Plan {
     /// Like `fault`, for an operation on a byte range of the file.
     fn fault_at(&self, operation: Operation, path: &Path, bytes: Range<u64>) -> Option<(Fault, u64)> {
         let mut state = self.state.lock();
-        let State { rules, calls, injected, bytes_read, lots } = &mut *state;
+        let State { rules, calls, injected, bytes_read, rng } = &mut *state;
         if operation == Operation::Read {
             *bytes_read += bytes.end - bytes.start;
         }
@@ -223,8 +223,8 @@ impl Plan {
             }
             rule.seen += 1;
             let due = rule.nth.is_none_or(|nth| nth == rule.seen);
-            if found.is_none() && due && (rule.percent >= 100 || lots.percent(rule.percent)) {
-                found = Some((rule.fault, lots.next()));
+            if found.is_none() && due && (rule.percent >= 100 || rng.percent(rule.percent)) {
+                found = Some((rule.fault, rng.next()));
             }
         }
         *injected += u64::from(found.is_some());
@@ -260,9 +260,9 @@ fn error<T>(fault: Fault, op: &'static str, path: &Path) -> Result<T> {
     Err(Error::Io { op, path: path.to_owned(), source: io::Error::from_raw_os_error(code) })
 }
 
-fn flip(bytes: &mut [u8], lot: u64) {
+fn flip(bytes: &mut [u8], random: u64) {
     if !bytes.is_empty() {
-        let bit = lot % (bytes.len() as u64 * 8);
+        let bit = random % (bytes.len() as u64 * 8);
         bytes[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
 }
@@ -348,9 +348,9 @@ impl File for FaultFile {
                 let part = buf.len().div_ceil(2);
                 self.inner.read_at(&mut buf[..part], offset)
             }
-            Some((Fault::Flip, lot)) => {
+            Some((Fault::Flip, random)) => {
                 let n = self.inner.read_at(buf, offset)?;
-                flip(&mut buf[..n], lot);
+                flip(&mut buf[..n], random);
                 Ok(n)
             }
             Some((fault, _)) => error(fault, "read", &self.path),
@@ -365,9 +365,9 @@ impl File for FaultFile {
                 self.inner.write_all_at(&bytes[..bytes.len() / 2], offset)?;
                 error(Fault::Short, "write", &self.path)
             }
-            Some((Fault::Flip, lot)) => {
+            Some((Fault::Flip, random)) => {
                 let mut bytes = bytes.to_vec();
-                flip(&mut bytes, lot);
+                flip(&mut bytes, random);
                 self.inner.write_all_at(&bytes, offset)
             }
             Some((fault, _)) => error(fault, "write", &self.path),

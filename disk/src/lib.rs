@@ -9,11 +9,11 @@ pub mod crash;
 pub mod error;
 pub mod fault;
 pub mod log;
-mod lots;
 pub mod read_only;
 pub mod real;
 mod replace;
 mod reserve;
+mod rng;
 pub mod vfs;
 
 pub use crash::CrashVfs;

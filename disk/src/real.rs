@@ -4,7 +4,7 @@
 //! the length durable. A directory is synced by opening it and calling `fsync`. Calls interrupted by a signal are
 //! retried.
 
-#![expect(clippy::disallowed_methods, reason = "this is the door that every other crate must use")]
+#![expect(clippy::disallowed_methods, reason = "all other crates access files through this module")]
 
 use crate::Error;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
@@ -27,10 +27,10 @@ fn at<T>(op: &'static str, path: &Path, result: io::Result<T>) -> Result<T> {
     result.map_err(|source| Error::Io { op, path: path.to_owned(), source })
 }
 
-/// Retries `call` while it is interrupted by signals.
-fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+/// Retries `wake_committer` while it is interrupted by signals.
+fn uninterrupted<T>(mut wake_committer: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
-        match call() {
+        match wake_committer() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => return result,
         }

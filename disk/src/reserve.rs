@@ -51,7 +51,7 @@ impl Reserve {
     }
 
     /// Releases one piece of the reserve. Returns whether any space was released.
-    fn give_room(&self) -> bool {
+    fn release_space(&self) -> bool {
         let mut held = self.file.lock();
         if held.is_none() {
             *held = self.open().ok();
@@ -64,14 +64,14 @@ impl Reserve {
     }
 
     /// Closes the reserve file to free its descriptor. Returns whether it was open.
-    fn give_file(&self) -> bool {
+    fn release_descriptor(&self) -> bool {
         self.file.lock().take().is_some()
     }
 
     /// Runs `act`. If it runs out of file descriptors, closes the reserve file and retries once.
-    fn opening<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
+    fn with_descriptor<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
         match act() {
-            Err(error) if error.is_out_of_files() && self.give_file() => act(),
+            Err(error) if error.is_out_of_files() && self.release_descriptor() => act(),
             outcome => outcome,
         }
     }
@@ -79,8 +79,8 @@ impl Reserve {
     /// Runs `act`. While it fails for lack of space, releases a piece of the reserve and retries.
     fn with<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
         loop {
-            match self.opening(&act) {
-                Err(error) if error.is_full() && !error.is_out_of_files() && self.give_room() => {}
+            match self.with_descriptor(&act) {
+                Err(error) if error.is_full() && !error.is_out_of_files() && self.release_space() => {}
                 outcome => return outcome,
             }
         }
@@ -151,10 +151,10 @@ impl Vfs for ReserveVfs {
         self.reserve.with(|| self.vfs.create_dir_all(path))
     }
     fn list(&self, path: &Path) -> Result<Vec<Entry>> {
-        self.reserve.opening(|| self.vfs.list(path))
+        self.reserve.with_descriptor(|| self.vfs.list(path))
     }
     fn sync_dir(&self, path: &Path) -> Result<()> {
-        self.reserve.opening(|| self.vfs.sync_dir(path))
+        self.reserve.with_descriptor(|| self.vfs.sync_dir(path))
     }
     fn exists(&self, path: &Path) -> Result<bool> {
         self.vfs.exists(path)

@@ -23,7 +23,7 @@ pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) 
 
 /// Sets the series of `exemplars[first..]` to the label bytes `raw`. Drops those exemplars if `raw` is invalid.
 #[cold]
-pub(crate) fn give(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8], limits: &Limits) {
+pub(crate) fn set_series(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8], limits: &Limits) {
     match series::check(raw, &mut Vec::new(), limits) {
         Ok(rewritten) => {
             let series = Labels::from_canonical(rewritten.unwrap_or(raw));

@@ -3,7 +3,7 @@
 use model::RejectReason;
 
 /// Maximum number of problem messages kept per reason, and shown per response. Further problems are only counted.
-const SPELLED_OUT_MAX: usize = 100;
+const MESSAGES_MAX: usize = 100;
 
 /// Maximum length of a problem message. A label set can be megabytes long.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -102,7 +102,7 @@ impl Problems {
         tally.problems += 1;
         tally.rows += rows;
         // The limit is per reason, so that a frequent problem cannot hide a rare problem.
-        if tally.problems <= SPELLED_OUT_MAX as u64 {
+        if tally.problems <= MESSAGES_MAX as u64 {
             let mut message = message();
             if message.len() > TEXT_BYTES_MAX {
                 message.truncate(message.floor_char_boundary(TEXT_BYTES_MAX));
@@ -116,7 +116,7 @@ impl Problems {
     pub fn extend(&mut self, more: Problems) {
         for problem in more.spelled_out {
             let shown = self.spelled_out.iter().filter(|other| other.reason == problem.reason).count();
-            if shown < SPELLED_OUT_MAX {
+            if shown < MESSAGES_MAX {
                 self.spelled_out.push(problem);
             }
         }
@@ -148,7 +148,7 @@ impl Problems {
     /// Formats one problem per line, with an equal share of lines per reason, then the number of problems omitted.
     /// Returns an empty string if there are no problems.
     pub fn text(&self) -> String {
-        let share = SPELLED_OUT_MAX / self.tallies().count().max(1);
+        let share = MESSAGES_MAX / self.tallies().count().max(1);
         let mut shown = [0; Reason::ALL.len()];
         let has_room = |problem: &&Problem| {
             let shown = &mut shown[problem.reason.index()];

@@ -72,7 +72,7 @@ impl<'a> Rows<'a> {
 
     /// Adds a series with the labels in `pairs` and `(milliseconds, value)` samples. The inner error affects only this
     /// series.
-    pub fn enter(
+    pub fn add_series(
         &mut self,
         samples: impl ExactSizeIterator<Item = (i64, f64)>,
     ) -> Result<Result<(), Fault>, Refusal> {
@@ -104,7 +104,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Adds an exemplar to the most recently added series. An invalid exemplar is dropped.
-    pub fn exemplify(&mut self, pairs: &[Pair], timestamp: i64, value: f64) -> Result<(), Refusal> {
+    pub fn add_exemplar(&mut self, pairs: &[Pair], timestamp: i64, value: f64) -> Result<(), Refusal> {
         let pairs = pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref()));
         let (Some(series), Some(labels)) = (self.batch.series.last(), exemplars::labels(pairs)) else {
             return Ok(());

@@ -43,7 +43,7 @@ impl Fault {
             }
             Fault::Limit(exceeded) => format!("{exceeded} for series {text}"),
             Fault::TooLarge => {
-                format!("the request is too large to take series {text}; send smaller requests")
+                format!("the request is too large to store series {text}; send smaller requests")
             }
         }
     }
@@ -87,7 +87,7 @@ pub(crate) fn label_fields(mut label: Cursor<'_>, known: u32) -> Result<(&[u8], 
 }
 
 /// Returns whether the labels can be stored unchanged. This single pass is the fast path for almost all series.
-fn is_fit(raw: &[u8], limits: &Limits) -> bool {
+fn is_valid_canonical(raw: &[u8], limits: &Limits) -> bool {
     let (mut count, mut is_named) = (0, false);
     let is_within = |name: &[u8], value: &[u8]| {
         count += 1;
@@ -104,7 +104,7 @@ pub(crate) fn check<'a>(
     canonical: &'a mut Vec<u8>,
     limits: &Limits,
 ) -> Result<Option<&'a [u8]>, Fault> {
-    if is_fit(raw, limits) {
+    if is_valid_canonical(raw, limits) {
         return Ok(None);
     }
     canonical.clear();

@@ -103,7 +103,7 @@ pub fn store(
     }
     if !checked.is_empty() {
         let second = sink.append(batch, Some(&checked))?;
-        debug_assert!(second.unknown.is_empty(), "BUG: the sink does not take checked series");
+        debug_assert!(second.unknown.is_empty(), "BUG: the sink reported validated series as unknown");
         reject(batch, &second, &mut problems);
         written = Written {
             floats: written.floats + second.written.floats,

@@ -27,14 +27,14 @@ pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 pub type Running = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Maximum apparent downtime before the clock is doubted at startup.
-const AWAY_MAX_MS: i64 = 7 * 86_400_000;
+const DOWNTIME_MAX_MS: i64 = 7 * 86_400_000;
 /// Time for which only future samples must arrive before the clock is doubted. Senders are told to retry meanwhile.
-const PATIENCE_MS: u64 = 60_000;
+const FUTURE_WAIT_MS: u64 = 60_000;
 /// Time for which only old samples must arrive before the clock is doubted. It is long because a sender may be catching
 /// up. Contradicting samples are also remembered for this long.
 const CATCH_UP_MS: u64 = 3_600_000;
 /// Time for which a peer's clock reading stays valid.
-const HEARD_MS: u64 = 30_000;
+const PEER_READING_MS: u64 = 30_000;
 /// Largest plausible clock error, a century. A larger offset has another cause, such as timestamps in microseconds.
 const PLAUSIBLE_MS: i64 = 100 * 365 * 86_400_000;
 
@@ -85,10 +85,10 @@ impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let side = if self.ahead_ms() > 0 { "ahead of" } else { "behind" };
         let what = match self {
-            Doubt::Elapsed(_) => "the time that has gone by since the clock was last right",
+            Doubt::Elapsed(_) => "the time expected from the monotonic clock",
             Doubt::Kept(_) => "the time at which this node last ran",
             Doubt::Nodes(_) => "the clocks of most nodes",
-            Doubt::Samples(_) => "the samples that arrive",
+            Doubt::Samples(_) => "the timestamps of incoming samples",
         };
         write!(f, "this machine's clock is {} {side} {what}", Span(self.ahead_ms()))
     }
@@ -124,7 +124,7 @@ struct Inner {
 
 /// A peer's wall clock reading, with the local monotonic time at which it was received.
 #[derive(Clone, Copy)]
-struct Heard {
+struct PeerReading {
     shown: i64,
     running: u64,
     confirmed: bool,
@@ -137,9 +137,9 @@ struct Evidence {
     base: Option<Base>,
     confirmed: bool,
     /// Monotonic time at which an administrator last confirmed the clock.
-    vouched: Option<u64>,
-    nodes: BTreeMap<u128, Heard>,
-    strange: Option<Strange>,
+    admin_confirmed: Option<u64>,
+    nodes: BTreeMap<u128, PeerReading>,
+    off_clock: Option<OffClockWrites>,
 }
 
 #[derive(Clone, Copy)]
@@ -152,7 +152,7 @@ struct Base {
 
 /// A run of writes that had no current timestamps. All times are monotonic.
 #[derive(Clone, Copy)]
-struct Strange {
+struct OffClockWrites {
     since: u64,
     last: u64,
     /// Offset of the clock from the newest sample of the latest such write. Positive if the clock is ahead.
@@ -199,8 +199,9 @@ impl Clock {
 
     /// Returns the current level of trust in the clock.
     pub fn standing(&self) -> Standing {
-        let judge = |evidence: &mut Evidence, now, running| evidence.judge(now, running, self.0.tolerance_ms);
-        self.with(judge).unwrap_or(Standing::Confirmed)
+        let assess =
+            |evidence: &mut Evidence, now, running| evidence.assess(now, running, self.0.tolerance_ms);
+        self.with(assess).unwrap_or(Standing::Confirmed)
     }
 
     /// Returns the reason why the clock is doubted, if it is.
@@ -241,7 +242,7 @@ impl Clock {
         let lag = |evidence: &mut Evidence, now, running| {
             let peers = || evidence.recent_peers(now, running).map(|(_, ahead_ms, _)| ahead_ms);
             let differing = peers().filter(|ahead_ms| ahead_ms.abs() > self.0.tolerance_ms).count();
-            peers().max().filter(|_| !evidence.is_vouched(running) && 2 * differing > peers().count())
+            peers().max().filter(|_| !evidence.is_admin_confirmed(running) && 2 * differing > peers().count())
         };
         self.with(lag).flatten().unwrap_or(0).clamp(0, PLAUSIBLE_MS)
     }
@@ -259,14 +260,14 @@ impl Clock {
     pub fn confirm(&self) {
         self.with(|evidence, now, running| {
             evidence.confirm(now, running);
-            evidence.vouched = Some(running);
+            evidence.admin_confirmed = Some(running);
         });
     }
 
     /// Records a peer's wall clock reading and whether that peer's clock is confirmed.
     pub fn hear(&self, node: u128, shown: Timestamp, confirmed: bool) {
         self.with(|evidence, _, running| {
-            evidence.nodes.insert(node, Heard { shown: shown.0, running, confirmed });
+            evidence.nodes.insert(node, PeerReading { shown: shown.0, running, confirmed });
         });
     }
 
@@ -294,7 +295,7 @@ impl Clock {
         let tolerance_ms = self.0.tolerance_ms;
         let look = |evidence: &mut Evidence, now: i64, running| {
             let is_present = |t: &i64| t.abs_diff(now) <= tolerance_ms.unsigned_abs();
-            let confirms = match evidence.judge(now, running, tolerance_ms) {
+            let confirms = match evidence.assess(now, running, tolerance_ms) {
                 Standing::Confirmed => times().any(|t| is_present(&t)),
                 // A sender that is catching up has some samples that match a slow clock, so require a majority.
                 _ => 2 * times().filter(is_present).count() > times().count(),
@@ -303,7 +304,7 @@ impl Clock {
                 evidence.confirm(now, running);
                 return Ok(());
             }
-            evidence.wonder(now, running, newest, tolerance_ms)
+            evidence.record_off_clock_write(now, running, newest, tolerance_ms)
         };
         self.with(look).unwrap_or(Ok(()))
     }
@@ -314,36 +315,43 @@ impl Evidence {
     fn confirm(&mut self, now: i64, running: u64) {
         self.confirmed = true;
         self.base = Some(Base { wall: now, running, kept: false });
-        self.strange = self.strange.map(|strange| Strange { present: Some(running), ..strange });
+        self.off_clock =
+            self.off_clock.map(|off_clock| OffClockWrites { present: Some(running), ..off_clock });
     }
 
     /// Returns whether an administrator confirmed the clock within the last minute.
-    fn is_vouched(&self, running: u64) -> bool {
-        self.vouched.is_some_and(|at| running.saturating_sub(at) <= PATIENCE_MS)
+    fn is_admin_confirmed(&self, running: u64) -> bool {
+        self.admin_confirmed.is_some_and(|at| running.saturating_sub(at) <= FUTURE_WAIT_MS)
     }
 
     /// Records a write without current timestamps. Returns [`Error::Busy`] if the sender should retry later.
-    fn wonder(&mut self, now: i64, running: u64, newest: i64, tolerance_ms: i64) -> Result<(), Error> {
+    fn record_off_clock_write(
+        &mut self,
+        now: i64,
+        running: u64,
+        newest: i64,
+        tolerance_ms: i64,
+    ) -> Result<(), Error> {
         let ahead_ms = now.saturating_sub(newest);
         // Both clocks may be off by the tolerance.
         let is_future = ahead_ms < -2 * tolerance_ms;
-        let doubted = matches!(self.judge(now, running, tolerance_ms), Standing::Doubted(_));
+        let doubted = matches!(self.assess(now, running, tolerance_ms), Standing::Doubted(_));
         // Ignore implausible or only slightly early timestamps. Old data does not cast doubt on a confirmed clock.
         if ahead_ms < -PLAUSIBLE_MS || (!is_future && (self.confirmed || ahead_ms < 0)) {
             return Ok(());
         }
-        let lately = |at: u64| running.saturating_sub(at) <= PATIENCE_MS;
-        let known = self.strange.filter(|strange| {
-            let goes_on = running.saturating_sub(strange.last) <= CATCH_UP_MS;
-            goes_on && (strange.ahead_ms < 0) == is_future && strange.present.is_none_or(lately)
+        let lately = |at: u64| running.saturating_sub(at) <= FUTURE_WAIT_MS;
+        let known = self.off_clock.filter(|off_clock| {
+            let goes_on = running.saturating_sub(off_clock.last) <= CATCH_UP_MS;
+            goes_on && (off_clock.ahead_ms < 0) == is_future && off_clock.present.is_none_or(lately)
         });
-        let fresh = Strange { since: running, last: running, ahead_ms, present: None };
-        let strange = Strange { last: running, ahead_ms, ..known.unwrap_or(fresh) };
-        self.strange = Some(strange);
+        let fresh = OffClockWrites { since: running, last: running, ahead_ms, present: None };
+        let off_clock = OffClockWrites { last: running, ahead_ms, ..known.unwrap_or(fresh) };
+        self.off_clock = Some(off_clock);
         let agrees =
             |(_, ahead_ms, confirmed): (u128, i64, bool)| confirmed && ahead_ms.abs() <= tolerance_ms;
-        let is_answered = strange.present.is_some() || self.recent_peers(now, running).any(agrees);
-        if !is_future || doubted || is_answered || strange.contradicts(running) {
+        let is_answered = off_clock.present.is_some() || self.recent_peers(now, running).any(agrees);
+        if !is_future || doubted || is_answered || off_clock.contradicts(running) {
             return Ok(());
         }
         Err(Error::Busy {
@@ -354,15 +362,17 @@ impl Evidence {
 
     /// Returns each recently heard peer's id, how far its clock is ahead, and whether its clock is confirmed.
     fn recent_peers(&self, now: i64, running: u64) -> impl Iterator<Item = (u128, i64, bool)> {
-        let lately =
-            self.nodes.iter().filter(move |(_, heard)| running.saturating_sub(heard.running) <= HEARD_MS);
+        let lately = self
+            .nodes
+            .iter()
+            .filter(move |(_, heard)| running.saturating_sub(heard.running) <= PEER_READING_MS);
         lately.map(move |(node, heard)| {
             let shows = heard.shown.saturating_add_unsigned(running.saturating_sub(heard.running));
             (*node, shows.saturating_sub(now), heard.confirmed)
         })
     }
 
-    fn judge(&mut self, now: i64, running: u64, tolerance_ms: i64) -> Standing {
+    fn assess(&mut self, now: i64, running: u64, tolerance_ms: i64) -> Standing {
         let (agreeing, mut differing): (Vec<_>, Vec<_>) =
             self.recent_peers(now, running).partition(|(_, ahead_ms, _)| ahead_ms.abs() <= tolerance_ms);
         // Count this node too.
@@ -374,7 +384,7 @@ impl Evidence {
         if let Some(base) = self.base {
             let expected = base.wall.saturating_add_unsigned(running.saturating_sub(base.running));
             let ahead_ms = now.saturating_sub(expected);
-            let most = if base.kept { AWAY_MAX_MS } else { tolerance_ms };
+            let most = if base.kept { DOWNTIME_MAX_MS } else { tolerance_ms };
             if ahead_ms > most || ahead_ms < -tolerance_ms {
                 self.confirmed = false;
                 return Standing::Doubted(match base.kept {
@@ -383,7 +393,7 @@ impl Evidence {
                 });
             }
         }
-        if self.is_vouched(running) {
+        if self.is_admin_confirmed(running) {
             return Standing::Confirmed;
         }
         if differing.len() > agree || (differing.len() == agree && !self.confirmed) {
@@ -391,8 +401,8 @@ impl Evidence {
             let (_, ahead_ms, _) = differing[differing.len() / 2];
             return Standing::Doubted(Doubt::Nodes(ahead_ms.saturating_neg()));
         }
-        if let Some(strange) = self.strange.filter(|strange| strange.contradicts(running)) {
-            return Standing::Doubted(Doubt::Samples(strange.ahead_ms));
+        if let Some(off_clock) = self.off_clock.filter(|off_clock| off_clock.contradicts(running)) {
+            return Standing::Doubted(Doubt::Samples(off_clock.ahead_ms));
         }
         // Move the base forward, so that small corrections do not accumulate into an apparent jump.
         self.base = self.base.map(|_| Base { wall: now, running, kept: false });
@@ -403,11 +413,11 @@ impl Evidence {
     }
 }
 
-impl Strange {
+impl OffClockWrites {
     /// Returns whether current timestamps have been absent for so long that the clock must be wrong.
     fn contradicts(&self, running: u64) -> bool {
         let is_future = self.ahead_ms < 0;
-        let patience_ms = if is_future { PATIENCE_MS } else { CATCH_UP_MS };
+        let patience_ms = if is_future { FUTURE_WAIT_MS } else { CATCH_UP_MS };
         // A clock that is behind never expires data early, so this doubt may lapse when the future samples stop.
         let is_over = is_future && running.saturating_sub(self.last) > CATCH_UP_MS;
         self.present.is_none() && !is_over && self.last.saturating_sub(self.since) >= patience_ms
@@ -600,7 +610,7 @@ mod tests {
         );
         assert_eq!(
             Doubt::Samples(90 * MINUTE).to_string(),
-            "this machine's clock is 90 minutes ahead of the samples that arrive"
+            "this machine's clock is 90 minutes ahead of the timestamps of incoming samples"
         );
     }
 }

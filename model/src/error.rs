@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// A limit was exceeded. The message names the limit, the requested amount, and the configuration key.
-    #[error("{what}: {got} is over the limit of {max} ({})", way_out(key))]
+    #[error("{what}: {got} is over the limit of {max} ({})", limit_advice(key))]
     Limit {
         /// Readable name of the counted quantity, such as `series fetched by one query`.
         what: &'static str,
@@ -69,7 +69,7 @@ pub enum Error {
 pub const FIXED: &str = "(fixed)";
 
 /// Returns the advice shown in a limit error for this configuration key.
-pub fn way_out(key: &str) -> String {
+pub fn limit_advice(key: &str) -> String {
     match key {
         FIXED => "the limit is fixed".to_owned(),
         key => format!("raise `{key}` to allow more"),

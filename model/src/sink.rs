@@ -83,7 +83,9 @@ impl RejectReason {
             RejectReason::TooOld => "out of bounds: timestamp is older than the retention",
             RejectReason::TooFarInFuture => "out of bounds: timestamp is too far in the future",
             RejectReason::SeriesLimit => "too many series (raise `limits.series_max` to allow more)",
-            RejectReason::IdCollision => "the series' id is taken by other labels",
+            RejectReason::IdCollision => {
+                "series id collision: a series with different labels has the same id"
+            }
         }
     }
 }

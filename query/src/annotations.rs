@@ -11,7 +11,7 @@ use std::fmt::Display;
 pub struct Annotations {
     warnings: BTreeSet<(String, Span)>,
     infos: BTreeSet<(String, Span)>,
-    forced: BTreeMap<(String, Span), Forced>,
+    forced: BTreeMap<(String, Span), MonotonicityFixes>,
     from_source: BTreeSet<String>,
 }
 
@@ -67,7 +67,7 @@ impl Notes {
 
 /// The monotonicity corrections that `histogram_quantile` made to one histogram's buckets, over all steps.
 #[derive(Clone, Copy, Debug)]
-pub struct Forced {
+pub struct MonotonicityFixes {
     /// Timestamps of the first and last corrected step, in milliseconds.
     pub times: (i64, i64),
     /// Upper bounds of the lowest and highest corrected bucket.
@@ -78,9 +78,9 @@ pub struct Forced {
     pub count: u64,
 }
 
-impl Forced {
-    pub fn merge(self, other: Forced) -> Forced {
-        Forced {
+impl MonotonicityFixes {
+    pub fn merge(self, other: MonotonicityFixes) -> MonotonicityFixes {
+        MonotonicityFixes {
             times: (self.times.0.min(other.times.0), self.times.1.max(other.times.1)),
             buckets: (self.buckets.0.min(other.buckets.0), self.buckets.1.max(other.buckets.1)),
             diff_max: self.diff_max.max(other.diff_max),
@@ -153,12 +153,12 @@ impl Annotations {
     }
 
     /// Adds a warning reported by the data source.
-    pub fn source_warned(&mut self, warning: &str) {
+    pub fn add_source_warning(&mut self, warning: &str) {
         self.from_source.insert(warning.to_string());
     }
 
     /// Records that the buckets of `metric` had to be made monotonic.
-    pub fn forced_monotonicity(&mut self, span: Span, metric: &str, forced: Forced) {
+    pub fn forced_monotonicity(&mut self, span: Span, metric: &str, forced: MonotonicityFixes) {
         let text = for_metric(
             "input to histogram_quantile needed to be fixed for monotonicity (see \
              https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)",

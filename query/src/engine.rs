@@ -4,7 +4,7 @@ use crate::annotations::Annotations;
 use crate::ast::{Expr, Kind};
 use crate::eval::budget::Budget;
 use crate::eval::{
-    self, ByStep, Evaluator, PlanNode, Samples, Series, Steps, TotalsOnly, Trace, bare, is_absent,
+    self, ByStep, Evaluator, PlanNode, Samples, Series, Steps, TotalsOnly, Trace, is_absent, strip_parens,
 };
 use crate::parser;
 use model::histogram::FloatHistogram;
@@ -218,7 +218,7 @@ fn finish(evaluator: Evaluator, value: Value) -> Answer {
 }
 
 fn instant_value(evaluator: &Evaluator, expr: &Expr, at: i64) -> Result<Value, Error> {
-    if matches!(bare(expr).kind, Kind::Matrix(_) | Kind::Subquery(_)) {
+    if matches!(strip_parens(expr).kind, Kind::Matrix(_) | Kind::Subquery(_)) {
         let mut matrix: Vec<(Labels, Vec<(i64, Point)>)> = evaluator
             .range_vector(expr, at)?
             .into_iter()
@@ -245,7 +245,7 @@ fn range_value(evaluator: &Evaluator, expr: &Expr, steps: Steps) -> Result<Value
             format!("invalid expression type {kind:?} for range query, must be Scalar or instant Vector");
         Err(Error::BadData(text))
     };
-    match bare(expr).kind {
+    match strip_parens(expr).kind {
         Kind::Matrix(_) | Kind::Subquery(_) => return wrong("range vector"),
         Kind::String(_) => return wrong("string"),
         _ => {}
@@ -270,7 +270,7 @@ fn final_names(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
     if !vector.iter().any(|s| s.drop_name) {
         return Ok(vector);
     }
-    eval::output::merge_same(vector.into_iter().map(eval::without_metadata).collect())
+    eval::output::merge_duplicates(vector.into_iter().map(eval::without_metadata).collect())
 }
 
 fn points_of_samples(samples: &Samples) -> Vec<(i64, Point)> {

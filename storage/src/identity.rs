@@ -75,7 +75,7 @@ impl Identity {
         let format = field("format")?;
         if format != FORMAT.to_string() {
             return Err(format!(
-                "its format is {format} and this program knows format {FORMAT}; start it with the version of sarsen that wrote it"
+                "it has format version {format}, but this program supports only version {FORMAT}; use the version of sarsen that wrote it"
             ));
         }
         let mut hex = |key: &str| u128::from_str_radix(field(key)?, 16).map_err(|_| damaged());
@@ -90,7 +90,7 @@ impl Identity {
     /// Reads the identity of `dir`, which must have one.
     pub fn existing(vfs: &dyn Vfs, dir: &Path) -> Result<Identity> {
         peek(vfs, dir)?.ok_or_else(|| {
-            let why = "there is no data of sarsen (no identity file); name the directory that the server was started with";
+            let why = "it is not a Sarsen data directory (no identity file); give the directory that the server was started with";
             refused(dir, why.to_owned())
         })
     }
@@ -112,7 +112,7 @@ impl Identity {
                 None if identity.shards != shards => Err(refused(
                     dir,
                     format!(
-                        "it was created with {} shards, and its cluster has {shards}; put the directory back that belongs here, or join with an empty one",
+                        "it was created with {} shards, but its cluster has {shards}; use this node's original data directory, or join with an empty one",
                         identity.shards
                     ),
                 )),
@@ -126,7 +126,7 @@ impl Identity {
                 if has_data {
                     return Err(refused(
                         dir,
-                        "it has data but no identity file; put the identity file back from a backup, or choose an empty directory"
+                        "it has data but no identity file; restore the identity file from a backup, or choose an empty directory"
                             .to_owned(),
                     ));
                 }

@@ -105,6 +105,6 @@ impl State {
     /// Invalidates the digests of `range` after a change that [`crate::head::Minutes`] has not counted.
     pub fn changed(&mut self, now: i64, range: TimeRange) {
         self.digests.changed(range);
-        self.head.minutes.mix(now, range);
+        self.head.minutes.mark_mixed(now, range);
     }
 }

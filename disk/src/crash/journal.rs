@@ -2,7 +2,7 @@
 
 use super::CrashVfs;
 use super::image::{Content, Image, Link, Node, NodeId};
-use crate::lots::Lots;
+use crate::rng::Rng;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -119,7 +119,7 @@ impl FromStr for Survivors {
     type Err = String;
     fn from_str(text: &str) -> Result<Survivors, String> {
         let (name, number) = text.split_once(':').unwrap_or((text, "0"));
-        let wrong = || format!("{text:?} names no survivors of a crash");
+        let wrong = || format!("{text:?} is not a valid crash outcome");
         let number: u64 = number.parse().map_err(|_| wrong())?;
         let small = u32::try_from(number).map_err(|_| wrong());
         Ok(match name {
@@ -344,16 +344,16 @@ impl Point {
                 all.extend([Survivors::Torn(cut as u32), Survivors::TornGarbage(cut as u32)]);
             }
         }
-        let mut lots = Lots(exploration.seed ^ (self.after as u64).wrapping_mul(0x9e37_79b9));
-        all.extend((0..exploration.samples).map(|_| Survivors::Lots(lots.next())));
+        let mut rng = Rng(exploration.seed ^ (self.after as u64).wrapping_mul(0x9e37_79b9));
+        all.extend((0..exploration.samples).map(|_| Survivors::Lots(rng.next())));
         all
     }
 
     fn crash(&self, survivors: Survivors) -> CrashVfs {
         let mut image = self.durable.clone();
-        let fates = self.fates(survivors);
-        let mut files: BTreeMap<NodeId, Vec<(&Op, Fate)>> = BTreeMap::new();
-        for ((_, op), fate) in self.pending.iter().zip(fates) {
+        let survivals = self.survivals(survivors);
+        let mut files: BTreeMap<NodeId, Vec<(&Op, Survival)>> = BTreeMap::new();
+        for ((_, op), fate) in self.pending.iter().zip(survivals) {
             match op {
                 Op::Write { node, .. } | Op::SetLen { node, .. } => {
                     files.entry(*node).or_default().push((op, fate));
@@ -370,25 +370,25 @@ impl Point {
     }
 
     /// Returns the outcome of each pending operation.
-    fn fates(&self, survivors: Survivors) -> Vec<Fate> {
+    fn survivals(&self, survivors: Survivors) -> Vec<Survival> {
         let last_write = self.pending.iter().rposition(|(_, op)| matches!(op, Op::Write { .. }));
-        let mut lots = Lots(match survivors {
+        let mut rng = Rng(match survivors {
             Survivors::Lots(seed) => seed,
             _ => self.after as u64,
         });
         // Choose the probabilities per crash, so that the random crashes differ widely.
-        let keep = [10, 50, 90][lots.below(3)];
-        let tear = [0, 20, 60][lots.below(3)];
-        let sector = [SECTOR_BYTES, 4096][lots.below(2)];
-        let garbage_share = [0, 50][lots.below(2)];
+        let keep = [10, 50, 90][rng.below(3)];
+        let tear = [0, 20, 60][rng.below(3)];
+        let sector = [SECTOR_BYTES, 4096][rng.below(2)];
+        let garbage_share = [0, 50][rng.below(2)];
         let fate = |(n, (_, op)): (usize, &(usize, Op))| {
             let whole = |kept| match kept {
-                true => Fate { data: Data::Whole, length: true, garbage: None },
-                false => Fate { data: Data::Lost, length: false, garbage: None },
+                true => Survival { data: Data::Whole, length: true, garbage: None },
+                false => Survival { data: Data::Lost, length: false, garbage: None },
             };
             let is_name = matches!(op, Op::Links(_));
             let torn = |sectors, garbage| match last_write == Some(n) {
-                true => Fate { data: Data::First(sectors), length: true, garbage },
+                true => Survival { data: Data::First(sectors), length: true, garbage },
                 false => whole(true),
             };
             match survivors {
@@ -397,18 +397,18 @@ impl Point {
                 Survivors::Prefix(kept) => whole(n < kept as usize),
                 Survivors::Subset(bits) => whole(n < 64 && bits >> n & 1 == 1),
                 Survivors::NamesOnly if is_name => whole(true),
-                Survivors::NamesOnly => Fate { data: Data::Lost, length: true, garbage: None },
+                Survivors::NamesOnly => Survival { data: Data::Lost, length: true, garbage: None },
                 Survivors::DataOnly => whole(!is_name),
                 Survivors::Torn(sectors) => torn(sectors, None),
                 Survivors::TornGarbage(sectors) => torn(sectors, Some(self.after as u64)),
                 Survivors::Lots(_) => {
-                    let data = match (lots.percent(tear), lots.percent(keep)) {
-                        (true, _) if !is_name => Data::Some { seed: lots.next(), sector },
+                    let data = match (rng.percent(tear), rng.percent(keep)) {
+                        (true, _) if !is_name => Data::Some { seed: rng.next(), sector },
                         (_, true) => Data::Whole,
                         (_, false) => Data::Lost,
                     };
-                    let garbage = lots.percent(garbage_share).then(|| lots.next());
-                    Fate { data, length: lots.percent(keep), garbage }
+                    let garbage = rng.percent(garbage_share).then(|| rng.next());
+                    Survival { data, length: rng.percent(keep), garbage }
                 }
             }
         };
@@ -419,7 +419,7 @@ impl Point {
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, Copy)]
-struct Fate {
+struct Survival {
     data: Data,
     /// Whether the file length set by this operation, or a later length, survives.
     length: bool,
@@ -441,7 +441,7 @@ enum Data {
 }
 
 /// Applies the surviving parts of `ops` to a file's durable content.
-fn settle(content: &mut Content, ops: &[(&Op, Fate)]) {
+fn settle(content: &mut Content, ops: &[(&Op, Survival)]) {
     let durable_len = content.len();
     // The last operation whose length survives determines the file length. Later truncations are lost.
     let lengths = ops.iter().rposition(|(_, fate)| fate.length).map_or(0, |last| last + 1);
@@ -464,11 +464,11 @@ fn settle(content: &mut Content, ops: &[(&Op, Fate)]) {
     content.set_len(len);
 }
 
-fn write_survivors(content: &mut Content, offset: u64, bytes: &[u8], fate: Fate, durable_len: u64) {
-    let mut lots = Lots(fate.garbage.unwrap_or_default());
+fn write_survivors(content: &mut Content, offset: u64, bytes: &[u8], fate: Survival, durable_len: u64) {
+    let mut rng = Rng(fate.garbage.unwrap_or_default());
     let (sector, mut chosen) = match fate.data {
-        Data::Some { seed, sector } => (sector, Lots(seed)),
-        _ => (SECTOR_BYTES, Lots(0)),
+        Data::Some { seed, sector } => (sector, Rng(seed)),
+        _ => (SECTOR_BYTES, Rng(0)),
     };
     for (n, (from, to)) in sectors(offset, bytes.len(), sector).enumerate() {
         let kept = match fate.data {
@@ -481,7 +481,7 @@ fn write_survivors(content: &mut Content, offset: u64, bytes: &[u8], fate: Fate,
         if kept {
             content.write(part, from);
         } else if fate.garbage.is_some() && from >= durable_len {
-            let garbage: Vec<u8> = part.iter().map(|_| lots.next() as u8).collect();
+            let garbage: Vec<u8> = part.iter().map(|_| rng.next() as u8).collect();
             content.write(&garbage, from);
         }
     }

@@ -38,7 +38,7 @@ mod journal;
 pub use journal::{Crash, Exploration, Journal, Survivors};
 
 use crate::Error;
-use crate::lots::Lots;
+use crate::rng::Rng;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use image::{Image, Link, Node, NodeId};
 use journal::Op;
@@ -63,7 +63,7 @@ struct World {
     next_node: NodeId,
     /// Number of calls to [`Vfs::unique`].
     drawn: u64,
-    /// Number of shared guards for each locked path, or [`ALONE`] for an exclusive lock.
+    /// Number of shared guards for each locked path, or [`EXCLUSIVE`] for an exclusive lock.
     locked: BTreeMap<PathBuf, u32>,
 }
 
@@ -315,7 +315,7 @@ impl Vfs for CrashVfs {
         if world.locked.contains_key(path) {
             return Ok(None);
         }
-        world.locked.insert(path.to_owned(), ALONE);
+        world.locked.insert(path.to_owned(), EXCLUSIVE);
         Ok(Some(Box::new(Lock { world: self.world.clone(), path: path.to_owned() })))
     }
 
@@ -323,7 +323,7 @@ impl Vfs for CrashVfs {
         let mut world = self.world.lock();
         world.parent("open lock", path)?;
         let guards = world.locked.entry(path.to_owned()).or_default();
-        if *guards == ALONE {
+        if *guards == EXCLUSIVE {
             return Ok(None);
         }
         *guards += 1;
@@ -334,11 +334,11 @@ impl Vfs for CrashVfs {
         let mut world = self.world.lock();
         world.drawn += 1;
         // `next_node` grows as files are created, so the disk left by a crash continues with different numbers.
-        Lots(world.next_node << 32 ^ world.drawn).next()
+        Rng(world.next_node << 32 ^ world.drawn).next()
     }
 }
 
-const ALONE: u32 = u32::MAX;
+const EXCLUSIVE: u32 = u32::MAX;
 
 struct Lock {
     world: Arc<Mutex<World>>,
@@ -349,7 +349,7 @@ impl Drop for Lock {
     fn drop(&mut self) {
         let mut world = self.world.lock();
         match world.locked.get_mut(&self.path) {
-            Some(guards) if (2..ALONE).contains(guards) => *guards -= 1,
+            Some(guards) if (2..EXCLUSIVE).contains(guards) => *guards -= 1,
             _ => {
                 world.locked.remove(&self.path);
             }

@@ -39,13 +39,13 @@ impl Kind {
 
 /// Identifies a segment by log id and segment number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SegmentId {
     /// The log's random id.
     pub log: u64,
     pub segment: SegmentNumber,
 }
 
-impl Place {
+impl SegmentId {
     /// Returns the CRC of the log id and segment number, which is the initial state of every frame checksum.
     pub fn seed(self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
@@ -61,13 +61,13 @@ impl Place {
     }
 
     /// Parses a segment file name. Returns `None` for any other name.
-    pub fn from_file_name(name: &str) -> Option<Place> {
+    pub fn from_file_name(name: &str) -> Option<SegmentId> {
         let (segment, log) = name.strip_suffix(".log")?.split_once('-')?;
         let number = |s: &str| {
             let canonical = s.len() == 16 && s.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
             canonical.then(|| u64::from_str_radix(s, 16).ok())?
         };
-        let place = Place { log: number(log)?, segment: SegmentNumber(number(segment)?) };
+        let place = SegmentId { log: number(log)?, segment: SegmentNumber(number(segment)?) };
         // Reject huge segment numbers, so that incrementing them cannot overflow.
         (place.segment.0 < 1 << 62).then_some(place)
     }
@@ -76,7 +76,7 @@ impl Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub version: u32,
-    pub place: Place,
+    pub place: SegmentId,
     /// The log's [`super::Position`] at the segment's first frame. It also determines the previous segment's length.
     pub base: u64,
 }
@@ -99,7 +99,7 @@ impl Header {
         let log = u64::from_le_bytes(take(&mut rest)?);
         let segment = SegmentNumber(u64::from_le_bytes(take(&mut rest)?));
         let base = u64::from_le_bytes(take(&mut rest)?);
-        Some(Header { version, place: Place { log, segment }, base })
+        Some(Header { version, place: SegmentId { log, segment }, base })
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
     fn written() -> Vec<u8> {
         let vfs = CrashVfs::new();
         let dir = Path::new("/wal");
-        let place = Place { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(7) };
+        let place = SegmentId { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(7) };
         vfs.create_dir_all(dir).unwrap();
         let path = dir.join(place.file_name());
         let header = Header { version: VERSION, place, base: 1000 };
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn the_format_page_names_every_constant_and_the_file() {
-        let place = Place { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(7) };
+        let place = SegmentId { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(7) };
         for fact in [
             place.file_name(),
             format!("version {VERSION}"),
@@ -247,8 +247,8 @@ mod tests {
 
     #[test]
     fn file_names_are_read_back_and_others_are_refused() {
-        let place = Place { log: u64::MAX, segment: SegmentNumber(0xabc) };
-        assert_eq!(Place::from_file_name(&place.file_name()), Some(place));
+        let place = SegmentId { log: u64::MAX, segment: SegmentNumber(0xabc) };
+        assert_eq!(SegmentId::from_file_name(&place.file_name()), Some(place));
         for name in [
             "",
             ".log",
@@ -259,18 +259,18 @@ mod tests {
             "+000000000000abc-ffffffffffffffff.log",
             "ffffffffffffffff-ffffffffffffffff.log",
         ] {
-            assert_eq!(Place::from_file_name(name), None, "{name}");
+            assert_eq!(SegmentId::from_file_name(name), None, "{name}");
         }
     }
 
     #[test]
     fn a_frame_is_only_a_frame_where_it_was_written() {
-        let place = Place { log: 1, segment: SegmentNumber(2) };
+        let place = SegmentId { log: 1, segment: SegmentNumber(2) };
         let frame = Frame { kind: Kind::Record, len: 5, back: 60, payload_crc: 0x1234_5678 };
         let bytes = frame.encode(place.seed(), 100);
         assert_eq!(Frame::decode(&bytes, place.seed(), 100), Some(frame));
         assert_eq!(Frame::decode(&bytes, place.seed(), 101), None);
-        for other in [Place { log: 2, ..place }, Place { segment: SegmentNumber(3), ..place }] {
+        for other in [SegmentId { log: 2, ..place }, SegmentId { segment: SegmentNumber(3), ..place }] {
             assert_eq!(Frame::decode(&bytes, other.seed(), 100), None);
         }
         for bit in 0..FRAME_BYTES * 8 {

@@ -19,10 +19,10 @@
 //!   dropped the dirty pages and would then report success.
 //! * After a crash, recovery delivers a prefix of the appended records that includes every successful commit.
 //!
-//! Lock order: `writer` before the [`reach`] file or `state`; `removal` before `state`. No I/O is done under `state`.
+//! Lock order: `writer` before the [`end_marker`] file or `state`; `removal` before `state`. No I/O is done under `state`.
 
+mod end_marker;
 mod frame;
-mod reach;
 mod recovery;
 mod scan;
 mod ticket;
@@ -33,19 +33,19 @@ pub use ticket::Ticket;
 
 use crate::Error;
 use crate::vfs::{OpenMode, Vfs, if_exists};
-use frame::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Kind, Place};
+use end_marker::EndMarker;
+use frame::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Kind, SegmentId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use reach::Reach;
 use recovery::{Access, Opened};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::Waker;
-use writer::{Batch, Home, Run, Writer};
+use writer::{Batch, LogDir, Run, Writer};
 
 /// Pending bytes at which the commit thread is woken even if more records are about to follow, to keep the disk busy.
 /// A request with 2,000 new series produces half as much, so it needs only one fsync.
-const CALL_BYTES: usize = 1 << 20;
+const WAKE_BYTES: usize = 1 << 20;
 
 /// Configuration of a [`Log`].
 #[derive(Clone, Debug)]
@@ -146,7 +146,7 @@ pub struct Log {
 
 /// State shared between a log and its tickets.
 pub(crate) struct Shared {
-    home: Arc<Home>,
+    home: Arc<LogDir>,
     log: u64,
     /// `None` if the log is read-only.
     writer: Mutex<Option<Writer>>,
@@ -200,7 +200,7 @@ impl Log {
         options: Options,
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<(Log, Recovered), Error> {
-        let home = Home::new(vfs, dir, options);
+        let home = LogDir::new(vfs, dir, options);
         home.vfs.create_dir_all(dir)?;
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Write, visit)?))
     }
@@ -214,14 +214,14 @@ impl Log {
         dir: &Path,
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<(Log, Recovered), Error> {
-        let home = Home::new(vfs, dir, Options::default());
+        let home = LogDir::new(vfs, dir, Options::default());
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Read, visit)?))
     }
 
-    fn opened(home: Arc<Home>, opened: Opened) -> (Log, Recovered) {
+    fn opened(home: Arc<LogDir>, opened: Opened) -> (Log, Recovered) {
         let (place, offset) = match &opened.writer {
             Some(writer) => (writer.place(), writer.end()),
-            None => (Place { log: opened.log, segment: SegmentNumber(0) }, HEADER_BYTES),
+            None => (SegmentId { log: opened.log, segment: SegmentNumber(0) }, HEADER_BYTES),
         };
         let mut state = State {
             pending: Batch::default(),
@@ -261,20 +261,20 @@ impl Log {
     /// [`Error::Failed`] after a failed commit or [`Log::close`]. [`Error::Limit`] if the pending batch is full or the
     /// record is too long.
     pub fn append(&self, record: &[u8]) -> Result<Position, Error> {
-        let position = self.append_part(record)?;
-        self.call();
+        let position = self.append_without_wake(record)?;
+        self.wake_committer();
         Ok(position)
     }
 
     /// Like [`Log::append`], for one of several records that should share an fsync. The commit thread is not woken
-    /// until [`Log::call`], unless the pending batch is already large.
+    /// until [`Log::wake_committer`], unless the pending batch is already large.
     ///
     /// # Errors
     /// The same as for [`Log::append`].
-    pub fn append_part(&self, record: &[u8]) -> Result<Position, Error> {
+    pub fn append_without_wake(&self, record: &[u8]) -> Result<Position, Error> {
         if record.len() > RECORD_BYTES_MAX {
             return Err(Error::Limit {
-                name: "the longest log record",
+                name: "a log record",
                 max: RECORD_BYTES_MAX as u64,
                 got: record.len() as u64,
             });
@@ -286,19 +286,19 @@ impl Log {
         let max = shared.home.options.pending_bytes_max.min(u32::MAX as usize / 4);
         if state.pending.bytes.len() >= max {
             let got = (state.pending.bytes.len() + record.len()) as u64;
-            return Err(Error::Limit { name: "what waits for the log's disk", max: max as u64, got });
+            return Err(Error::Limit { name: "the log data waiting to be written", max: max as u64, got });
         }
         state.push(shared, Kind::Record, record, payload_crc);
-        let (position, is_much) = (state.appended, state.pending.bytes.len() >= CALL_BYTES);
+        let (position, is_large) = (state.appended, state.pending.bytes.len() >= WAKE_BYTES);
         drop(state);
-        if is_much {
-            self.call();
+        if is_large {
+            self.wake_committer();
         }
         Ok(position)
     }
 
     /// Wakes the commit thread, unless the pending batch is empty or the thread was already woken for it.
-    pub fn call(&self) {
+    pub fn wake_committer(&self) {
         let mut state = self.shared.state.lock();
         if state.called || state.pending.is_empty() {
             return;
@@ -376,7 +376,7 @@ impl Log {
                 _ => return Ok(()),
             };
             let home = &shared.home;
-            if_exists(home.vfs.remove(&home.path(Place { log: shared.log, segment: first })))?;
+            if_exists(home.vfs.remove(&home.path(SegmentId { log: shared.log, segment: first })))?;
             home.vfs.sync_dir(&home.dir)?;
             shared.state.lock().segments.retain(|info| info.segment != first);
         }
@@ -392,16 +392,12 @@ impl Log {
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<Decoded, Error> {
         let home = &self.shared.home;
-        let path = home.path(Place { log: self.shared.log, segment });
+        let path = home.path(SegmentId { log: self.shared.log, segment });
         let file = home.vfs.open(&path, OpenMode::Read)?;
         let mut bytes = vec![0; file.len()? as usize];
         let whole = file.read_exact_at(&mut bytes, 0)?;
         let decoded = if whole { decode_segment(&bytes, visit) } else { None };
-        decoded.ok_or_else(|| Error::Corrupt {
-            path,
-            offset: 0,
-            what: "no intact header of a segment".to_owned(),
-        })
+        decoded.ok_or_else(|| Error::Corrupt { path, offset: 0, what: "invalid segment header".to_owned() })
     }
 
     /// Returns the log's random id.
@@ -436,8 +432,8 @@ impl Log {
         }
         if result.is_ok() {
             let state = shared.state.lock();
-            let place = Place { log: shared.log, segment: state.segment };
-            let reach = Reach { place, position: state.durable.0 };
+            let place = SegmentId { log: shared.log, segment: state.segment };
+            let reach = EndMarker { place, position: state.durable.0 };
             drop(state);
             // Best effort: an outdated end marker only makes recovery's check for missing data less precise.
             let _ = shared.home.reached(reach);
@@ -476,14 +472,14 @@ impl Shared {
         match &state.failed {
             Some(failure) => Err(self.failure(failure)),
             None if state.closed => {
-                Err(self.failure(&Failure { reason: "it is closed".into(), full: false }))
+                Err(self.failure(&Failure { reason: "the log is closed".into(), full: false }))
             }
             None => Ok(()),
         }
     }
 
     /// Returns `Ok` if `upto` is durable, an error if the log failed first, and `None` while the commit is pending.
-    fn verdict(&self, state: &State, upto: Position) -> Option<Result<(), Error>> {
+    fn outcome(&self, state: &State, upto: Position) -> Option<Result<(), Error>> {
         if state.durable >= upto {
             return Some(Ok(()));
         }
@@ -520,7 +516,7 @@ impl Shared {
             let mut leader = Leader { shared: self, finished: false };
             let mut sealed = Vec::new();
             let mut writer = self.writer.lock();
-            let writer = writer.as_mut().expect("BUG: a commit of a log that is only read");
+            let writer = writer.as_mut().expect("BUG: a commit on a read-only log");
             let result = writer.write(&batch, &mut |info| sealed.push(info));
             let last = SegmentInfo { segment: writer.place().segment, bytes: writer.end() };
             batch.trim();
@@ -603,7 +599,7 @@ impl State {
     fn begin_segment(&mut self, log: u64) {
         self.segment = self.segment.next();
         self.offset = HEADER_BYTES;
-        self.seed = Place { log, segment: self.segment }.seed();
+        self.seed = SegmentId { log, segment: self.segment }.seed();
         let run = Run {
             segment: self.segment,
             offset: HEADER_BYTES,

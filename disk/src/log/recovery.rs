@@ -1,9 +1,9 @@
 //! Log recovery: reads all segments and prepares the last one for appending.
 
-use super::frame::{HEADER_BYTES, Header, Place, VERSION};
-use super::reach::{self, Reach, ReachFile};
+use super::end_marker::{self, EndMarker, EndMarkerFile};
+use super::frame::{HEADER_BYTES, Header, SegmentId, VERSION};
 use super::scan::{self, Bytes, Durable, FileBytes, Walked};
-use super::writer::{Home, Writer};
+use super::writer::{LogDir, Writer};
 use super::{CorruptRange, Record, Recovered, SegmentInfo, SegmentNumber, Torn};
 use crate::Error;
 use crate::vfs::{OpenMode, if_exists};
@@ -28,14 +28,14 @@ pub(super) struct Opened {
 }
 
 /// An open segment file with its parsed name and header.
-struct Found {
-    place: Place,
+struct SegmentFile {
+    place: SegmentId,
     bytes: FileBytes,
-    header: Head,
+    header: HeaderState,
 }
 
 #[derive(Clone, Copy)]
-enum Head {
+enum HeaderState {
     Good(Header),
     /// The header is intact but belongs to another segment: the file was renamed or copied.
     Foreign,
@@ -43,12 +43,12 @@ enum Head {
 }
 
 pub(super) fn recover(
-    home: &Arc<Home>,
+    home: &Arc<LogDir>,
     access: Access,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Opened, Error> {
     let mut recovered = Recovered::default();
-    let known = reach::read(&*home.vfs, &home.dir)?;
+    let known = end_marker::read(&*home.vfs, &home.dir)?;
     let (log, places) = places(home, known, &mut recovered)?;
     let known = known.filter(|known| known.place.log == log);
     let mut segments = Vec::new();
@@ -58,7 +58,7 @@ pub(super) fn recover(
     let mut last = None;
     while let Some(mut found) = current {
         let base = match found.header {
-            Head::Good(header) => header.base,
+            HeaderState::Good(header) => header.base,
             _ => end,
         };
         let Some(next) = files.next().transpose()? else {
@@ -67,12 +67,12 @@ pub(super) fn recover(
         };
         // This segment was fully durable before the next one was created, and the next header gives its length.
         let next_base = match next.header {
-            Head::Good(header) if header.base >= base => Some(header.base),
+            HeaderState::Good(header) if header.base >= base => Some(header.base),
             _ => None,
         };
         let follows = next.place.segment == found.place.segment.next();
         let expected = match (found.header, next_base) {
-            (Head::Good(_), Some(next_base)) if follows => Some(HEADER_BYTES + (next_base - base)),
+            (HeaderState::Good(_), Some(next_base)) if follows => Some(HEADER_BYTES + (next_base - base)),
             _ => None,
         };
         note_header(&found, &mut recovered.corrupt);
@@ -90,11 +90,11 @@ pub(super) fn recover(
         current = Some(next);
     }
     let tail = match last {
-        None => Tail::Create { place: Place { log, segment: SegmentNumber(1) }, base: 0 },
+        None => Tail::Create { place: SegmentId { log, segment: SegmentNumber(1) }, base: 0 },
         Some((found, base)) => read_last(found, base, known, &mut recovered, visit)?,
     };
     let tail = match known {
-        Some(known) => tail.behind(known, &mut segments, &mut recovered),
+        Some(known) => tail.skip_missing(known, &mut segments, &mut recovered),
         None => tail,
     };
     if access == Access::Read {
@@ -121,7 +121,7 @@ pub(super) fn recover(
     segments.push(SegmentInfo { segment: writer.place().segment, bytes: writer.end() });
     if home.options.reach {
         // Overwriting the marker loses nothing: missing segments now show as a gap before the new segment.
-        match ReachFile::open(home, Reach { place: writer.place(), position: end }) {
+        match EndMarkerFile::open(home, EndMarker { place: writer.place(), position: end }) {
             Ok(file) => *home.reach.lock() = Some(file),
             // The log works without the end marker.
             Err(error) if error.is_full() => {}
@@ -134,11 +134,11 @@ pub(super) fn recover(
 /// The action needed before the log can be appended to.
 enum Tail {
     /// Create a new segment.
-    Create { place: Place, base: u64 },
+    Create { place: SegmentId, base: u64 },
     /// Reinitialize a segment that a crash left without a header.
-    Recreate { place: Place, base: u64 },
+    Recreate { place: SegmentId, base: u64 },
     /// Continue a segment at `end`. The last commit wrote `durable..end`. `cut` is set if the file must be resized.
-    Reopen { place: Place, base: u64, durable: u64, end: u64, cut: bool },
+    Reopen { place: SegmentId, base: u64, durable: u64, end: u64, cut: bool },
     /// The tail is unreadable and may contain acknowledged records, so it must not be truncated.
     Unreadable(Error),
 }
@@ -146,7 +146,12 @@ enum Tail {
 impl Tail {
     /// Reports segments that the end marker lists but that are missing, and continues the log after them. Their files
     /// can then be restored, and until they are, every recovery finds the gap.
-    fn behind(self, known: Reach, segments: &mut Vec<SegmentInfo>, recovered: &mut Recovered) -> Tail {
+    fn skip_missing(
+        self,
+        known: EndMarker,
+        segments: &mut Vec<SegmentInfo>,
+        recovered: &mut Recovered,
+    ) -> Tail {
         let (last, position) = match &self {
             Tail::Create { place, base } => (place.segment.0 - 1, *base),
             Tail::Recreate { place, base } => (place.segment.0, *base),
@@ -163,17 +168,21 @@ impl Tail {
         let to = HEADER_BYTES + known.position.saturating_sub(position);
         recovered.corrupt.push(CorruptRange { segment: first, from: 0, to });
         recovered.missing.push((first, known.place.segment));
-        let place = Place { segment: known.place.segment.next(), ..known.place };
+        let place = SegmentId { segment: known.place.segment.next(), ..known.place };
         Tail::Create { place, base: known.position.max(position) }
     }
 }
 
 /// Returns the log id and its segments in order. The id with the most files wins, and the highest segment number breaks
 /// ties. Files of other logs are reported and left untouched.
-fn places(home: &Home, known: Option<Reach>, recovered: &mut Recovered) -> Result<(u64, Vec<Place>), Error> {
+fn places(
+    home: &LogDir,
+    known: Option<EndMarker>,
+    recovered: &mut Recovered,
+) -> Result<(u64, Vec<SegmentId>), Error> {
     let entries = if_exists(home.vfs.list(&home.dir))?.unwrap_or_default();
-    let mut places: Vec<Place> =
-        entries.iter().filter(|e| !e.is_dir).filter_map(|e| Place::from_file_name(&e.name)).collect();
+    let mut places: Vec<SegmentId> =
+        entries.iter().filter(|e| !e.is_dir).filter_map(|e| SegmentId::from_file_name(&e.name)).collect();
     places.sort_by_key(|place| place.segment);
     let votes = |log| places.iter().filter(|place| place.log == log).count();
     let Some(log) = places.iter().max_by_key(|p| (votes(p.log), p.segment)).map(|place| place.log) else {
@@ -181,26 +190,26 @@ fn places(home: &Home, known: Option<Reach>, recovered: &mut Recovered) -> Resul
         return Ok((log, Vec::new()));
     };
     let (own, foreign) = places.into_iter().partition(|place| place.log == log);
-    recovered.foreign = Vec::<Place>::into_iter(foreign).map(|place| home.path(place)).collect();
+    recovered.foreign = Vec::<SegmentId>::into_iter(foreign).map(|place| home.path(place)).collect();
     Ok((log, own))
 }
 
-fn find(home: &Home, place: Place) -> Result<Found, Error> {
+fn find(home: &LogDir, place: SegmentId) -> Result<SegmentFile, Error> {
     let path = home.path(place);
     let mut bytes = FileBytes::new(home.vfs.open(&path, OpenMode::Read)?)?;
     let header = match Header::decode(bytes.at(0, HEADER_BYTES as usize)?) {
         Some(header) if header.version != VERSION => {
             return Err(Error::Version { path, found: header.version, known: VERSION });
         }
-        Some(header) if header.place == place => Head::Good(header),
-        Some(_) => Head::Foreign,
-        None => Head::Damaged,
+        Some(header) if header.place == place => HeaderState::Good(header),
+        Some(_) => HeaderState::Foreign,
+        None => HeaderState::Damaged,
     };
-    Ok(Found { place, bytes, header })
+    Ok(SegmentFile { place, bytes, header })
 }
 
-fn note_header(found: &Found, corrupt: &mut Vec<CorruptRange>) {
-    if !matches!(found.header, Head::Good(_)) {
+fn note_header(found: &SegmentFile, corrupt: &mut Vec<CorruptRange>) {
+    if !matches!(found.header, HeaderState::Good(_)) {
         corrupt.push(CorruptRange { segment: found.place.segment, from: 0, to: HEADER_BYTES });
     }
 }
@@ -213,17 +222,17 @@ fn note(recovered: &mut Recovered, walked: Walked) {
 
 /// Reads the last segment and decides how the log continues after it.
 fn read_last(
-    mut found: Found,
+    mut found: SegmentFile,
     base: u64,
-    known: Option<Reach>,
+    known: Option<EndMarker>,
     recovered: &mut Recovered,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Tail, Error> {
     let place = found.place;
     let len = found.bytes.len();
     match found.header {
-        Head::Good(_) => {}
-        Head::Damaged if !scan::any_frame(&mut found.bytes, place)? => {
+        HeaderState::Good(_) => {}
+        HeaderState::Damaged if !scan::any_frame(&mut found.bytes, place)? => {
             // The header is durable before any frame is written, so the crash happened while creating this segment.
             let used = scan::used(&mut found.bytes, 0, len)?;
             if let Some((from, error)) = found.bytes.unreadable() {
@@ -235,23 +244,23 @@ fn read_last(
             }
             return Ok(Tail::Recreate { place, base });
         }
-        Head::Damaged => note_header(&found, &mut recovered.corrupt),
-        Head::Foreign => {
+        HeaderState::Damaged => note_header(&found, &mut recovered.corrupt),
+        HeaderState::Foreign => {
             // The file contains another segment's data. Keep it and continue in a new segment.
             recovered.corrupt.push(CorruptRange { segment: place.segment, from: 0, to: len });
-            return Ok(Tail::Create { place: Place { segment: place.segment.next(), ..place }, base });
+            return Ok(Tail::Create { place: SegmentId { segment: place.segment.next(), ..place }, base });
         }
     }
     // Without the header the segment's base is unknown, so the marker's position cannot be mapped to an offset.
-    let known = known.filter(|_| matches!(found.header, Head::Good(_)));
-    let had_been = match known {
+    let known = known.filter(|_| matches!(found.header, HeaderState::Good(_)));
+    let known_durable = match known {
         Some(known) if known.place.segment > place.segment => Durable::All(None),
         Some(known) if known.place == place => {
             Durable::UpTo(HEADER_BYTES + known.position.saturating_sub(base))
         }
         _ => Durable::UpTo(HEADER_BYTES),
     };
-    let walked = scan::walk(&mut found.bytes, place, had_been, visit)?;
+    let walked = scan::walk(&mut found.bytes, place, known_durable, visit)?;
     let (end, durable, torn) = (walked.end, walked.durable, walked.torn);
     // A file that is shorter than its known end must be extended again.
     let is_short = end > len;

@@ -13,7 +13,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::frame::{FRAME_BYTES, Frame, HEADER_BYTES, Kind, Place};
+use super::frame::{FRAME_BYTES, Frame, HEADER_BYTES, Kind, SegmentId};
 use super::{CorruptRange, Record};
 use crate::vfs::File;
 use crate::{Error, vfs};
@@ -147,19 +147,19 @@ pub(super) enum Durable {
 /// Passes the intact records of a segment to `visit`, in order.
 pub(super) fn walk(
     bytes: &mut impl Bytes,
-    place: Place,
+    place: SegmentId,
     known: Durable,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Walked, Error> {
     let len = bytes.len();
-    let (expected, had_been) = match known {
+    let (expected, known_durable) = match known {
         Durable::All(expected) => (expected, u64::MAX),
         Durable::UpTo(offset) => (None, offset),
     };
     let mut frames = Frames { bytes, seed: place.seed(), limit: len };
     let mut walked = Walked { durable: HEADER_BYTES, ..Walked::default() };
     // All bytes below this offset were durable. For the last segment this takes a search, done only on damage.
-    let mut durable = (had_been == u64::MAX).then_some(had_been);
+    let mut durable = (known_durable == u64::MAX).then_some(known_durable);
     let mut offset = HEADER_BYTES;
     while offset < frames.limit {
         let (frame, payload) = match frames.read(offset)? {
@@ -176,7 +176,7 @@ pub(super) fn walk(
                 }
                 let durable = match durable {
                     Some(durable) => durable,
-                    None => *durable.insert(frames.durable(offset)?.max(had_been)),
+                    None => *durable.insert(frames.durable(offset)?.max(known_durable)),
                 };
                 if offset >= durable {
                     walked.torn = Some((offset, used(frames.bytes, offset, frames.limit)?));
@@ -184,7 +184,7 @@ pub(super) fn walk(
                 }
                 let next = match known_next {
                     Some(next) => next,
-                    None => frames.find(offset + 1)?.unwrap_or(frames.limit.min(had_been)),
+                    None => frames.find(offset + 1)?.unwrap_or(frames.limit.min(known_durable)),
                 };
                 report(&mut walked.corrupt, CorruptRange { segment: place.segment, from: offset, to: next });
                 offset = next;
@@ -224,7 +224,7 @@ pub(super) fn report(corrupt: &mut Vec<CorruptRange>, range: CorruptRange) {
 }
 
 /// Returns whether the segment contains any intact frame.
-pub(super) fn any_frame(bytes: &mut impl Bytes, place: Place) -> Result<bool, Error> {
+pub(super) fn any_frame(bytes: &mut impl Bytes, place: SegmentId) -> Result<bool, Error> {
     let limit = bytes.len();
     let mut frames = Frames { bytes, seed: place.seed(), limit };
     Ok(frames.find(HEADER_BYTES)?.is_some())

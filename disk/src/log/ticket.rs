@@ -36,7 +36,7 @@ impl Future for Ticket {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let shared = self.shared.clone();
         let mut state = shared.state.lock();
-        if let Some(done) = shared.verdict(&state, self.upto) {
+        if let Some(done) = shared.outcome(&state, self.upto) {
             return Poll::Ready(done);
         }
         let id = *self.id.get_or_insert_with(|| {

@@ -1,7 +1,7 @@
 //! Writes batches to the last segment. Only the thread that is committing uses the writer.
 
-use super::frame::{HEADER_BYTES, Header, Place, VERSION};
-use super::reach::{Reach, ReachFile};
+use super::end_marker::{EndMarker, EndMarkerFile};
+use super::frame::{HEADER_BYTES, Header, SegmentId, VERSION};
 use super::{Options, SegmentInfo, SegmentNumber};
 use crate::Error;
 use crate::vfs::{File, OpenMode, Vfs};
@@ -32,52 +32,52 @@ pub(super) struct Run {
 }
 
 /// The location and options of a log.
-pub(super) struct Home {
+pub(super) struct LogDir {
     pub vfs: Arc<dyn Vfs>,
     pub dir: PathBuf,
     pub options: Options,
     /// The end marker file. Set at the end of recovery if [`Options::reach`] is enabled.
-    pub reach: Mutex<Option<ReachFile>>,
+    pub reach: Mutex<Option<EndMarkerFile>>,
 }
 
-impl Home {
-    pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, options: Options) -> Arc<Home> {
-        Arc::new(Home { vfs, dir: dir.to_owned(), options, reach: Mutex::new(None) })
+impl LogDir {
+    pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, options: Options) -> Arc<LogDir> {
+        Arc::new(LogDir { vfs, dir: dir.to_owned(), options, reach: Mutex::new(None) })
     }
 
     /// Records `reach` in the end marker file, if there is one.
-    pub fn reached(&self, reach: Reach) -> Result<(), Error> {
+    pub fn reached(&self, reach: EndMarker) -> Result<(), Error> {
         self.reach.lock().as_mut().map_or(Ok(()), |file| file.write(reach))
     }
 
-    pub fn path(&self, place: Place) -> PathBuf {
+    pub fn path(&self, place: SegmentId) -> PathBuf {
         self.dir.join(place.file_name())
     }
 }
 
 /// The last segment, open for writing.
 pub(super) struct Writer {
-    home: Arc<Home>,
-    place: Place,
+    home: Arc<LogDir>,
+    place: SegmentId,
     file: Box<dyn File>,
     end: u64,
 }
 
 impl Writer {
     /// Creates a segment. Its header and directory entry are durable on return, before any frame is written.
-    pub fn create(home: &Arc<Home>, place: Place, base: u64) -> Result<Writer, Error> {
+    pub fn create(home: &Arc<LogDir>, place: SegmentId, base: u64) -> Result<Writer, Error> {
         let file = home.vfs.open(&home.path(place), OpenMode::Create)?;
         Writer::begin(home, place, base, file)
     }
 
     /// Reinitializes a segment that a crash left without a header.
-    pub fn recreate(home: &Arc<Home>, place: Place, base: u64) -> Result<Writer, Error> {
+    pub fn recreate(home: &Arc<LogDir>, place: SegmentId, base: u64) -> Result<Writer, Error> {
         let file = home.vfs.open(&home.path(place), OpenMode::Write)?;
         file.set_len(0)?;
         Writer::begin(home, place, base, file)
     }
 
-    fn begin(home: &Arc<Home>, place: Place, base: u64, file: Box<dyn File>) -> Result<Writer, Error> {
+    fn begin(home: &Arc<LogDir>, place: SegmentId, base: u64, file: Box<dyn File>) -> Result<Writer, Error> {
         if home.options.preallocate {
             file.allocate(home.options.segment_bytes)?;
         }
@@ -89,8 +89,8 @@ impl Writer {
 
     /// Opens the last segment to append at `end`. The last commit wrote the bytes in `durable..end`.
     pub fn reopen(
-        home: &Arc<Home>,
-        place: Place,
+        home: &Arc<LogDir>,
+        place: SegmentId,
         durable: u64,
         end: u64,
         torn: bool,
@@ -109,7 +109,7 @@ impl Writer {
         while at < end {
             let part = &mut buffer[..COPY_BYTES.min((end - at) as usize)];
             if !file.read_exact_at(part, at)? {
-                let what = format!("the file ends before byte {end}, to which it was just read");
+                let what = format!("the file was truncated to less than {end} bytes during recovery");
                 return Err(Error::Corrupt { path, offset: at, what });
             }
             file.write_all_at(part, at)?;
@@ -127,7 +127,7 @@ impl Writer {
         Ok(Writer { home: home.clone(), place, file, end })
     }
 
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> SegmentId {
         self.place
     }
 
@@ -145,10 +145,10 @@ impl Writer {
                 self.file.set_len(self.end)?;
                 self.file.sync_data()?;
                 sealed(SegmentInfo { segment: self.place.segment, bytes: self.end });
-                let place = Place { segment: run.segment, ..self.place };
+                let place = SegmentId { segment: run.segment, ..self.place };
                 *self = Writer::create(&self.home, place, run.base)?;
                 // Update the end marker first, so that it covers every segment that contains a record.
-                self.home.reached(Reach { place, position: run.base })?;
+                self.home.reached(EndMarker { place, position: run.base })?;
             }
             let to = batch.runs.get(index + 1).map_or(batch.bytes.len(), |next| next.at);
             let bytes = &batch.bytes[run.at..to];

@@ -95,15 +95,15 @@ fn records_appended_in_parts_wait_for_the_call_and_share_an_fsync() {
         for request in 1..=20 {
             let mut last = Position(0);
             for part in 0..16u8 {
-                last = log.append_part(&[part]).unwrap();
+                last = log.append_without_wake(&[part]).unwrap();
             }
             assert!(log.durable() < last);
-            log.call();
+            log.wake_committer();
             block_on(log.ticket(last)).unwrap();
             assert_eq!(counting.calls(Operation::Sync, "") - before, request);
         }
         // The last record is never committed explicitly. Closing makes it durable.
-        log.append_part(b"last").unwrap();
+        log.append_without_wake(b"last").unwrap();
         log.close();
         committer.join().unwrap();
     });

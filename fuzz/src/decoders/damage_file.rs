@@ -38,7 +38,7 @@ pub fn check(bytes: &[u8]) -> bool {
     drop(engine);
     assert_eq!(Replica::damage(&*open(&vfs)), []);
     // An invalid file is reported as damage to all data.
-    !damages.iter().any(|damage| damage.what.contains("is damaged itself"))
+    !damages.iter().any(|damage| damage.what.contains("(the list of known damage) is corrupt"))
 }
 
 /// Returns the example from the format page, which a test checks against the code, and two variations.

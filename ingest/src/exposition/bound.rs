@@ -2,16 +2,16 @@
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 /// Returns the normalized form of `text`, or `None` if it is already normalized or is not a number.
-pub(super) fn respell(text: &[u8]) -> Option<String> {
+pub(super) fn normalize(text: &[u8]) -> Option<String> {
     // Almost all values are already normalized, and checking that is several times cheaper than formatting a float.
     if text == b"+Inf" || is_plain(text) {
         return None;
     }
     let bound = std::str::from_utf8(text).ok()?.parse().ok()?;
-    Some(spell(bound)).filter(|spelled| spelled.as_bytes() != text)
+    Some(format_bound(bound)).filter(|spelled| spelled.as_bytes() != text)
 }
 
-/// Returns true if `text` is a decimal of moderate size without redundant digits, which [`spell`] leaves unchanged.
+/// Returns true if `text` is a decimal of moderate size without redundant digits, which [`format_bound`] leaves unchanged.
 fn is_plain(text: &[u8]) -> bool {
     let Some(dot) = text.iter().position(|b| *b == b'.') else { return false };
     let (whole, part) = (text.get(..dot).unwrap_or_default(), text.get(dot + 1..).unwrap_or_default());
@@ -26,7 +26,7 @@ fn is_plain(text: &[u8]) -> bool {
 }
 
 /// Formats a float as Prometheus does in OpenMetrics: Go's shortest `%g`, plus `.0` if it would look like an integer.
-pub(super) fn spell(value: f64) -> String {
+pub(super) fn format_bound(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();
     }
@@ -57,13 +57,13 @@ mod tests {
         #[test]
         fn what_passes_for_right_is_what_would_be_printed(text in "-?[0-9]{0,7}\\.?[0-9]{0,10}|0\\.0{0,6}[0-9]{0,3}") {
             if is_plain(text.as_bytes()) {
-                prop_assert_eq!(spell(text.parse().unwrap_or(f64::NAN)), text);
+                prop_assert_eq!(format_bound(text.parse().unwrap_or(f64::NAN)), text);
             }
         }
 
         #[test]
         fn what_is_printed_is_right(bits in any::<u64>()) {
-            prop_assert_eq!(respell(spell(f64::from_bits(bits)).as_bytes()), None);
+            prop_assert_eq!(normalize(format_bound(f64::from_bits(bits)).as_bytes()), None);
         }
     }
 }

@@ -114,7 +114,7 @@ impl<'a> Lexer<'a> {
 
     /// Consumes one space, tab or no-break space in a comment. Text copied from web pages has no-break spaces. In a
     /// sample they cause an error, but they would silently turn a metadata line into a plain comment.
-    pub fn blank_of_comment(&mut self) -> bool {
+    pub fn comment_blank(&mut self) -> bool {
         let len = if self.rest().starts_with(NO_BREAK_SPACE) { NO_BREAK_SPACE.len() } else { 0 };
         self.at += len;
         len > 0 || self.blank()
@@ -152,7 +152,7 @@ impl<'a> Lexer<'a> {
         let is_end = |b: &u8| *b == b'\n' || (*b == b'\r' && self.is_cr_only);
         let line = shown.split(is_end).next().unwrap_or_default();
         let got = match line.utf8_chunks().next() {
-            _ if line.contains(&0) => "zero bytes, as UTF-16 has them; save the file as UTF-8".to_string(),
+            _ if line.contains(&0) => "null bytes, which suggest UTF-16; save the file as UTF-8".to_string(),
             Some(chunk) if !chunk.valid().is_empty() => {
                 format!("{:?}", chunk.valid().chars().take(SHOWN_MAX).collect::<String>())
             }
@@ -169,13 +169,13 @@ impl<'a> Lexer<'a> {
         self.at += match self.rest() {
             [b'\n', ..] => 1,
             [b'\r', b'\n', ..] => 2,
-            _ => self.rare_end().ok_or_else(|| self.unexpected("the end of the line"))?,
+            _ => self.line_end_len().ok_or_else(|| self.unexpected("the end of the line"))?,
         };
         Ok(())
     }
 
     /// Returns the length of the line terminator at the current position, if any. Handles the unusual forms too.
-    fn rare_end(&self) -> Option<usize> {
+    fn line_end_len(&self) -> Option<usize> {
         match self.rest() {
             [] => Some(0),
             [b'\n', ..] => Some(1),
@@ -192,7 +192,7 @@ impl<'a> Lexer<'a> {
     /// Skips the rest of the line, including its terminator.
     pub fn skip_line(&mut self) {
         self.rest_of_line();
-        self.at += self.rare_end().unwrap_or(0);
+        self.at += self.line_end_len().unwrap_or(0);
     }
 
     /// Consumes and returns the rest of the line, excluding its terminator.
@@ -203,7 +203,7 @@ impl<'a> Lexer<'a> {
             let rest = self.rest();
             let is_end = |b: &u8| matches!(b, b'\n' | b'\r') || Some(b) == BYTE_ORDER_MARK.first();
             self.at += rest.iter().position(is_end).unwrap_or(rest.len());
-            if self.rare_end().is_some() {
+            if self.line_end_len().is_some() {
                 return line.get(..self.at - start).unwrap_or_default();
             }
             self.at += 1;
@@ -248,7 +248,7 @@ impl<'a> Lexer<'a> {
         };
         match self.is_token_end() {
             true => Ok(name),
-            false => Err(self.unexpected("a blank after the metric name")),
+            false => Err(self.unexpected("a space after the metric name")),
         }
     }
 
@@ -256,7 +256,7 @@ impl<'a> Lexer<'a> {
     #[inline]
     fn quoted(&mut self) -> Result<Cow<'a, [u8]>, Fault> {
         if !self.take(b'"') {
-            return Err(self.unexpected("a quoted text"));
+            return Err(self.unexpected("a quoted string"));
         }
         let rest = self.rest();
         let len = plain_len(rest);
@@ -268,7 +268,7 @@ impl<'a> Lexer<'a> {
                 Ok(Cow::Borrowed(text))
             }
             Some(b'\\') => self.quoted_with_escapes(text.to_vec()).map(Cow::Owned),
-            _ => Err(Fault::Invalid("text: its closing quote is missing")),
+            _ => Err(Fault::Invalid("string: missing closing quote")),
         }
     }
 
@@ -276,7 +276,7 @@ impl<'a> Lexer<'a> {
     fn quoted_with_escapes(&mut self, mut text: Vec<u8>) -> Result<Vec<u8>, Fault> {
         loop {
             let byte = match self.peek() {
-                None | Some(b'\n') => return Err(Fault::Invalid("text: its closing quote is missing")),
+                None | Some(b'\n') => return Err(Fault::Invalid("string: missing closing quote")),
                 Some(b'"') => {
                     self.at += 1;
                     return Ok(text);
@@ -318,7 +318,7 @@ impl<'a> Lexer<'a> {
                 return Err(self.unexpected("a label name or }"));
             };
             if name.is_empty() {
-                return Err(Fault::Invalid("name: it is empty"));
+                return Err(Fault::Invalid("name: must not be empty"));
             }
             self.blanks();
             if self.take(b'=') {

@@ -218,14 +218,14 @@ impl<'a> Parser<'a> {
             let taken = match line {
                 Ok(Line::Nothing | Line::Eof) => Ok(()),
                 Ok(Line::Sample { timestamp, value }) => {
-                    let entered = self.rows.enter(std::iter::once((timestamp, value)))?;
+                    let added = self.rows.add_series(std::iter::once((timestamp, value)))?;
                     if self.exemplar.is_some()
-                        && entered.is_ok()
+                        && added.is_ok()
                         && let Some(Exemplar { labels, value, timestamp: own }) = self.exemplar.take()
                     {
-                        self.rows.exemplify(&labels, own.unwrap_or(timestamp), value)?;
+                        self.rows.add_exemplar(&labels, own.unwrap_or(timestamp), value)?;
                     }
-                    entered.map_err(Fault::from)
+                    added.map_err(Fault::from)
                 }
                 Ok(Line::Metadata(described)) => {
                     if self.progress.described.family != described.family {
@@ -278,7 +278,7 @@ impl<'a> Parser<'a> {
             let is_bound = |(name, _): &&mut Pair| name.as_ref() == self.progress.bound_label;
             if !self.progress.bound_label.is_empty()
                 && let Some((_, bound)) = self.rows.pairs.iter_mut().find(is_bound)
-                && let Some(spelled) = bound::respell(bound)
+                && let Some(spelled) = bound::normalize(bound)
             {
                 *bound = spelled.into_bytes().into();
             }
@@ -301,8 +301,8 @@ impl<'a> Parser<'a> {
         lexer.take(b'#');
         let strict = self.format == Format::OpenMetrics;
         // `#HELP` without a space is a plain comment.
-        let keyword = if lexer.blank_of_comment() {
-            while lexer.blank_of_comment() {}
+        let keyword = if lexer.comment_blank() {
+            while lexer.comment_blank() {}
             lexer.word()
         } else {
             b""
@@ -312,19 +312,19 @@ impl<'a> Parser<'a> {
             b"UNIT" if self.format != Format::Text => {}
             b"EOF" if strict => return Ok(Line::Eof),
             _ if strict => {
-                return Err(Fault::Invalid("comment: OpenMetrics has HELP, TYPE, UNIT and EOF only"));
+                return Err(Fault::Invalid("comment: OpenMetrics allows only HELP, TYPE, UNIT and EOF"));
             }
             _ => {
                 lexer.rest_of_line();
                 return Ok(Line::Nothing);
             }
         }
-        while lexer.blank_of_comment() {}
+        while lexer.comment_blank() {}
         let family = lexer.family_name()?;
         let family =
             std::str::from_utf8(&family).map_err(|_| rows::Fault::NotUtf8("a metric name"))?.to_string();
         // Skip only one blank after the name. Further blanks are part of the text.
-        lexer.blank_of_comment();
+        lexer.comment_blank();
         let text = lexer.rest_of_line();
         if !self.rows.utf8 && std::str::from_utf8(text).is_err() {
             return Err(rows::Fault::NotUtf8("a description").into());

@@ -135,9 +135,9 @@ impl<'a> Decoder<'a> {
                 key if [len(2), len(3), len(5)].contains(&key) => {
                     let message = fields.message()?;
                     let [value, _] = doubles(message)?;
-                    let is_entered = self.sample(&common, "", None, value)?;
+                    let is_added = self.sample(&common, "", None, value)?;
                     if key == len(3) {
-                        self.exemplar(is_entered, &common, message, len(2))?;
+                        self.exemplar(is_added, &common, message, len(2))?;
                     }
                 }
                 key if key == len(4) => self.summary(&common, fields.message()?)?,
@@ -176,8 +176,8 @@ impl<'a> Decoder<'a> {
                     let message = fields.message()?;
                     let (bound, observed) = bucket(message)?;
                     has_all |= bound == f64::INFINITY;
-                    let is_entered = self.sample(common, "_bucket", Some(("le", bound)), observed)?;
-                    self.exemplar(is_entered, common, message, len(3))?;
+                    let is_added = self.sample(common, "_bucket", Some(("le", bound)), observed)?;
+                    self.exemplar(is_added, common, message, len(3))?;
                 }
                 key => fields.unknown(key, 0)?,
             }
@@ -207,9 +207,11 @@ impl<'a> Decoder<'a> {
         pairs.extend(common.labels.iter().cloned());
         pairs.push((METRIC_NAME.as_bytes().into(), name));
         pairs.extend(
-            bound.map(|(name, bound)| (name.as_bytes().into(), bound::spell(bound).into_bytes().into())),
+            bound.map(|(name, bound)| {
+                (name.as_bytes().into(), bound::format_bound(bound).into_bytes().into())
+            }),
         );
-        if let Err(fault) = self.rows.enter(std::iter::once((common.timestamp, value)))? {
+        if let Err(fault) = self.rows.add_series(std::iter::once((common.timestamp, value)))? {
             let family = String::from_utf8_lossy(common.family);
             self.problems.add(Reason::InvalidLabels, 1, || format!("metric {family:?}: {fault}"));
             return Ok(false);
@@ -217,10 +219,10 @@ impl<'a> Decoder<'a> {
         Ok(true)
     }
 
-    /// Reads the exemplar in field `key` of a message, and adds it if the message's sample was added (`is_entered`).
+    /// Reads the exemplar in field `key` of a message, and adds it if the message's sample was added (`is_added`).
     fn exemplar(
         &mut self,
-        is_entered: bool,
+        is_added: bool,
         common: &Metric<'a>,
         mut fields: Cursor<'a>,
         key: u32,
@@ -233,9 +235,9 @@ impl<'a> Decoder<'a> {
             }
             self.exemplars += 1;
             let exemplar = exemplar(fields.message()?)?;
-            if is_entered {
+            if is_added {
                 let timestamp = exemplar.timestamp.unwrap_or(common.timestamp);
-                self.rows.exemplify(&exemplar.labels, timestamp, exemplar.value)?;
+                self.rows.add_exemplar(&exemplar.labels, timestamp, exemplar.value)?;
             }
         }
         Ok(())

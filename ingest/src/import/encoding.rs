@@ -13,7 +13,7 @@ use std::borrow::Cow;
 pub(super) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
     match text {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            Err(Refusal::bad("the body is UTF-32, which is not read here; save the file as UTF-8"))
+            Err(Refusal::bad("the body is UTF-32, which is not supported; save the file as UTF-8"))
         }
         [0xff, 0xfe, ..] => Ok(Some(UTF_16LE)),
         [0xfe, 0xff, ..] => Ok(Some(UTF_16BE)),
@@ -25,13 +25,13 @@ pub(super) fn utf16(text: &[u8]) -> Result<Option<&'static Encoding>, Refusal> {
 
 pub(super) fn not_utf16() -> Refusal {
     Refusal::bad(
-        "the body begins as UTF-16 and does not go on so: it was cut off, or joined with text in another encoding; save the file as UTF-8",
+        "the body begins as UTF-16 but contains invalid UTF-16: it was cut off, or joined with text in another encoding; save the file as UTF-8",
     )
 }
 
 pub(super) fn no_zero_bytes() -> Refusal {
     Refusal::bad(
-        "the body begins as UTF-16 but has no zero bytes: `curl -d` takes them away; send files with `curl --data-binary`",
+        "the body begins as UTF-16 but has no null bytes, which `curl -d` strips; send files with `curl --data-binary`",
     )
 }
 
@@ -56,7 +56,9 @@ pub(super) fn named<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a,
     };
     encoding.decode_without_bom_handling_and_without_replacement(body).map(into_bytes).ok_or_else(|| {
         let name = encoding.name();
-        Refusal::bad(format!("the body is not {name}, as its Content-Type says; save the file as UTF-8"))
+        Refusal::bad(format!(
+            "the body is not valid {name}, the charset in its Content-Type; save the file as UTF-8"
+        ))
     })
 }
 

@@ -193,7 +193,7 @@ impl Import {
         batch: &mut Batch,
         key: SeriesKey,
     ) -> Result<(), Refusal> {
-        let is_void = match self.syntax {
+        let is_empty = match self.syntax {
             _ if self.trailer.is_some() && self.received == 0 => {
                 *decoded = Decoded::default();
                 false
@@ -202,10 +202,10 @@ impl Import {
             Syntax::JsonLines => !at.has_text,
             Syntax::Protobuf { .. } => false,
         };
-        if is_void {
+        if is_empty {
             decoded.problems.add(Reason::Line, 0, || {
                 let bytes = self.received;
-                format!("no samples in {bytes} bytes; send files with `curl --data-binary`, since `-d` takes the line ends away")
+                format!("no samples in {bytes} bytes; send files with `curl --data-binary`, because `-d` strips newlines")
             });
             if !at.has_line_ends {
                 // The help text would contain the whole rest of the file.

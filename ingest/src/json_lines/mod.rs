@@ -43,7 +43,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Metric<'a> {
         impl<'de> Visitor<'de> for Labels {
             type Value = Metric<'de>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("labels and their values")
+                f.write_str("an object of label names and values")
             }
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Metric<'de>, A::Error> {
                 let mut pairs = Vec::new();
@@ -62,7 +62,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Metric<'a> {
 enum Fault {
     #[error("invalid UTF-8; save the file as UTF-8")]
     NotUtf8,
-    #[error("not a series such as {EXAMPLE}: {0}")]
+    #[error("expected a series such as {EXAMPLE}: {0}")]
     Json(serde_json::Error),
     #[error("{values} values but {timestamps} timestamps")]
     Lengths { values: usize, timestamps: usize },
@@ -106,7 +106,7 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
     let series = match serde_json::from_str::<Series<'_>>(text) {
         Ok(series) => series,
         Err(error) => {
-            spelled = number::in_json(text);
+            spelled = number::to_valid_json(text);
             match serde_json::from_str(&spelled) {
                 Ok(series) => series,
                 // Report the first error, which refers to the original line.
@@ -126,7 +126,7 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
     rows.pairs.clear();
     rows.pairs.extend(series.metric.0.iter().map(|(name, value)| (bytes(name), bytes(value))));
     let samples = series.timestamps.iter().zip(&series.values).map(|(at, value)| (at.0, value.0));
-    Ok(rows.enter(samples)?.map_err(|fault| (fault.into(), values as u64)))
+    Ok(rows.add_series(samples)?.map_err(|fault| (fault.into(), values as u64)))
 }
 
 /// Trims whitespace, leading byte order marks (left by concatenating files) and a trailing DOS end-of-file byte.

@@ -69,7 +69,7 @@ impl<'de> Deserialize<'de> for Millis {
 }
 
 /// Rewrites bare `NaN`, `+Inf`, `-Inf` and Python's `Infinity` and `-Infinity` in a line as valid JSON.
-pub(super) fn in_json(line: &str) -> String {
+pub(super) fn to_valid_json(line: &str) -> String {
     let mut out = String::with_capacity(line.len() + 64);
     // Track unescaped quotes so that the contents of strings are left unchanged.
     let (mut is_text, mut is_escaped) = (false, false);

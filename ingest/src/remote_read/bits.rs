@@ -82,16 +82,16 @@ const INTEGERS: [u32; 8] = [3, 6, 9, 12, 18, 25, 56, 64];
 
 /// An XOR encoder for a sequence of floats: each value is stored as its XOR with the previous value.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct XorEncoder {
     before: u64,
     /// Leading and trailing zero counts of the last XOR that was written with an explicit window.
     place: Option<(u32, u32)>,
 }
 
-impl Row {
+impl XorEncoder {
     /// Creates an encoder for the values after `first`, which the caller writes uncompressed.
-    pub fn after(first: f64) -> Row {
-        Row { before: first.to_bits(), place: None }
+    pub fn after(first: f64) -> XorEncoder {
+        XorEncoder { before: first.to_bits(), place: None }
     }
 
     /// Appends the next value.

@@ -6,7 +6,7 @@
 //! then timestamps as a varint delta (second) or a delta of deltas (later), values as the XOR with the previous value
 //! ```
 
-use super::bits::{Bits, Row};
+use super::bits::{Bits, XorEncoder};
 use model::varint::zigzag;
 
 /// The bit widths for the delta of deltas of timestamps.
@@ -19,7 +19,7 @@ pub fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     let (mut before, mut distance) = (timestamps[0], 0);
     out.put_varint(zigzag(before));
     out.put_float(values[0]);
-    let mut row = Row::after(values[0]);
+    let mut row = XorEncoder::after(values[0]);
     for (i, (&timestamp, &value)) in timestamps.iter().zip(values).enumerate().skip(1) {
         let next = timestamp.wrapping_sub(before);
         match i {

@@ -10,7 +10,7 @@
 //! the previous bucket, as in remote write. Readers rely on all histograms in a chunk having the same layout, with no
 //! counter reset between them.
 
-use super::bits::{Bits, Row};
+use super::bits::{Bits, XorEncoder};
 use model::Histogram;
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 use std::sync::Arc;
@@ -35,12 +35,12 @@ pub fn fits(before: &Histogram, next: &Histogram) -> bool {
             (Counts::Float { .. }, Counts::Integer { .. }, _) => false,
             (_, _, ResetHint::Gauge | ResetHint::NoReset) => true,
             (_, _, ResetHint::Reset) => false,
-            (before, next, ResetHint::Unknown) => !has_fallen(before, next),
+            (before, next, ResetHint::Unknown) => !has_decreased(before, next),
         }
 }
 
 /// Returns whether any count decreased between two histograms with the same layout.
-fn has_fallen(before: &Counts, next: &Counts) -> bool {
+fn has_decreased(before: &Counts, next: &Counts) -> bool {
     fn any<T: PartialOrd>(before: &[T], next: &[T]) -> bool {
         before.iter().zip(next).any(|(before, next)| next < before)
     }
@@ -139,27 +139,27 @@ fn put_spans(out: &mut Bits, spans: &[Span]) {
 }
 
 /// A delta-of-delta encoder for a sequence of integers.
-struct Change {
+struct DeltaEncoder {
     before: i64,
     change: i64,
 }
 
-impl Change {
+impl DeltaEncoder {
     /// Creates an encoder for the values after `first`, which the caller writes.
-    fn after(first: i64) -> Change {
-        Change { before: first, change: 0 }
+    fn after(first: i64) -> DeltaEncoder {
+        DeltaEncoder { before: first, change: 0 }
     }
 
     fn put(&mut self, out: &mut Bits, value: i64) {
         let change = value.wrapping_sub(self.before);
         out.put_int(change.wrapping_sub(self.change));
-        *self = Change { before: value, change };
+        *self = DeltaEncoder { before: value, change };
     }
 }
 
 fn put_samples(out: &mut Bits, samples: &[Sample]) {
     let (time, _, first) = &samples[0];
-    let (mut times, mut sums) = (Change::after(*time), Row::after(first.sum));
+    let (mut times, mut sums) = (DeltaEncoder::after(*time), XorEncoder::after(first.sum));
     out.put_int(*time);
     match &first.counts {
         Counts::Integer { count, zero, .. } => {
@@ -168,8 +168,8 @@ fn put_samples(out: &mut Bits, samples: &[Sample]) {
             out.put_float(first.sum);
             let (totals, buckets) = integers(first);
             buckets.iter().for_each(|&bucket| out.put_int(bucket));
-            let mut totals = totals.map(Change::after);
-            let mut columns: Vec<Change> = buckets.into_iter().map(Change::after).collect();
+            let mut totals = totals.map(DeltaEncoder::after);
+            let mut columns: Vec<DeltaEncoder> = buckets.into_iter().map(DeltaEncoder::after).collect();
             for (time, _, next) in &samples[1..] {
                 let (next_totals, buckets) = integers(next);
                 times.put(out, *time);
@@ -181,8 +181,8 @@ fn put_samples(out: &mut Bits, samples: &[Sample]) {
         Counts::Float { .. } => {
             let (totals, buckets) = floats(first);
             totals.iter().chain([&first.sum]).chain(&buckets).for_each(|&value| out.put_float(value));
-            let mut totals = totals.map(Row::after);
-            let mut columns: Vec<Row> = buckets.into_iter().map(Row::after).collect();
+            let mut totals = totals.map(XorEncoder::after);
+            let mut columns: Vec<XorEncoder> = buckets.into_iter().map(XorEncoder::after).collect();
             for (time, _, next) in &samples[1..] {
                 let (next_totals, buckets) = floats(next);
                 times.put(out, *time);

@@ -118,7 +118,7 @@ const ACCEPTED: u32 = varint(2);
 const ACCEPTED_PACKED: u32 = len(2);
 
 fn count(parts: &mut usize) -> Result<(), Refusal> {
-    let none = || Refusal::bad(format!("a read request has {PARTS_MAX} queries and matchers at most"));
+    let none = || Refusal::bad(format!("a read request may have at most {PARTS_MAX} queries and matchers"));
     *parts = parts.checked_sub(1).ok_or_else(none)?;
     Ok(())
 }

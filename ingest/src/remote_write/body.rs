@@ -17,7 +17,7 @@ pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<()
     limits.check_decoded(declared, 400)?;
     let ratio = declared / body.len();
     if ratio > limits.decoded_ratio_max {
-        let what = "decoded bytes for each byte received";
+        let what = "the compression ratio";
         return Err(over(400, what, ratio, limits.decoded_ratio_max, DECODED_RATIO_MAX));
     }
     // Do not clear first: existing bytes will be overwritten, so only the added part needs zeroing.

@@ -69,7 +69,7 @@ pub fn negotiate(content_type: Option<&str>, content_encoding: Option<&str>) -> 
 
 /// Returns the error for a body whose version, `found`, differs from its `Content-Type`.
 #[cold]
-fn other_message(found: Protocol) -> Refusal {
+fn wrong_version(found: Protocol) -> Refusal {
     let (found, expected) = match found {
         Protocol::V1 => (V1_MESSAGE, V2_MESSAGE),
         Protocol::V2 => (V2_MESSAGE, V1_MESSAGE),

@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 const SERIES_MAX: usize = 1 << 21;
 
 /// Age at which the cache is cleared, to free the entries of series that have ended.
-const KEPT: Duration = Duration::from_secs(3600);
+const AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// A cache of series ids, keyed by a 64-bit hash of the label bytes. Barring hash collisions, it does not affect the
 /// result of decoding.
 pub struct Seen {
     /// Randomly seeded per process, so that a sender cannot precompute colliding labels.
     hasher: RandomState,
-    memory: RwLock<Memory>,
+    memory: RwLock<Entries>,
 }
 
-struct Memory {
+struct Entries {
     key: SeriesKey,
     since: Instant,
     /// Hashes of the label bytes, in arrival order.
@@ -35,10 +35,10 @@ struct Memory {
     places: HashTable<u32>,
 }
 
-impl Memory {
-    fn new(key: SeriesKey) -> Memory {
+impl Entries {
+    fn new(key: SeriesKey) -> Entries {
         let (hashes, ids) = (Vec::new(), Vec::new());
-        Memory { key, since: Instant::now(), hashes, ids, places: HashTable::new() }
+        Entries { key, since: Instant::now(), hashes, ids, places: HashTable::new() }
     }
 
     fn place(&self, hash: u64) -> Option<usize> {
@@ -49,28 +49,28 @@ impl Memory {
 
 impl Default for Seen {
     fn default() -> Seen {
-        Seen { hasher: RandomState::default(), memory: RwLock::new(Memory::new(SeriesKey([0; 4]))) }
+        Seen { hasher: RandomState::default(), memory: RwLock::new(Entries::new(SeriesKey([0; 4]))) }
     }
 }
 
 impl Seen {
     /// Takes the read lock for the lookups of one request. Entries cached under a different `key` are not used.
-    pub(super) fn read(&self, key: SeriesKey) -> Known<'_> {
+    pub(super) fn read(&self, key: SeriesKey) -> SeenReader<'_> {
         let memory = Some(self.memory.read()).filter(|memory| memory.key == key);
-        Known { hasher: &self.hasher, memory, next: 0 }
+        SeenReader { hasher: &self.hasher, memory, next: 0 }
     }
 
     /// Caches the given series of `batch`. Their label bytes must be consecutive, complete `labels` fields.
     pub(super) fn learn(&self, key: SeriesKey, batch: &Batch, series: &[u32]) {
-        let is_old = |memory: &Memory| memory.key != key || memory.since.elapsed() > KEPT;
-        let is_full = |memory: &Memory| memory.hashes.len() == SERIES_MAX && !is_old(memory);
+        let is_old = |memory: &Entries| memory.key != key || memory.since.elapsed() > AGE_MAX;
+        let is_full = |memory: &Entries| memory.hashes.len() == SERIES_MAX && !is_old(memory);
         // With a full cache, every request has uncached series. Avoid the write lock, which would block all readers.
         if is_full(&self.memory.read()) {
             return;
         }
         let mut memory = self.memory.write();
         if is_old(&memory) {
-            *memory = Memory::new(key);
+            *memory = Entries::new(key);
         }
         for series in series.iter().filter_map(|&index| batch.series.get(index as usize)) {
             let hash = self.hasher.hash_one(batch.labels(series));
@@ -82,7 +82,7 @@ impl Seen {
             if memory.place(hash).is_none() {
                 memory.hashes.push(hash);
                 memory.ids.push(series.id);
-                let Memory { hashes, places, .. } = &mut *memory;
+                let Entries { hashes, places, .. } = &mut *memory;
                 let again = |&place: &u32| hashes.get(place as usize).copied().unwrap_or_default();
                 places.insert_unique(hash, place as u32, again);
             }
@@ -91,14 +91,14 @@ impl Seen {
 }
 
 /// A read view of the cache, held while one request is decoded.
-pub(super) struct Known<'a> {
+pub(super) struct SeenReader<'a> {
     hasher: &'a RandomState,
-    memory: Option<RwLockReadGuard<'a, Memory>>,
+    memory: Option<RwLockReadGuard<'a, Entries>>,
     /// Index of the entry expected next if the sender repeats its order.
     next: usize,
 }
 
-impl Known<'_> {
+impl SeenReader<'_> {
     /// Returns the cached id of the series with these label bytes.
     #[inline]
     pub fn id(&mut self, labels: &[u8]) -> Option<SeriesId> {

@@ -17,8 +17,8 @@
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 use super::histogram;
-use super::seen::{Known, Seen};
-use super::wire::{Cursor, Malformed, fixed64, len, six_byte_varint_behind, varint};
+use super::seen::{Seen, SeenReader};
+use super::wire::{Cursor, Malformed, fixed64, len, trailing_six_byte_varint, varint};
 use crate::limits::Budget;
 use crate::problems::{Problems, Reason};
 use crate::series::{Text, label_fields};
@@ -87,7 +87,7 @@ struct Visitor<'a> {
     key: SeriesKey,
     limits: &'a Limits,
     budget: Budget,
-    known: Known<'a>,
+    known: SeenReader<'a>,
     /// Indexes of the series to add to [`Seen`].
     fresh: Vec<u32>,
     /// Assembled label bytes, which are appended to the body after decoding.
@@ -114,7 +114,7 @@ impl Visitor<'_> {
                 // Skipping this field would acknowledge a version 2 request with 204 and lose its samples.
                 V2_TIMESERIES => {
                     message.skip_len()?;
-                    return Err(super::other_message(super::Protocol::V2));
+                    return Err(super::wrong_version(super::Protocol::V2));
                 }
                 key => message.unknown(key, 1 << 1 | 1 << 3)?,
             }
@@ -124,7 +124,7 @@ impl Visitor<'_> {
 
     fn series(&mut self, body: &[u8], mut message: Cursor) -> Result<(), Refusal> {
         let rows = (self.batch.timestamps.len(), self.batch.histograms.len());
-        let before = one_sample_behind(message);
+        let before = split_trailing_sample(message);
         if let Some((labels, timestamp, value)) = before
             && let Some(id) = self.known.id(labels)
         {
@@ -143,7 +143,7 @@ impl Visitor<'_> {
                     if labels.end == at {
                         labels.end = message.at();
                     } else {
-                        self.set_aside(&mut labels, at..message.at())?;
+                        self.save_label_range(&mut labels, at..message.at())?;
                     }
                 }
                 SAMPLES => {
@@ -190,7 +190,7 @@ impl Visitor<'_> {
         }
         if self.batch.exemplars.len() > exemplars_at {
             self.budget.take(bytes.len())?;
-            exemplars::give(&mut self.batch.exemplars, exemplars_at, bytes, self.limits);
+            exemplars::set_series(&mut self.batch.exemplars, exemplars_at, bytes, self.limits);
         }
         if rows == (self.batch.timestamps.len(), self.batch.histograms.len()) {
             return Ok(());
@@ -232,7 +232,7 @@ impl Visitor<'_> {
     /// Handles a label that is not adjacent to the previous label: saves the range `labels` in `pieces` unless it is
     /// empty, and restarts it at `label`.
     #[cold]
-    fn set_aside(&mut self, labels: &mut Range<usize>, label: Range<usize>) -> Result<(), Refusal> {
+    fn save_label_range(&mut self, labels: &mut Range<usize>, label: Range<usize>) -> Result<(), Refusal> {
         let piece = std::mem::replace(labels, label);
         if !piece.is_empty() {
             self.budget.take(size_of::<Range<usize>>() + piece.len())?;
@@ -266,9 +266,9 @@ impl Visitor<'_> {
 /// Splits a series message into its prefix and the timestamp and value bits of its final sample. Returns `None` unless
 /// that sample has the usual encoding, with a six-byte timestamp.
 #[inline]
-fn one_sample_behind(message: Cursor<'_>) -> Option<(&[u8], i64, u64)> {
+fn split_trailing_sample(message: Cursor<'_>) -> Option<(&[u8], i64, u64)> {
     // Layout: sample key and length, value key and 8 bytes (omitted if the value is 0), timestamp key and 6 bytes.
-    let (rest, timestamp) = six_byte_varint_behind(message.rest(), SAMPLE_TIMESTAMP)?;
+    let (rest, timestamp) = trailing_six_byte_varint(message.rest(), SAMPLE_TIMESTAMP)?;
     let with_value = rest.split_last_chunk().and_then(|(rest, value)| {
         Some((rest.strip_suffix(&[SAMPLES as u8, 16, SAMPLE_VALUE as u8])?, u64::from_le_bytes(*value)))
     });

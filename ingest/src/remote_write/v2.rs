@@ -75,8 +75,8 @@ pub fn decode_v2(batch: &mut Batch, key: SeriesKey, limits: &Limits) -> Result<D
         symbols,
         body_len,
         assembled_to: body_len,
-        one: One::default(),
-        described: [None; DESCRIBED],
+        current: CurrentSeries::default(),
+        described: [None; METADATA_SLOTS],
         problems: Problems::default(),
         exemplars: 0,
     };
@@ -110,7 +110,7 @@ fn symbols(body: &[u8], budget: &mut Budget) -> Result<Vec<Symbol>, Refusal> {
             // Skipping this field would acknowledge a version 1 request with 204 and lose its samples.
             V1_TIMESERIES => {
                 message.skip_len()?;
-                return Err(super::other_message(super::Protocol::V1));
+                return Err(super::wrong_version(super::Protocol::V1));
             }
             key => message.unknown(key, 1 << 4 | 1 << 5)?,
         }
@@ -120,17 +120,17 @@ fn symbols(body: &[u8], budget: &mut Budget) -> Result<Vec<Symbol>, Refusal> {
 
 /// The state of the series being decoded, apart from its samples. The vectors are reused across series.
 #[derive(Default)]
-struct One {
+struct CurrentSeries {
     refs: Vec<u32>,
     /// The label references of all exemplars of the series, concatenated.
     exemplar_refs: Vec<u32>,
-    exemplars: Vec<Waiting>,
+    exemplars: Vec<PendingExemplar>,
     state: State,
 }
 
 /// An exemplar whose label references are not yet resolved.
-struct Waiting {
-    /// Index range in [`One::exemplar_refs`].
+struct PendingExemplar {
+    /// Index range in [`CurrentSeries::exemplar_refs`].
     refs: Range<usize>,
     timestamp: i64,
     value: u64,
@@ -146,12 +146,12 @@ struct State {
     exemplars_rejected: u64,
     has_exemplars: bool,
     exemplar_latest: Option<i64>,
-    described: Described,
+    described: MetadataRefs,
 }
 
 /// The unresolved metadata of a series, plus the symbol reference of its metric name.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Described {
+struct MetadataRefs {
     name_ref: u32,
     metric_type: u64,
     help_ref: u32,
@@ -159,7 +159,7 @@ struct Described {
 }
 
 /// Number of slots in the cache that deduplicates the metadata sent with each series of a family.
-const DESCRIBED: usize = 256;
+const METADATA_SLOTS: usize = 256;
 
 struct Visitor<'a> {
     batch: &'a mut Batch,
@@ -170,9 +170,9 @@ struct Visitor<'a> {
     body_len: usize,
     /// End of the used part of [`Batch::bytes`]. The rest is spare space.
     assembled_to: usize,
-    one: One,
-    /// Direct-mapped cache of recently added metadata, indexed by [`Described::name_ref`].
-    described: [Option<Described>; DESCRIBED],
+    current: CurrentSeries,
+    /// Direct-mapped cache of recently added metadata, indexed by [`MetadataRefs::name_ref`].
+    described: [Option<MetadataRefs>; METADATA_SLOTS],
     problems: Problems,
     exemplars: u64,
 }
@@ -206,18 +206,18 @@ impl Visitor<'_> {
 
     #[inline]
     fn series(&mut self, mut message: Cursor) -> Result<(), Refusal> {
-        self.one.refs.clear();
-        self.one.state = State {
+        self.current.refs.clear();
+        self.current.state = State {
             floats_at: self.batch.timestamps.len(),
             histograms_at: self.batch.histograms.len(),
             ..State::default()
         };
         while !message.is_done() {
             match message.key()? {
-                LABELS_REFS_PACKED => refs(message.message()?, &mut self.one.refs, &mut self.budget)?,
+                LABELS_REFS_PACKED => refs(message.message()?, &mut self.current.refs, &mut self.budget)?,
                 LABELS_REFS => {
                     self.budget.take(size_of::<u32>())?;
-                    self.one.refs.push(message.varint()? as u32);
+                    self.current.refs.push(message.varint()? as u32);
                 }
                 SAMPLES => {
                     let (timestamp, value, start) = sample(message.message()?)?;
@@ -236,13 +236,13 @@ impl Visitor<'_> {
                     match histogram::accept(&mut row) {
                         Ok(()) => self.batch.histograms.push(row),
                         Err(why) => {
-                            self.one.state.histograms_rejected += 1;
-                            self.one.state.histogram_fault.get_or_insert(why);
+                            self.current.state.histograms_rejected += 1;
+                            self.current.state.histogram_fault.get_or_insert(why);
                         }
                     }
                 }
                 EXEMPLARS => self.exemplar(message.message()?)?,
-                METADATA => metadata_refs(message.message()?, &mut self.one.state.described)?,
+                METADATA => metadata_refs(message.message()?, &mut self.current.state.described)?,
                 key => message.unknown(key, 0b11_1110)?,
             }
         }
@@ -251,7 +251,7 @@ impl Visitor<'_> {
 
     fn exemplar(&mut self, mut message: Cursor) -> Result<(), Refusal> {
         self.exemplars += 1;
-        let One { exemplar_refs, exemplars, state, .. } = &mut self.one;
+        let CurrentSeries { exemplar_refs, exemplars, state, .. } = &mut self.current;
         if !std::mem::replace(&mut state.has_exemplars, true) {
             exemplar_refs.clear();
             exemplars.clear();
@@ -285,8 +285,8 @@ impl Visitor<'_> {
             }
             None => {
                 state.exemplar_latest = Some(timestamp);
-                self.budget.take(size_of::<Waiting>())?;
-                exemplars.push(Waiting { refs: at..exemplar_refs.len(), timestamp, value });
+                self.budget.take(size_of::<PendingExemplar>())?;
+                exemplars.push(PendingExemplar { refs: at..exemplar_refs.len(), timestamp, value });
             }
         }
         Ok(())
@@ -296,10 +296,10 @@ impl Visitor<'_> {
     /// problem and removes its samples.
     #[inline]
     fn finish(&mut self, bytes: &mut Vec<u8>) -> Result<(), Refusal> {
-        let State { floats_at, histograms_at, .. } = self.one.state;
+        let State { floats_at, histograms_at, .. } = self.current.state;
         let floats_len = self.batch.timestamps.len() - floats_at;
         let histograms_len = self.batch.histograms.len() - histograms_at;
-        let Some(len) = labels_len(&self.one.refs, &self.symbols) else {
+        let Some(len) = labels_len(&self.current.refs, &self.symbols) else {
             self.reject();
             return Ok(());
         };
@@ -311,19 +311,19 @@ impl Visitor<'_> {
         }
         let (body, tail) = bytes.split_at_mut(self.body_len);
         let room = tail.get_mut(at - self.body_len..).unwrap_or_default();
-        assemble(&self.one.refs, &self.symbols, body, room);
+        assemble(&self.current.refs, &self.symbols, body, room);
         let labels = room.get(..len).unwrap_or_default();
         if floats_len + histograms_len == 0
-            || self.one.state.exemplars_rejected > 0
-            || self.one.state.histograms_rejected > 0
+            || self.current.state.exemplars_rejected > 0
+            || self.current.state.histograms_rejected > 0
         {
             self.report(labels, floats_len + histograms_len > 0);
         }
-        if self.one.state.described != Described::default() {
+        if self.current.state.described != MetadataRefs::default() {
             self.describe(body, labels)?;
         }
-        if self.one.state.has_exemplars {
-            self.exemplify(body, labels)?;
+        if self.current.state.has_exemplars {
+            self.add_exemplars(body, labels)?;
         }
         if floats_len + histograms_len == 0 {
             return Ok(());
@@ -345,7 +345,7 @@ impl Visitor<'_> {
     /// Reports invalid label references and removes the samples of the current series.
     #[cold]
     fn reject(&mut self) {
-        let One { refs, state, .. } = &self.one;
+        let CurrentSeries { refs, state, .. } = &self.current;
         let rows =
             self.batch.timestamps.len() - state.floats_at + self.batch.histograms.len() - state.histograms_at;
         let fault = refs_fault(refs, self.symbols.len()).unwrap_or_default();
@@ -368,7 +368,7 @@ impl Visitor<'_> {
             exemplars_rejected,
             has_exemplars,
             ..
-        } = &self.one.state;
+        } = &self.current.state;
         if !has_rows {
             // This series will not reach the sink, so validate its labels here. A label error takes precedence.
             if let Err(fault) = series::check(labels, &mut Vec::new(), self.limits) {
@@ -399,14 +399,14 @@ impl Visitor<'_> {
 
     /// Resolves the exemplars of the current series and adds them to the batch.
     #[cold]
-    fn exemplify(&mut self, body: &[u8], labels: &[u8]) -> Result<(), Refusal> {
+    fn add_exemplars(&mut self, body: &[u8], labels: &[u8]) -> Result<(), Refusal> {
         let text = |reference: &u32| {
             let symbol = self.symbols.get(*reference as usize).copied().unwrap_or_default();
             body.get(symbol.at as usize..symbol.end()).unwrap_or_default()
         };
         let first = self.batch.exemplars.len();
-        for waiting in &self.one.exemplars {
-            let refs = self.one.exemplar_refs.get(waiting.refs.clone()).unwrap_or_default();
+        for waiting in &self.current.exemplars {
+            let refs = self.current.exemplar_refs.get(waiting.refs.clone()).unwrap_or_default();
             let pairs = refs.as_chunks::<2>().0.iter().map(|[name, value]| (text(name), text(value)));
             let Some(labels) = exemplars::labels(pairs) else { continue };
             self.budget.take(size_of::<Exemplar>() + labels.as_bytes().len())?;
@@ -414,21 +414,21 @@ impl Visitor<'_> {
             self.batch.exemplars.push(Exemplar { series: Labels::default(), timestamp, value, labels });
         }
         self.budget.take(labels.len())?;
-        exemplars::give(&mut self.batch.exemplars, first, labels, self.limits);
+        exemplars::set_series(&mut self.batch.exemplars, first, labels, self.limits);
         Ok(())
     }
 
     /// Adds the metadata of the current series to the batch, unless the cache shows it was already added.
     fn describe(&mut self, body: &[u8], labels: &[u8]) -> Result<(), Refusal> {
         let text = |symbol: Symbol| body.get(symbol.at as usize..symbol.end()).unwrap_or_default();
-        let name_ref = self.one.refs.as_chunks::<2>().0.iter().find_map(|[name, value]| {
+        let name_ref = self.current.refs.as_chunks::<2>().0.iter().find_map(|[name, value]| {
             let name = self.symbols.get(*name as usize)?;
             (name.len as usize == METRIC_NAME.len() && text(*name) == METRIC_NAME.as_bytes())
                 .then_some(*value)
         });
         let Some(name_ref) = name_ref else { return Ok(()) };
-        let described = Described { name_ref, ..self.one.state.described };
-        let slot = self.described.get_mut(name_ref as usize % DESCRIBED);
+        let described = MetadataRefs { name_ref, ..self.current.state.described };
+        let slot = self.described.get_mut(name_ref as usize % METADATA_SLOTS);
         if slot.as_ref().is_some_and(|slot| **slot == Some(described)) {
             return Ok(());
         }
@@ -492,7 +492,7 @@ fn sample(mut message: Cursor) -> Result<(i64, u64, i64), Malformed> {
     Ok((timestamp, value, start))
 }
 
-fn metadata_refs(mut message: Cursor, described: &mut Described) -> Result<(), Malformed> {
+fn metadata_refs(mut message: Cursor, described: &mut MetadataRefs) -> Result<(), Malformed> {
     while !message.is_done() {
         match message.key()? {
             METADATA_TYPE => described.metric_type = message.varint()? & u64::from(u32::MAX),

@@ -34,12 +34,12 @@ pub const fn len(number: u32) -> u32 {
 /// A protobuf decoding error and its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    what: What,
+    what: Defect,
     at: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum Defect {
     Truncated,
     Overlong,
     FieldNumber,
@@ -51,12 +51,12 @@ enum What {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.what {
-            What::Truncated => "unexpected EOF: a field is longer than what is left",
-            What::Overlong => "a varint is longer than 64 bits",
-            What::FieldNumber => "a field number is out of range",
-            What::Group => "groups are not supported",
-            What::WireType => "a field has the wrong wire type",
-            What::Packed => "packed doubles are not a multiple of 8 bytes",
+            Defect::Truncated => "unexpected EOF: a field extends past the end of its message",
+            Defect::Overlong => "a varint is longer than 64 bits",
+            Defect::FieldNumber => "a field number is out of range",
+            Defect::Group => "groups are not supported",
+            Defect::WireType => "a field has the wrong wire type",
+            Defect::Packed => "packed doubles are not a multiple of 8 bytes",
         };
         write!(f, "malformed protobuf at byte {}: {what}", self.at)
     }
@@ -71,7 +71,7 @@ impl From<Malformed> for crate::Refusal {
 
 /// Packs the low seven bits of each byte together, merging groups of two, four and then eight bytes.
 #[inline]
-fn close_gaps(word: u64) -> u64 {
+fn pack_varint_bytes(word: u64) -> u64 {
     let pairs = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
     let fours = (pairs & 0x0000_3fff_0000_3fff) | (pairs & 0x3fff_0000_3fff_0000) >> 2;
     (fours & 0x0fff_ffff) | (fours & 0x0fff_ffff_0000_0000) >> 4
@@ -80,10 +80,10 @@ fn close_gaps(word: u64) -> u64 {
 /// If `bytes` appears to end in the one-byte `key` and a six-byte varint, returns the preceding bytes and the value.
 /// Millisecond timestamps in this century take six bytes.
 #[inline]
-pub fn six_byte_varint_behind(bytes: &[u8], key: u32) -> Option<(&[u8], u64)> {
+pub fn trailing_six_byte_varint(bytes: &[u8], key: u32) -> Option<(&[u8], u64)> {
     let field = u64::from_le_bytes(*bytes.last_chunk()?) >> 8;
     let fits = field & 0x0080_8080_8080_80ff == 0x0000_8080_8080_8000 | u64::from(key);
-    fits.then_some((bytes.get(..bytes.len() - 7)?, close_gaps(field >> 8)))
+    fits.then_some((bytes.get(..bytes.len() - 7)?, pack_varint_bytes(field >> 8)))
 }
 
 /// A read position in a message. Offsets are relative to the start of the outermost message.
@@ -131,7 +131,7 @@ impl<'a> Cursor<'a> {
     }
 
     #[cold]
-    fn fault(&self, what: What) -> Malformed {
+    fn fault(&self, what: Defect) -> Malformed {
         Malformed { what, at: self.at as u32 }
     }
 
@@ -167,14 +167,14 @@ impl<'a> Cursor<'a> {
             if ends != 0 {
                 let len = ends.trailing_zeros() / 8 + 1;
                 self.at += len as usize;
-                return Ok(close_gaps(word & (u64::MAX >> (64 - 8 * len))));
+                return Ok(pack_varint_bytes(word & (u64::MAX >> (64 - 8 * len))));
             }
         }
         let mut value = 0u64;
         for (i, &byte) in rest.iter().enumerate().take(10) {
             // The tenth byte may only carry the 64th bit.
             if i == 9 && byte > 1 {
-                return Err(self.fault(What::Overlong));
+                return Err(self.fault(Defect::Overlong));
             }
             value |= u64::from(byte & 0x7f) << (7 * i);
             if byte < 0x80 {
@@ -182,7 +182,7 @@ impl<'a> Cursor<'a> {
                 return Ok(value);
             }
         }
-        Err(self.fault(if rest.len() < 10 { What::Truncated } else { What::Overlong }))
+        Err(self.fault(if rest.len() < 10 { Defect::Truncated } else { Defect::Overlong }))
     }
 
     /// Reads a field key.
@@ -192,7 +192,7 @@ impl<'a> Cursor<'a> {
         if (8..=u64::from(u32::MAX)).contains(&key) {
             Ok(key as u32)
         } else {
-            Err(self.fault(What::FieldNumber))
+            Err(self.fault(Defect::FieldNumber))
         }
     }
 
@@ -204,7 +204,7 @@ impl<'a> Cursor<'a> {
                 self.at += 8;
                 Ok(u64::from_le_bytes(*bytes))
             }
-            None => Err(self.fault(What::Truncated)),
+            None => Err(self.fault(Defect::Truncated)),
         }
     }
 
@@ -232,7 +232,7 @@ impl<'a> Cursor<'a> {
         if len <= (self.buf.len() - self.at) as u64 {
             Ok(self.at + len as usize)
         } else {
-            Err(self.fault(What::Truncated))
+            Err(self.fault(Defect::Truncated))
         }
     }
 
@@ -275,7 +275,7 @@ impl<'a> Cursor<'a> {
     pub fn packed_doubles(&mut self, mut each: impl FnMut(f64)) -> Result<(), Malformed> {
         let (doubles, rest) = self.bytes()?.as_chunks::<8>();
         if !rest.is_empty() {
-            return Err(self.fault(What::Packed));
+            return Err(self.fault(Defect::Packed));
         }
         doubles.iter().for_each(|bytes| each(f64::from_le_bytes(*bytes)));
         Ok(())
@@ -296,7 +296,7 @@ impl<'a> Cursor<'a> {
                 self.at += 4;
                 Ok(())
             }
-            5 => Err(self.fault(What::Truncated)),
+            5 => Err(self.fault(Defect::Truncated)),
             _ => Err(self.wrong_type(key)),
         }
     }
@@ -304,7 +304,7 @@ impl<'a> Cursor<'a> {
     /// Returns the error for a field with the wrong wire type.
     #[cold]
     pub fn wrong_type(&self, key: u32) -> Malformed {
-        self.fault(if matches!(key & 7, 3 | 4) { What::Group } else { What::WireType })
+        self.fault(if matches!(key & 7, 3 | 4) { Defect::Group } else { Defect::WireType })
     }
 }
 

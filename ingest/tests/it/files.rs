@@ -256,7 +256,7 @@ fn what_cannot_be_read_is_refused_with_its_cause_and_the_rest_is_stored() {
             None,
             "a 1\nb{c=“d”} 1\n".into(),
             &one,
-            "line 2: expected a quoted text, got \"“d”} 1\"",
+            "line 2: expected a quoted string, got \"“d”} 1\"",
         ),
     ] {
         let options = Options { default_timestamp: NOW, ..Options::default() };

@@ -78,7 +78,7 @@ fn words_stand_for_what_json_has_no_number_for() {
 #[test]
 fn a_bad_line_is_named_and_the_others_are_stored() {
     for (line, cause) in [
-        ("Export of June", "not a series such as"),
+        ("Export of June", "expected a series such as"),
         (r#"{"metric":{"__name__":"a"},"values":[1,2],"timestamps":[5]}"#, "2 values but 1 timestamps"),
         (r#"{"metric":{"__name__":"a","":"c"},"values":[1],"timestamps":[5]}"#, "an empty name"),
         (r#"{"metric":{"b":"c"},"values":[1],"timestamps":[5]}"#, "no metric name"),

@@ -9,7 +9,7 @@ use std::ops::AddAssign;
 
 /// Error for combining a histogram that has exponential buckets with one that has custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("histograms with exponential and with custom buckets do not add up")]
+#[error("cannot combine histograms with exponential and custom buckets")]
 pub struct Incompatible;
 
 /// Mismatches found while combining two histograms.
@@ -136,8 +136,8 @@ impl FloatHistogram {
             },
         };
         now.zero < before.zero
-            || now.positive.fell_since(&before.positive)
-            || now.negative.fell_since(&before.negative)
+            || now.positive.decreased_since(&before.positive)
+            || now.negative.decreased_since(&before.negative)
     }
 }
 

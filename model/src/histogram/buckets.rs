@@ -101,7 +101,7 @@ impl Buckets {
     }
 
     /// Returns whether any bucket has a lower count than in `before`.
-    pub fn fell_since(&self, before: &Buckets) -> bool {
+    pub fn decreased_since(&self, before: &Buckets) -> bool {
         if self.has_same_indexes(before) {
             return self.counts.iter().zip(&before.counts).any(|(now, before)| now < before);
         }
@@ -224,7 +224,7 @@ mod tests {
             prop_assert_eq!(counted(&sum), counted(&buckets(&expected)));
 
             let fell = b.iter().any(|(index, count)| a.get(index).unwrap_or(&0.0) < count);
-            prop_assert_eq!(buckets(&a).fell_since(&buckets(&b)), fell);
+            prop_assert_eq!(buckets(&a).decreased_since(&buckets(&b)), fell);
 
             let mut moved = Map::new();
             a.iter().for_each(|(index, count)| *moved.entry(index >> by).or_default() += count);

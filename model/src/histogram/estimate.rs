@@ -34,7 +34,7 @@ impl Bucket {
     }
 
     /// Returns whether the bucket starts at -Inf and the fraction above `value` cannot be estimated.
-    fn cannot_tell_above(&self, value: f64) -> bool {
+    fn is_unbounded_below(&self, value: f64) -> bool {
         self.lower == f64::NEG_INFINITY && value > self.lower && (value < 0.0 || self.upper == f64::INFINITY)
     }
 
@@ -73,7 +73,7 @@ impl Bucket {
 
 impl FloatHistogram {
     /// Returns the zero bucket, restricted to one side of zero if all other buckets are on that side.
-    fn likely_zero(&self) -> Bucket {
+    fn effective_zero_bucket(&self) -> Bucket {
         let mut bucket = self.zero_bucket();
         match (self.negative.is_empty(), self.positive.is_empty()) {
             (true, false) => bucket.lower = 0.0,
@@ -92,10 +92,10 @@ impl FloatHistogram {
         self.buckets().filter(|bucket| bucket.count > 0.0 || !self.is_zero_bucket(bucket))
     }
 
-    /// Like `counted_buckets`, but with the zero bucket from `likely_zero`.
-    fn likely_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
+    /// Like `counted_buckets`, but with the zero bucket from `effective_zero_bucket`.
+    fn effective_buckets(&self) -> impl DoubleEndedIterator<Item = Bucket> {
         self.counted_buckets()
-            .map(|bucket| if self.is_zero_bucket(&bucket) { self.likely_zero() } else { bucket })
+            .map(|bucket| if self.is_zero_bucket(&bucket) { self.effective_zero_bucket() } else { bucket })
     }
 
     /// Returns the number of observations that are not NaN.
@@ -130,9 +130,9 @@ impl FloatHistogram {
             reached >= rank
         };
         if from_below {
-            self.likely_buckets().any(&mut search);
+            self.effective_buckets().any(&mut search);
         } else {
-            self.likely_buckets().rev().any(&mut search);
+            self.effective_buckets().rev().any(&mut search);
         }
         // Rounding errors can push the running sum above the total count.
         let reached = at_most(reached, self.count);
@@ -159,7 +159,7 @@ impl FloatHistogram {
         let total = self.count_without_nans();
         let below = |value: f64| {
             let mut rank = 0.0;
-            for bucket in self.likely_buckets() {
+            for bucket in self.effective_buckets() {
                 if bucket.lower >= value {
                     return at_most(rank, total);
                 }
@@ -196,7 +196,7 @@ impl FloatHistogram {
             let (share, lower, upper) = match part {
                 KeptSide::Below => (below, bucket.lower, bucket.upper.min(value)),
                 // As in Prometheus, observations that cannot be located do not count as above.
-                KeptSide::Above if bucket.cannot_tell_above(value) => (0.0, value, value),
+                KeptSide::Above if bucket.is_unbounded_below(value) => (0.0, value, value),
                 KeptSide::Above => (1.0 - below, bucket.lower.max(value), bucket.upper),
             };
             is_whole &= share == 1.0 || bucket.count == 0.0;
@@ -209,7 +209,7 @@ impl FloatHistogram {
         };
         let mut rest = self.clone();
         rest.compact();
-        rest.zero = keep(rest.likely_zero());
+        rest.zero = keep(rest.effective_zero_bucket());
         rest.negative.each(|index, count| *count = keep(self.bucket_below(index, *count)));
         rest.positive.each(|index, count| *count = keep(self.bucket_above(index, *count)));
         if is_whole {

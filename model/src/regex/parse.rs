@@ -18,7 +18,7 @@ pub struct Parsed<'e> {
 }
 
 /// Decides from its number and name whether a group must capture. Each capturing group costs memory in every NFA state.
-pub type Asked<'a> = dyn Fn(usize, &str) -> bool + 'a;
+pub type CaptureFilter<'a> = dyn Fn(usize, &str) -> bool + 'a;
 
 /// Maximum repeat count. It also limits the product of nested counts, as in `(x{10}){100}`.
 const REPEAT_MAX: u32 = 1000;
@@ -30,7 +30,7 @@ const SIZE_MAX: u64 = (128 << 20) / 40;
 const RANGES_MAX: usize = 2 << 20;
 
 /// Parses an expression. By default, `.` matches newlines, and `^` and `$` match only at the ends of the text.
-pub fn parse<'e>(expression: &'e str, asked: &Asked<'_>) -> Result<Parsed<'e>, Error> {
+pub fn parse<'e>(expression: &'e str, asked: &CaptureFilter<'_>) -> Result<Parsed<'e>, Error> {
     let flags = Flags { fold: false, lines: false, dot_all: true, lazy: false };
     let mut parser = Parser {
         whole: expression,
@@ -171,7 +171,7 @@ struct Parser<'e, 'a> {
     whole: &'e str,
     rest: &'e str,
     flags: Flags,
-    asked: &'a Asked<'a>,
+    asked: &'a CaptureFilter<'a>,
     /// Number of capture groups opened so far.
     count: usize,
     captures: Vec<(usize, &'e str)>,

@@ -9,7 +9,7 @@ use super::matching::LabelChoice;
 use super::order::is_ordered;
 use super::scan::Collector;
 use super::select::Pick;
-use super::{Column, Evaluator, Output, Series, Steps, bare, fail, is_absent, ratio};
+use super::{Column, Evaluator, Output, Series, Steps, fail, is_absent, ratio, strip_parens};
 use crate::ast::{Aggregate, AggregateOp, Kind};
 use crate::engine::{Error, Point};
 use crate::functions::labels::is_label_name;
@@ -69,7 +69,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<Series>, Error> {
         let groups =
             || Groups::<A>::new(choice, !self.options.delayed_name_removal, &self.budget, steps.count);
-        let inner = bare(&aggregate.expr);
+        let inner = strip_parens(&aggregate.expr);
         let taken = |parts: &Vec<Groups<A>>| parts.iter().map(|groups| groups.series).sum();
         let mut parts = match &inner.kind {
             _ if super::is_invariant(inner) => None,

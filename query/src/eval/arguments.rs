@@ -1,6 +1,6 @@
 //! The arguments of a function call.
 
-use super::{Column, Evaluator, Series, Steps, bare};
+use super::{Column, Evaluator, Series, Steps, strip_parens};
 use crate::ast::{Call, Expr, Extension, Kind};
 use crate::engine::Error;
 use model::Labels;
@@ -46,7 +46,7 @@ impl<'a> Arguments<'a> {
 
     /// Returns the `anchored` or `smoothed` modifier of the range selector argument, if any.
     pub fn extension(&self) -> Extension {
-        let of_range = |arg| match &bare(arg).kind {
+        let of_range = |arg| match &strip_parens(arg).kind {
             Kind::Matrix(matrix) => Some(matrix.selector.extension),
             _ => None,
         };
@@ -54,7 +54,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Builds a series without labels from `floats`, and charges it to the budget.
-    pub fn alone(&self, floats: Vec<f64>) -> Result<Series, Error> {
+    pub fn unlabeled_series(&self, floats: Vec<f64>) -> Result<Series, Error> {
         let held = self.evaluator.budget.hold(floats.len())?;
         let column = Column { floats, histograms: Vec::new(), held };
         Ok(Series { labels: Labels::default(), drop_name: false, column })

@@ -4,7 +4,7 @@
 //! match at each step where both have a value. Almost every group has exactly one series per side, which reduces to
 //! an element-wise operation on two columns.
 
-use super::histograms::{self, Unfit};
+use super::histograms::{self, OperandError};
 use super::matching::LabelChoice;
 use super::{ABSENT, Evaluator, Output, Series, Steps, Value, column, fail, is_absent, order, same_labelset};
 use crate::annotations::Notes;
@@ -107,12 +107,12 @@ impl Evaluator<'_> {
         span: Span,
         a: &Point,
         b: &Point,
-    ) -> Result<Option<Point>, Unfit> {
+    ) -> Result<Option<Point>, OperandError> {
         let op = operator.op;
         let mut notes = Notes::default();
         let result = histograms::apply(op, a, b, &mut notes).inspect_err(|unfit| match unfit {
-            Unfit::Types => self.incompatible(op, span, a, b),
-            Unfit::Layouts => {
+            OperandError::Types => self.incompatible(op, span, a, b),
+            OperandError::Layouts => {
                 let text = "incompatible bucket layout encountered for binary operator";
                 self.annotations.lock().warn(span, format!("{text} {}", op.symbol()));
             }
@@ -180,7 +180,7 @@ impl Evaluator<'_> {
             series.drop_name |= operator.drops_name();
         }
         vector.retain(|s| !s.column.is_empty());
-        self.settle_names(vector)
+        self.apply_name_drops(vector)
     }
 
     fn set_operation(
@@ -216,7 +216,7 @@ impl Evaluator<'_> {
             return Ok(lhs);
         }
         lhs.extend(rhs);
-        super::output::merge_same(lhs)
+        super::output::merge_duplicates(lhs)
     }
 
     /// Evaluates an arithmetic or comparison operator between two vectors.
@@ -281,7 +281,7 @@ impl Evaluator<'_> {
             rows.sort_by_key(|(source, _)| *source);
             output = rows.into_iter().map(|(_, series)| series).collect();
         }
-        self.settle_names(output)
+        self.apply_name_drops(output)
     }
 }
 
@@ -385,7 +385,7 @@ impl Matcher<'_> {
 
     /// Applies the operator to one sample from each side. Returns `Ok(None)` if a comparison is false.
     #[inline]
-    fn apply(&self, step: usize, (many, one): (Side, Side)) -> Result<Option<Point>, Unfit> {
+    fn apply(&self, step: usize, (many, one): (Side, Side)) -> Result<Option<Point>, OperandError> {
         let value = |side: Side, series: &[Series], fill: Option<f64>| match side {
             Side::Series(i) => series[i].column.floats[step],
             Side::Filled => fill.unwrap_or(f64::NAN),

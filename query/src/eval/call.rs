@@ -23,7 +23,7 @@ impl Evaluator<'_> {
             Run::Histogram(function) => map_histograms(args.vector(0)?, function),
             Run::Value(function) => {
                 let vector = match args.count() {
-                    0 => vec![args.alone(steps.iter().map(|t| t as f64 / 1000.0).collect())?],
+                    0 => vec![args.unlabeled_series(steps.iter().map(|t| t as f64 / 1000.0).collect())?],
                     _ => args.vector(0)?,
                 };
                 map_floats(vector, |_, v| function(v))

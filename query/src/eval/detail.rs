@@ -17,7 +17,7 @@ pub enum Detail {
 
 /// The [`Detail`] that a function needs from the histograms in its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asks {
+pub enum DetailNeeded {
     /// A fixed level of detail.
     For(Detail),
     /// The level of detail needed from the function's result.
@@ -55,8 +55,8 @@ impl TotalsOnly {
             Kind::Paren(_) | Kind::Unary(..) | Kind::Aggregate(_) => asked,
             Kind::Binary(binary) if matches!(binary.op, Add | Sub | Mul | Div | And | Or | Unless) => asked,
             Kind::Call(call) => match call.function.asks {
-                Asks::For(detail) => detail,
-                Asks::ForTheSame => asked,
+                DetailNeeded::For(detail) => detail,
+                DetailNeeded::ForTheSame => asked,
             },
             // Reset detection in a subquery compares non-adjacent histograms, which requires their buckets.
             Kind::Binary(_) | Kind::Subquery(_) | Kind::Number(..) | Kind::String(_) => Detail::Whole,

@@ -44,7 +44,7 @@ impl Trace {
 }
 
 /// The start time of a subexpression and the read totals at that time.
-pub struct Began(Instant, Read);
+pub struct TraceStart(Instant, Read);
 
 /// Queries nest deeply, so only `explained` may keep a stack frame while subexpressions are evaluated.
 impl Evaluator<'_> {
@@ -62,15 +62,15 @@ impl Evaluator<'_> {
     }
 
     /// Starts measuring a subexpression. Returns `None` if tracing is disabled.
-    pub fn begin_part(&self) -> Option<Began> {
+    pub fn begin_part(&self) -> Option<TraceStart> {
         let Trace(parts) = self.trace.as_ref()?;
         parts.lock().push(PlanNode::default());
-        Some(Began(Instant::now(), self.budget.read()))
+        Some(TraceStart(Instant::now(), self.budget.read()))
     }
 
     /// Finishes measuring the innermost subexpression. Not needed after an error, because the trace is then discarded.
-    pub fn end_part(&self, began: Option<Began>, span: Span, series: usize) {
-        let (Some(Trace(parts)), Some(Began(began, before))) = (&self.trace, began) else { return };
+    pub fn end_part(&self, began: Option<TraceStart>, span: Span, series: usize) {
+        let (Some(Trace(parts)), Some(TraceStart(began, before))) = (&self.trace, began) else { return };
         let read = self.budget.read();
         let text = self.text.get(span.start as usize..span.end as usize).unwrap_or_default();
         let mut parts = parts.lock();

@@ -20,7 +20,7 @@ pub enum Histograms {
     /// Counts them like any other value.
     Counted,
     /// Adds them up for a sum or a mean. A group that mixes floats and histograms has no result.
-    Summed { is_mean: bool },
+    HistogramSlot { is_mean: bool },
 }
 
 /// The accumulator of one group at one step.
@@ -39,13 +39,13 @@ struct Group<A> {
     drop_name: bool,
     slots: Vec<Option<A>>,
     /// The histogram sum at each step. Empty until the first histogram is added.
-    histograms: Vec<Option<Box<Summed>>>,
+    histograms: Vec<Option<Box<HistogramSlot>>>,
     held: Held,
 }
 
 /// The histograms of one group at one step.
 #[derive(Clone)]
-struct Summed {
+struct HistogramSlot {
     sum: HistogramSum,
     /// Metric name of the first histogram.
     first: Arc<str>,
@@ -53,7 +53,7 @@ struct Summed {
     incompatible: Option<Arc<str>>,
 }
 
-impl Summed {
+impl HistogramSlot {
     fn add(&mut self, histogram: &FloatHistogram, metric: &Arc<str>) {
         if self.sum.add(histogram).is_err() {
             self.incompatible.get_or_insert_with(|| metric.clone());
@@ -61,7 +61,7 @@ impl Summed {
     }
 
     /// Merges in the sum of later series.
-    fn merge(&mut self, other: Summed) {
+    fn merge(&mut self, other: HistogramSlot) {
         let incompatible =
             if self.sum.merge(&other.sum).is_ok() { other.incompatible } else { Some(other.first) };
         self.incompatible = self.incompatible.take().or(incompatible);
@@ -189,7 +189,7 @@ impl<A: State> Group<A> {
             empty => {
                 let sum = HistogramSum::new(histogram, is_mean);
                 self.held.join(budget.hold(sum.size())?);
-                *empty = Some(Box::new(Summed { sum, first: metric.clone(), incompatible: None }));
+                *empty = Some(Box::new(HistogramSlot { sum, first: metric.clone(), incompatible: None }));
             }
         }
         Ok(())
@@ -232,7 +232,7 @@ impl<A: State> Collector for Groups<'_, A> {
         for (step, histogram) in &column.histograms {
             match A::HISTOGRAMS {
                 Histograms::Counted => group.add(*step as usize, 0.0),
-                Histograms::Summed { is_mean } => {
+                Histograms::HistogramSlot { is_mean } => {
                     let at = *step as usize;
                     group.add_histogram(at, histogram, &metric, is_mean, self.steps, self.budget)?;
                 }
@@ -253,7 +253,7 @@ pub mod state {
     pub struct Sum(math::Sum);
 
     impl State for Sum {
-        const HISTOGRAMS: Histograms = Histograms::Summed { is_mean: false };
+        const HISTOGRAMS: Histograms = Histograms::HistogramSlot { is_mean: false };
 
         fn first(value: f64) -> Self {
             Sum(math::Sum { sum: value, correction: 0.0 })
@@ -278,7 +278,7 @@ pub mod state {
     pub struct Avg(math::Mean);
 
     impl State for Avg {
-        const HISTOGRAMS: Histograms = Histograms::Summed { is_mean: true };
+        const HISTOGRAMS: Histograms = Histograms::HistogramSlot { is_mean: true };
 
         fn first(value: f64) -> Self {
             let mut mean = math::Mean::default();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The reason why an operator cannot be applied to two samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum OperandError {
     /// The operator is not defined for the operand types.
     Types,
     /// One histogram has exponential buckets and the other has custom buckets.
@@ -16,14 +16,14 @@ pub enum Unfit {
 }
 
 /// Applies `op` to two samples. Returns `Ok(None)` if a comparison is false.
-pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Option<Point>, Unfit> {
+pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Option<Point>, OperandError> {
     let changed = |histogram: &Arc<FloatHistogram>, change: &dyn Fn(&mut FloatHistogram)| {
         let mut histogram = FloatHistogram::clone(histogram);
         change(&mut histogram);
         Ok(compacted(histogram))
     };
     let mut merged = |merging, result: Result<Combined, Incompatible>| {
-        let combined = result.map_err(|Incompatible| Unfit::Layouts)?;
+        let combined = result.map_err(|Incompatible| OperandError::Layouts)?;
         if combined.bounds_differ {
             notes.add(Note::BoundsReconciled(merging));
         }
@@ -56,7 +56,7 @@ pub fn apply(op: BinaryOp, a: &Point, b: &Point, notes: &mut Notes) -> Result<Op
         (BinaryOp::Equal | BinaryOp::NotEqual, Point::Histogram(x), Point::Histogram(y)) => {
             Ok((x.is_same(y) == (op == BinaryOp::Equal)).then(|| a.clone()))
         }
-        _ => Err(Unfit::Types),
+        _ => Err(OperandError::Types),
     }
 }
 

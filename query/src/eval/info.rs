@@ -35,7 +35,7 @@ pub fn info(args: &Arguments) -> Result<Vec<Series>, Error> {
 impl Evaluator<'_> {
     fn info(&self, args: &[Expr], steps: Steps) -> Result<Vec<Series>, Error> {
         let base = self.eval_vector(&args[0], steps)?;
-        let given: Vec<Matcher> = match args.get(1).map(|arg| &super::bare(arg).kind) {
+        let given: Vec<Matcher> = match args.get(1).map(|arg| &super::strip_parens(arg).kind) {
             None => Vec::new(),
             Some(Kind::Vector(selector)) => selector.matchers.clone(),
             Some(_) => return fail("expected label selectors only as the second argument of info()"),

@@ -36,7 +36,7 @@ mod tests;
 pub use arguments::Arguments;
 pub use by_step::ByStep;
 pub use column::{ABSENT, Column, Series, Steps, Value, is_absent, metric_name};
-pub use detail::{Asks, Detail, TotalsOnly};
+pub use detail::{Detail, DetailNeeded, TotalsOnly};
 pub use explain::{PlanNode, Trace};
 pub use info::info;
 pub use output::Output;
@@ -89,7 +89,7 @@ pub fn same_labelset<T>() -> Result<T, Error> {
 }
 
 /// Strips enclosing parentheses from an expression.
-pub fn bare(expr: &Expr) -> &Expr {
+pub fn strip_parens(expr: &Expr) -> &Expr {
     let mut expr = expr;
     while let Kind::Paren(inner) = &expr.kind {
         expr = inner;
@@ -162,7 +162,7 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates an expression that was type-checked as a string. Invalid UTF-8 is replaced with U+FFFD.
     pub fn eval_string(&self, expr: &Expr) -> Result<String, Error> {
-        match &bare(expr).kind {
+        match &strip_parens(expr).kind {
             Kind::String(bytes) => Ok(String::from_utf8_lossy(bytes).into_owned()),
             _ => fail("BUG: expected a string"),
         }
@@ -170,7 +170,7 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the source text of an expression, in which non-UTF-8 string contents are still escaped.
     pub fn written(&self, expr: &Expr) -> &str {
-        let span = bare(expr).span;
+        let span = strip_parens(expr).span;
         self.text.get(span.start as usize..span.end as usize).unwrap_or("")
     }
 
@@ -207,21 +207,21 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Marks the names of all series for removal, then calls [`Self::settle_names`].
+    /// Marks the names of all series for removal, then calls [`Self::apply_name_drops`].
     pub fn drop_names(&self, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
         vector.iter_mut().for_each(|series| series.drop_name = true);
-        self.settle_names(vector)
+        self.apply_name_drops(vector)
     }
 
     /// Drops the names marked for removal and merges series whose labels become equal. Does nothing with delayed name
     /// removal.
-    pub fn settle_names(&self, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
+    pub fn apply_name_drops(&self, mut vector: Vec<Series>) -> Result<Vec<Series>, Error> {
         if self.options.delayed_name_removal {
             return Ok(vector);
         }
         let unique = can_drop_names(&vector);
         vector = vector.into_iter().map(without_metadata).collect();
-        if unique { Ok(vector) } else { output::merge_same(vector) }
+        if unique { Ok(vector) } else { output::merge_duplicates(vector) }
     }
 
     /// Resolves a duration to milliseconds.
@@ -242,7 +242,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns a selector's evaluation times: `steps` adjusted by `@` and `offset`. With `@`, all times are equal.
-    pub fn moments(&self, at: Option<At>, offset: i64, steps: Steps) -> Steps {
+    pub fn evaluation_times(&self, at: Option<At>, offset: i64, steps: Steps) -> Steps {
         let pinned = at.map(|at| match at {
             At::Timestamp(t) => t,
             At::Start => self.query.start,

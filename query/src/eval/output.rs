@@ -68,7 +68,7 @@ impl Output {
 }
 
 /// Merges series with equal labels. Fails if two of them have a value at the same step.
-pub fn merge_same(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
+pub fn merge_duplicates(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
     let mut index: HashMap<Labels, usize> = HashMap::with_capacity(vector.len());
     let mut merged: Vec<Series> = Vec::with_capacity(vector.len());
     for series in vector {
@@ -88,7 +88,7 @@ pub fn merge_same(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
 }
 
 /// Fails when two series have the same labels.
-pub fn refuse_same(vector: &[Series]) -> Result<(), Error> {
+pub fn reject_duplicates(vector: &[Series]) -> Result<(), Error> {
     let mut seen = std::collections::HashSet::with_capacity(vector.len());
     if vector.iter().all(|series| seen.insert(&series.labels)) { Ok(()) } else { same_labelset() }
 }

@@ -6,7 +6,8 @@
 use super::scan::{Collect, Collector};
 use super::select::estimated_samples;
 use super::{
-    Arguments, Column, Detail, Evaluator, Samples, Series, Steps, bare, column, fail, is_absent, output,
+    Arguments, Column, Detail, Evaluator, Samples, Series, Steps, column, fail, is_absent, output,
+    strip_parens,
 };
 use crate::annotations::Notes;
 use crate::ast::{Call, Expr, Extension, Kind, MatrixSelector, Span, Subquery};
@@ -83,7 +84,7 @@ impl<'a> Evaluator<'a> {
         let unique = super::can_drop_names(&series);
         let series: Vec<Series> = series.into_iter().map(super::without_metadata).collect();
         if !unique {
-            output::refuse_same(&series)?;
+            output::reject_duplicates(&series)?;
         }
         Ok(series)
     }
@@ -122,7 +123,7 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Vec<S>, Error> {
         let selector = &matrix.selector;
         let windows = Windows {
-            ends: self.moments(selector.at, self.offset(&selector.offset)?, steps),
+            ends: self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps),
             width: self.positive_millis(&matrix.range)?,
             lookback: self.lookback,
             extension: selector.extension,
@@ -159,7 +160,7 @@ impl<'a> Evaluator<'a> {
         steps: Steps,
         sink: impl Fn() -> S + Sync,
     ) -> Result<Vec<S>, Error> {
-        let ends = self.moments(subquery.at, self.offset(&subquery.offset)?, steps);
+        let ends = self.evaluation_times(subquery.at, self.offset(&subquery.offset)?, steps);
         let width = self.positive_millis(&subquery.range)?;
         let (inner, series) = self.subquery(subquery, ends, width)?;
         let windows = Windows { ends, width, lookback: self.lookback, extension: Extension::None, steps };
@@ -254,7 +255,7 @@ impl<'a> Evaluator<'a> {
                 if selector.extension != Extension::None {
                     return fail("anchored and smoothed can only be used inside of functions");
                 }
-                let end = self.moments(selector.at, self.offset(&selector.offset)?, steps).start;
+                let end = self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps).start;
                 let width = self.positive_millis(&matrix.range)?;
                 let range = TimeRange::new(end.saturating_sub(width).saturating_add(1), end);
                 let set = self.select(&selector.matchers, range)?;
@@ -272,7 +273,7 @@ impl<'a> Evaluator<'a> {
                 Ok(all)
             }
             RangeVector::Subquery(subquery) => {
-                let ends = self.moments(subquery.at, self.offset(&subquery.offset)?, steps);
+                let ends = self.evaluation_times(subquery.at, self.offset(&subquery.offset)?, steps);
                 let width = self.positive_millis(&subquery.range)?;
                 let (inner, series) = self.subquery(subquery, ends, width)?;
                 let convert = |series: Series| {
@@ -321,7 +322,7 @@ fn slide(window: &mut Range<usize>, times: &[i64], start: i64, end: i64) {
 }
 
 fn range_vector(expr: &Expr) -> Result<RangeVector<'_>, Error> {
-    match &bare(expr).kind {
+    match &strip_parens(expr).kind {
         Kind::Matrix(matrix) => Ok(RangeVector::Matrix(matrix)),
         Kind::Subquery(subquery) => Ok(RangeVector::Subquery(subquery)),
         _ => fail("BUG: expected a range vector"),

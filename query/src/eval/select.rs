@@ -51,7 +51,7 @@ impl Evaluator<'_> {
             }));
         }
         let mut annotations = self.annotations.lock();
-        set.warnings().iter().for_each(|warning| annotations.source_warned(warning));
+        set.warnings().iter().for_each(|warning| annotations.add_source_warning(warning));
         selected.push(Selected { matchers: matchers.to_vec(), range, set: set.clone() });
         Ok(set)
     }
@@ -96,7 +96,7 @@ impl Evaluator<'_> {
         steps: Steps,
         sink: impl Fn() -> S + Sync,
     ) -> Result<Vec<S>, Error> {
-        let moments = self.moments(selector.at, self.offset(&selector.offset)?, steps);
+        let evaluation_times = self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps);
         let smoothed = match selector.extension {
             Extension::None => false,
             Extension::Smoothed => true,
@@ -106,8 +106,10 @@ impl Evaluator<'_> {
         };
         let after = if smoothed { self.lookback } else { 0 };
         // The lower bound is inclusive: a sample just outside the lookback helps detect a reset in the next sample.
-        let range =
-            TimeRange::new(moments.start.saturating_sub(self.lookback), moments.end().saturating_add(after));
+        let range = TimeRange::new(
+            evaluation_times.start.saturating_sub(self.lookback),
+            evaluation_times.end().saturating_add(after),
+        );
         let detail = self.totals_only.detail(span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + estimated_samples(range) + steps.count as u64 / 4);
@@ -117,12 +119,12 @@ impl Evaluator<'_> {
             if smoothed {
                 let mut samples = Samples::default();
                 samples.take(read, detail);
-                let notes = smooth(&samples, moments, self.lookback, column);
+                let notes = smooth(&samples, evaluation_times, self.lookback, column);
                 if !notes.is_empty() {
                     self.annotations.lock().note(span, metric_name(&set.labels(index)), &notes);
                 }
             } else {
-                latest(read, moments, self.lookback, pick, detail, column);
+                latest(read, evaluation_times, self.lookback, pick, detail, column);
             }
             Ok(())
         })
@@ -140,7 +142,7 @@ pub fn estimated_samples(range: TimeRange) -> u64 {
 /// the slot empty, since it has the same bits as [`ABSENT`].
 fn latest(
     samples: &model::Samples,
-    moments: Steps,
+    evaluation_times: Steps,
     lookback: i64,
     pick: Pick,
     detail: Detail,
@@ -151,8 +153,8 @@ fn latest(
     let mut histograms = Histograms { samples, detail, next: 0, known: None };
     let Some(TimeRange { min, max }) = span(samples) else { return };
     // Visit only the steps that can see a sample. In a long query, many series cover a small part of the range.
-    for step in moments.before(min.0)..moments.before(max.0.saturating_add(lookback)) {
-        let t = moments.at(step);
+    for step in evaluation_times.before(min.0)..evaluation_times.before(max.0.saturating_add(lookback)) {
+        let t = evaluation_times.at(step);
         while next < times.len() && times[next] <= t {
             next += 1;
         }
@@ -228,14 +230,14 @@ impl Histograms<'_> {
 
 /// Fills `column` by interpolating between the samples around each evaluation time, or with the previous value if no
 /// sample follows. Skips a step if the nearby samples mix floats and histograms, or incompatible histograms.
-fn smooth(samples: &Samples, moments: Steps, lookback: i64, column: &mut Column) -> Notes {
+fn smooth(samples: &Samples, evaluation_times: Steps, lookback: i64, column: &mut Column) -> Notes {
     let mut notes = Notes::default();
     let around = |times: &[i64], t: i64| {
         let (earliest, last) = (t.saturating_sub(lookback), t.saturating_add(lookback));
         times.partition_point(|x| *x <= earliest)..times.partition_point(|x| *x <= last)
     };
-    for step in 0..moments.count {
-        let t = moments.at(step);
+    for step in 0..evaluation_times.count {
+        let t = evaluation_times.at(step);
         let floats = around(&samples.floats.times, t);
         let histograms = around(&samples.histograms.times, t);
         if !floats.is_empty() && !histograms.is_empty() {
@@ -275,7 +277,7 @@ fn level_at<L: Level>(
         return Ok(Some(levels[before].clone()));
     }
     let part = (t - times[before]) as f64 / (times[after] - times[before]) as f64;
-    if !levels[before].is_of_kind(&levels[after]) {
+    if !levels[before].is_compatible(&levels[after]) {
         return Err(Incompatible);
     }
     between(&levels[before], &levels[after], part, was_reset(after)).map(Some)

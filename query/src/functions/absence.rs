@@ -3,27 +3,27 @@
 use super::range;
 use crate::ast::Kind;
 use crate::engine::Error;
-use crate::eval::{Arguments, Series, bare};
+use crate::eval::{Arguments, Series, strip_parens};
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
 
 pub fn absent(args: &Arguments) -> Result<Vec<Series>, Error> {
-    where_nothing_is(args, &args.vector(0)?)
+    absent_series(args, &args.vector(0)?)
 }
 
 pub fn absent_over_time(args: &Arguments) -> Result<Vec<Series>, Error> {
     let present = args.evaluator.rollup_with(args.call, |_| range::present(), args.steps)?;
-    where_nothing_is(args, &args.evaluator.collect_rollup(&present, args.steps)?)
+    absent_series(args, &args.evaluator.collect_rollup(&present, args.steps)?)
 }
 
 /// Returns a series with value 1 at each step where `vector` is empty, labeled by the selector's equality matchers.
-fn where_nothing_is(args: &Arguments, vector: &[Series]) -> Result<Vec<Series>, Error> {
-    let mut series = args.alone(vec![1.0; args.steps.count])?;
+fn absent_series(args: &Arguments, vector: &[Series]) -> Result<Vec<Series>, Error> {
+    let mut series = args.unlabeled_series(vec![1.0; args.steps.count])?;
     series.column.retain(|step| !vector.iter().any(|s| s.column.has(step)));
     if series.column.is_empty() {
         return Ok(Vec::new());
     }
-    let matchers: &[Matcher] = match &bare(args.expr(0)).kind {
+    let matchers: &[Matcher] = match &strip_parens(args.expr(0)).kind {
         Kind::Vector(selector) => &selector.matchers,
         Kind::Matrix(matrix) => &matrix.selector.matchers,
         _ => &[],

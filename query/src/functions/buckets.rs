@@ -16,7 +16,7 @@ pub struct Bucket {
 
 /// A summary of the corrections that made the bucket counts monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Fixed {
+pub struct Corrections {
     /// Upper bound of the lowest corrected bucket.
     pub lowest: f64,
     /// Upper bound of the highest corrected bucket.
@@ -54,8 +54,8 @@ fn almost_equal(a: f64, b: f64) -> bool {
 }
 
 /// Makes the counts non-decreasing. Returns the corrections that exceeded the tolerance, if any.
-fn straighten(buckets: &mut [Bucket]) -> Option<Fixed> {
-    let mut fixed: Option<Fixed> = None;
+fn make_monotonic(buckets: &mut [Bucket]) -> Option<Corrections> {
+    let mut fixed: Option<Corrections> = None;
     let mut before = buckets[0].count;
     for bucket in &mut buckets[1..] {
         let count = bucket.count;
@@ -63,8 +63,8 @@ fn straighten(buckets: &mut [Bucket]) -> Option<Fixed> {
             bucket.count = before;
         } else if count < before {
             bucket.count = before;
-            let this = Fixed { lowest: bucket.bound, highest: bucket.bound, diff_max: before - count };
-            fixed = Some(fixed.map_or(this, |f| Fixed {
+            let this = Corrections { lowest: bucket.bound, highest: bucket.bound, diff_max: before - count };
+            fixed = Some(fixed.map_or(this, |f| Corrections {
                 lowest: min(f.lowest, this.lowest),
                 highest: max(f.highest, this.highest),
                 diff_max: max(f.diff_max, this.diff_max),
@@ -77,7 +77,7 @@ fn straighten(buckets: &mut [Bucket]) -> Option<Fixed> {
 }
 
 /// Returns the `q`-quantile, interpolated linearly within its bucket, and any monotonicity corrections.
-pub fn quantile(q: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<Fixed>) {
+pub fn quantile(q: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<Corrections>) {
     if q.is_nan() {
         return (f64::NAN, None);
     }
@@ -90,7 +90,7 @@ pub fn quantile(q: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<Fixed>) {
     if !prepare(buckets) {
         return (f64::NAN, None);
     }
-    let fixed = straighten(buckets);
+    let fixed = make_monotonic(buckets);
     let last = buckets.len() - 1;
     let total = buckets[last].count;
     if last == 0 || total == 0.0 {
@@ -175,7 +175,7 @@ mod tests {
         let mut b = buckets(&[(1.0, 10.0), (2.0, 7.0), (3.0, 9.0), (INF, 12.0)]);
         let (value, fixed) = quantile(0.5, &mut b);
         assert_eq!(value, 0.6);
-        assert_eq!(fixed, Some(Fixed { lowest: 2.0, highest: 3.0, diff_max: 3.0 }));
+        assert_eq!(fixed, Some(Corrections { lowest: 2.0, highest: 3.0, diff_max: 3.0 }));
         let mut b = buckets(&[(1.0, 10.0), (2.0, 10.0 - 1e-13), (INF, 12.0)]);
         assert_eq!(quantile(0.5, &mut b).1, None);
     }

@@ -1,7 +1,7 @@
 //! `rate`, `increase`, `delta`, `irate`, `idelta`, `changes` and `resets`.
 
 use super::extended::ExtendedRate;
-use super::level::{Level, noted};
+use super::level::{Level, record_outcome};
 use super::range::{Prepared, Slide, Window, sliding};
 use crate::annotations::{Merging, Note, Notes};
 use crate::ast::Extension;
@@ -29,7 +29,7 @@ pub fn instant(args: &Arguments, counter: bool) -> Prepared {
 
 pub fn changes(args: &Arguments) -> Prepared {
     let is_anchored = args.extension() != Extension::None;
-    sliding(move || Steepness {
+    sliding(move || ChangeCounter {
         is_anchored,
         use_starts: false,
         floats: |before, after| before != after && !(before.is_nan() && after.is_nan()),
@@ -44,7 +44,7 @@ pub fn changes(args: &Arguments) -> Prepared {
 pub fn resets(args: &Arguments) -> Prepared {
     let is_anchored = args.extension() != Extension::None;
     let use_starts = args.evaluator.options.start_timestamps && !is_anchored;
-    sliding(move || Steepness {
+    sliding(move || ChangeCounter {
         is_anchored,
         use_starts,
         floats: |before, after| after < before,
@@ -55,14 +55,14 @@ pub fn resets(args: &Arguments) -> Prepared {
 
 /// The counter resets of a series. They are found once per series, so a window only visits the resets inside it.
 #[derive(Default)]
-pub struct Restarts {
+pub struct Resets {
     /// Indexes of the samples that follow a counter reset.
     resets: Vec<usize>,
     /// Indexes of the samples with a new start timestamp that is earlier than the previous sample.
     overlaps: Vec<usize>,
 }
 
-impl Restarts {
+impl Resets {
     /// Scans `track` for resets. `fell(i)` returns whether sample `i` is lower than its predecessor.
     fn find<V>(&mut self, track: &Track<V>, use_starts: bool, fell: impl Fn(usize) -> bool) {
         self.resets.clear();
@@ -89,12 +89,12 @@ impl Restarts {
 
 /// The counter resets of a series, separately for floats and histograms.
 #[derive(Default)]
-pub struct SeriesRestarts {
-    pub floats: Restarts,
-    pub histograms: Restarts,
+pub struct SeriesResets {
+    pub floats: Resets,
+    pub histograms: Resets,
 }
 
-impl SeriesRestarts {
+impl SeriesResets {
     /// Scans all samples. A decrease counts as a reset only if `is_counter` is set.
     pub fn find(&mut self, samples: &Samples, is_counter: bool, use_starts: bool) {
         let values = &samples.floats.values;
@@ -132,14 +132,14 @@ fn restarted<V>(track: &Track<V>, i: usize) -> bool {
 pub struct Rate {
     counter: bool,
     use_starts: bool,
-    restarts: SeriesRestarts,
+    restarts: SeriesResets,
     extrapolation: Extrapolation,
 }
 
 impl Rate {
     pub fn new(counter: bool, per_second: bool, use_starts: bool) -> Rate {
-        let extrapolation = Extrapolation { counter, per_second, last: Reach::default() };
-        Rate { counter, use_starts, restarts: SeriesRestarts::default(), extrapolation }
+        let extrapolation = Extrapolation { counter, per_second, last: Coverage::default() };
+        Rate { counter, use_starts, restarts: SeriesResets::default(), extrapolation }
     }
 
     /// Computes the result for a window that contains only floats or only histograms.
@@ -149,7 +149,7 @@ impl Rate {
         window: &Window,
         track: &Track<L>,
         inside: Range<usize>,
-        restarts: impl Fn(&SeriesRestarts) -> &Restarts,
+        restarts: impl Fn(&SeriesResets) -> &Resets,
         notes: &mut Notes,
     ) -> Option<Point> {
         let (first, last) = (inside.start, inside.end.checked_sub(1)?);
@@ -163,12 +163,12 @@ impl Rate {
         let mut resets = restarts.within(first + 1..inside.end);
         // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave
         // its schema, its zero threshold or a sum of NaN in the result.
-        let origin = if resets.first() == Some(&(first + 1)) { levels[first + 1].emptied() } else { None };
+        let origin = if resets.first() == Some(&(first + 1)) { levels[first + 1].empty_like() } else { None };
         if origin.is_some() {
             resets = &resets[1..];
         }
         // Unlike `idelta`, `delta` does not also report the histograms as counters.
-        if !self.counter && !levels[first].is_of_kind(&levels[last]) {
+        if !self.counter && !levels[first].is_compatible(&levels[last]) {
             notes.add(Note::MixedLayouts);
             return None;
         }
@@ -176,12 +176,16 @@ impl Rate {
             return None;
         }
         let mut result = levels[last].clone();
-        noted(result.subtract(origin.as_ref().unwrap_or(&levels[first])), Merging::Subtraction, notes)?;
+        record_outcome(
+            result.subtract(origin.as_ref().unwrap_or(&levels[first])),
+            Merging::Subtraction,
+            notes,
+        )?;
         for &i in resets {
-            noted(result.add(&levels[i - 1]), Merging::Addition, notes)?;
+            record_outcome(result.add(&levels[i - 1]), Merging::Addition, notes)?;
         }
         if started.is_some() {
-            noted(result.add(&levels[first]), Merging::Addition, notes)?;
+            record_outcome(result.add(&levels[first]), Merging::Addition, notes)?;
         }
         if !within(&restarts.overlaps, first + 1..inside.end).is_empty() {
             notes.add(Note::StartsOverlap);
@@ -199,12 +203,12 @@ struct Extrapolation {
     per_second: bool,
     /// Cached result for the previous window. Samples are usually evenly spaced, so it often applies again. Without the
     /// cache, the divisions would account for half the cost of `rate`.
-    last: Reach,
+    last: Coverage,
 }
 
 /// The position of the samples within a window, and the extrapolation derived from it.
 #[derive(Default)]
-struct Reach {
+struct Coverage {
     /// The cache key: the sample count, then the milliseconds before the first sample, from first to last, and after.
     times: (usize, i64, i64, i64),
     /// Time from the first to the last sample, in seconds.
@@ -232,7 +236,7 @@ impl Extrapolation {
         if reach != self.last.times {
             self.last = self.reach(reach, window);
         }
-        let Reach { sampled, before, after, factor, .. } = self.last;
+        let Coverage { sampled, before, after, factor, .. } = self.last;
         if let Some(start) = started {
             return self.whole(seconds(to - start), 0.0, after, window);
         }
@@ -247,7 +251,7 @@ impl Extrapolation {
         factor
     }
 
-    fn reach(&self, times: (usize, i64, i64, i64), window: &Window) -> Reach {
+    fn reach(&self, times: (usize, i64, i64, i64), window: &Window) -> Coverage {
         let (count, before, sampled, after) = times;
         let sampled = seconds(sampled);
         let interval = if count > 1 { sampled / (count - 1) as f64 } else { 0.0 };
@@ -255,7 +259,7 @@ impl Extrapolation {
         let limit = interval * 1.1;
         let extend = |distance: f64| if distance >= limit { interval / 2.0 } else { distance };
         let (before, after) = (extend(seconds(before)), extend(seconds(after)));
-        Reach { times, sampled, before, after, factor: self.whole(sampled, before, after, window) }
+        Coverage { times, sampled, before, after, factor: self.whole(sampled, before, after, window) }
     }
 
     #[inline]
@@ -313,7 +317,7 @@ impl Instant {
         }
         let mut result = levels[1].clone();
         if !is_lost {
-            noted(result.subtract(&levels[0]), Merging::Subtraction, notes)?;
+            record_outcome(result.subtract(&levels[0]), Merging::Subtraction, notes)?;
         }
         if self.counter {
             let seconds = (track.times[last] - track.times[last - 1]) as f64 / 1000.0;
@@ -348,7 +352,7 @@ impl Slide for Instant {
 }
 
 /// `changes` and `resets`: counts adjacent samples that differ. Prefix sums per series make each window O(1).
-struct Steepness {
+struct ChangeCounter {
     /// Whether the last sample before the window is treated as the window's first sample.
     is_anchored: bool,
     /// Whether a restart indicated by start timestamps also counts.
@@ -361,13 +365,13 @@ struct Steepness {
     counts: Vec<u32>,
 }
 
-impl Steepness {
+impl ChangeCounter {
     fn restarted<V>(&self, track: &Track<V>, i: usize) -> bool {
         self.use_starts && !track.starts.is_empty() && restarted(track, i)
     }
 }
 
-impl Slide for Steepness {
+impl Slide for ChangeCounter {
     fn begin(&mut self, samples: &Samples) {
         self.counts.clear();
         let (floats, histograms) = (&samples.floats, &samples.histograms);

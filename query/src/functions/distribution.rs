@@ -3,7 +3,7 @@
 use super::buckets::{self, Bucket};
 use super::labels::is_label_name;
 use super::range::warn_quantiles;
-use crate::annotations::{Forced, for_metric};
+use crate::annotations::{MonotonicityFixes, for_metric};
 use crate::engine::{Error, Point};
 use crate::eval::{ABSENT, Arguments, Column, Output, Series, fail, is_absent, metric_name, same_labelset};
 use crate::number;
@@ -65,7 +65,7 @@ pub fn fraction(args: &Arguments) -> Result<Vec<Series>, Error> {
             if lower[step] < upper[step] && histogram.has_nan_observations() {
                 let text =
                     "input to histogram_fraction has NaN observations, which are excluded from all fractions";
-                inform(args, 2, labels, text);
+                add_info(args, 2, labels, text);
             }
             histogram.fraction(lower[step], upper[step])
         }
@@ -175,7 +175,7 @@ fn quantiles_of(
                 if histogram.has_nan_observations() && (0.0..=1.0).contains(&q) {
                     let result = if value.is_nan() { "result is NaN" } else { "result is skewed higher" };
                     let text = format!("input to histogram_quantile has NaN observations, {result}");
-                    inform(args, index, labels, &text);
+                    add_info(args, index, labels, &text);
                 }
                 return value;
             }
@@ -183,7 +183,7 @@ fn quantiles_of(
         let (value, fixed) = buckets::quantile(quantile[step], buckets);
         if let Some(fixed) = fixed {
             let time = args.steps.at(step);
-            let forced = Forced {
+            let forced = MonotonicityFixes {
                 times: (time, time),
                 buckets: (fixed.lowest, fixed.highest),
                 diff_max: fixed.diff_max,
@@ -201,7 +201,7 @@ fn reported_name<'a>(args: &Arguments, labels: &'a Labels) -> &'a str {
     if args.evaluator.options.delayed_name_removal { metric_name(labels) } else { "" }
 }
 
-fn inform(args: &Arguments, index: usize, labels: &Labels, text: &str) {
+fn add_info(args: &Arguments, index: usize, labels: &Labels, text: &str) {
     let text = for_metric(text, reported_name(args, labels));
     args.evaluator.annotations.lock().info(args.expr(index).span, text);
 }

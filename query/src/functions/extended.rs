@@ -1,7 +1,7 @@
 //! `rate`, `increase` and `delta` over `anchored` and `smoothed` ranges.
 
-use super::counter::{Restarts, SeriesRestarts};
-use super::level::{Level, between, noted};
+use super::counter::{Resets, SeriesResets};
+use super::level::{Level, between, record_outcome};
 use super::range::{Slide, Window};
 use crate::annotations::{Merging, Notes};
 use crate::engine::Point;
@@ -19,12 +19,12 @@ pub struct ExtendedRate {
     per_second: bool,
     /// True for `smoothed`, false for `anchored`.
     smoothed: bool,
-    restarts: SeriesRestarts,
+    restarts: SeriesResets,
 }
 
 impl ExtendedRate {
     pub fn new(counter: bool, per_second: bool, smoothed: bool) -> ExtendedRate {
-        ExtendedRate { counter, per_second, smoothed, restarts: SeriesRestarts::default() }
+        ExtendedRate { counter, per_second, smoothed, restarts: SeriesResets::default() }
     }
 
     /// Computes the result for a window that contains only floats or only histograms.
@@ -33,7 +33,7 @@ impl ExtendedRate {
         window: &Window,
         track: &Track<L>,
         inside: Range<usize>,
-        restarts: &Restarts,
+        restarts: &Resets,
         notes: &mut Notes,
     ) -> Option<Point> {
         let (times, levels) = (&track.times, &track.values);
@@ -66,11 +66,11 @@ impl ExtendedRate {
         let left = if interpolate_left { at(first, window.start)? } else { levels[first].clone() };
         let mut result =
             if interpolate_right && last > first { at(last - 1, window.end)? } else { levels[last].clone() };
-        noted(result.subtract(&left), Merging::Subtraction, notes)?;
+        record_outcome(result.subtract(&left), Merging::Subtraction, notes)?;
         // The interpolated left value already accounts for a reset between the first two samples.
         let passed = if interpolate_left { first + 1 } else { first };
         for &i in resets.iter().filter(|i| **i > passed) {
-            noted(result.add(&levels[i - 1]), Merging::Addition, notes)?;
+            record_outcome(result.add(&levels[i - 1]), Merging::Addition, notes)?;
         }
         if self.per_second {
             result.divide(window.seconds());

@@ -3,7 +3,7 @@
 use super::range::Prepared;
 use crate::ast::{Extension, ValueType};
 use crate::engine::Error;
-use crate::eval::{Arguments, Asks, Detail, Series};
+use crate::eval::{Arguments, Detail, DetailNeeded, Series};
 use model::histogram::FloatHistogram;
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub struct Function {
     /// Whether the function expects counters. If so, a metric name without a counter suffix yields an info.
     pub(crate) wants_counter: bool,
     /// The histogram detail that the function needs from its arguments.
-    pub(crate) asks: Asks,
+    pub(crate) asks: DetailNeeded,
     /// The range selector modifiers that the function supports.
     pub(crate) extensions: &'static [Extension],
 }
@@ -100,7 +100,7 @@ impl Function {
             keeps_name: false,
             order: Order::Lost,
             wants_counter: false,
-            asks: Asks::For(Detail::Whole),
+            asks: DetailNeeded::For(Detail::Whole),
             extensions: &[],
         }
     }
@@ -185,12 +185,12 @@ impl Function {
 
     /// Declares that the function needs only the count and sum of histograms.
     pub(super) const fn of_totals(self) -> Function {
-        Function { asks: Asks::For(Detail::Totals), ..self }
+        Function { asks: DetailNeeded::For(Detail::Totals), ..self }
     }
 
     /// Declares that the function needs only as much histogram detail as is needed from its result.
     pub(super) const fn passes_histograms(self) -> Function {
-        Function { asks: Asks::ForTheSame, ..self }
+        Function { asks: DetailNeeded::ForTheSame, ..self }
     }
 
     /// See [`Function::extensions`].

@@ -45,7 +45,7 @@ impl HistogramSum {
     pub fn add(&mut self, histogram: &FloatHistogram) -> Result<Combined, Incompatible> {
         let factor = if self.count.is_some() { HEADROOM } else { 1.0 };
         let result = self.total.add_scaled(histogram, factor);
-        self.notice(result);
+        self.record_outcome(result);
         self.hints.add(histogram.reset_hint);
         self.count = self.count.map(|count| count + 1.0);
         result
@@ -54,8 +54,8 @@ impl HistogramSum {
     /// Merges in an accumulator from another thread. Fails like adding the first histogram of `other` would.
     pub fn merge(&mut self, other: &HistogramSum) -> Result<Combined, Incompatible> {
         let result = self.total.merge(&other.total);
-        self.notice(other.noticed);
-        self.notice(result);
+        self.record_outcome(other.noticed);
+        self.record_outcome(result);
         self.hints.reset |= other.hints.reset;
         self.hints.no_reset |= other.hints.no_reset;
         self.count = self.count.zip(other.count).map(|(a, b)| a + b);
@@ -67,7 +67,7 @@ impl HistogramSum {
         self.total.size()
     }
 
-    fn notice(&mut self, result: Result<Combined, Incompatible>) {
+    fn record_outcome(&mut self, result: Result<Combined, Incompatible>) {
         match (&mut self.noticed, result) {
             (Ok(before), Ok(combined)) => *before += combined,
             (_, Err(Incompatible)) => self.noticed = Err(Incompatible),
@@ -77,7 +77,7 @@ impl HistogramSum {
 
     /// Returns the sum or mean, or `None` if exponential and custom buckets were mixed.
     pub fn finish(&self, notes: &mut Notes) -> Option<FloatHistogram> {
-        super::level::noted(self.noticed, Merging::Aggregation, notes)?;
+        super::level::record_outcome(self.noticed, Merging::Aggregation, notes)?;
         if self.hints.reset && self.hints.no_reset {
             notes.add(Note::ResetsConflict(Merging::Aggregation));
         }

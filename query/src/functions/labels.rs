@@ -34,7 +34,7 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
         let text = pieces.concat();
         set(evaluator, series, target, &text)?;
     }
-    output::merge_same(vector)
+    output::merge_duplicates(vector)
 }
 
 /// Evaluates `label_join`.
@@ -53,7 +53,7 @@ pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
         let text = values.join(separator);
         set(evaluator, series, target, &text)?;
     }
-    output::merge_same(vector)
+    output::merge_duplicates(vector)
 }
 
 fn set(evaluator: &Evaluator, series: &mut Series, label: &str, value: &str) -> Result<(), Error> {

@@ -22,10 +22,10 @@ pub trait Level: Clone {
     fn into_point(self) -> Point;
 
     /// Returns an empty histogram with the same bucket layout, or `None` for a float.
-    fn emptied(&self) -> Option<Self>;
+    fn empty_like(&self) -> Option<Self>;
 
     /// Returns whether the values can be subtracted: both have exponential buckets, or both have custom buckets.
-    fn is_of_kind(&self, other: &Self) -> bool;
+    fn is_compatible(&self, other: &Self) -> bool;
 
     /// Returns whether the values of one window can be combined, and records any problems in `notes`. If
     /// `is_first_lost`, a reset follows the first value, so its layout is ignored.
@@ -66,12 +66,12 @@ impl Level for f64 {
     }
 
     #[inline]
-    fn emptied(&self) -> Option<f64> {
+    fn empty_like(&self) -> Option<f64> {
         None
     }
 
     #[inline]
-    fn is_of_kind(&self, _other: &f64) -> bool {
+    fn is_compatible(&self, _other: &f64) -> bool {
         true
     }
 
@@ -109,11 +109,11 @@ impl Level for Arc<FloatHistogram> {
         Point::Histogram(self)
     }
 
-    fn emptied(&self) -> Option<Self> {
+    fn empty_like(&self) -> Option<Self> {
         Some(Arc::new(FloatHistogram { zero_threshold: 0.0, count: 0.0, sum: 0.0, ..self.totals() }))
     }
 
-    fn is_of_kind(&self, other: &Self) -> bool {
+    fn is_compatible(&self, other: &Self) -> bool {
         self.layout.is_custom() == other.layout.is_custom()
     }
 
@@ -127,7 +127,7 @@ impl Level for Arc<FloatHistogram> {
         if !is_counter && !are_gauges {
             notes.add(Note::NotGauge);
         }
-        let is_other = |level: &Self| !level.is_of_kind(last);
+        let is_other = |level: &Self| !level.is_compatible(last);
         let is_mixed = match is_counter {
             true => levels[usize::from(is_first_lost)..].iter().any(is_other),
             false => is_other(first),
@@ -153,7 +153,11 @@ pub fn between<L: Level>(before: &L, after: &L, part: f64, was_reset: bool) -> R
 }
 
 /// Records the outcome of an addition or subtraction in `notes`. Returns `None` if the operands were incompatible.
-pub fn noted(result: Result<Combined, Incompatible>, merging: Merging, notes: &mut Notes) -> Option<()> {
+pub fn record_outcome(
+    result: Result<Combined, Incompatible>,
+    merging: Merging,
+    notes: &mut Notes,
+) -> Option<()> {
     match result {
         Ok(combined) => {
             if combined.bounds_differ {

@@ -3,13 +3,13 @@
 use super::math;
 use crate::ast::Kind;
 use crate::engine::Error;
-use crate::eval::{Arguments, Pick, Series, bare, map_floats};
+use crate::eval::{Arguments, Pick, Series, map_floats, strip_parens};
 
 type Vector = Result<Vec<Series>, Error>;
 
 /// `vector`: converts a scalar to a series without labels.
 pub fn of_scalar(args: &Arguments) -> Vector {
-    Ok(vec![args.alone(args.scalar(0)?)?])
+    Ok(vec![args.unlabeled_series(args.scalar(0)?)?])
 }
 
 /// `clamp`. The result is empty at steps where the minimum exceeds the maximum.
@@ -59,7 +59,7 @@ pub fn start_timestamp(args: &Arguments) -> Vector {
 }
 
 fn of_selector(args: &Arguments, pick: Pick) -> Option<Vector> {
-    let inner = bare(args.expr(0));
+    let inner = strip_parens(args.expr(0));
     let Kind::Vector(selector) = &inner.kind else { return None };
     Some(args.evaluator.instant_selector(selector, inner.span, pick, args.steps))
 }

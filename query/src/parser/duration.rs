@@ -146,7 +146,7 @@ impl Duration {
             Duration::Millis(millis) => Ok(*millis),
             Duration::Expr(expr) => {
                 let seconds = expr.seconds(step_ms as f64 / 1000.0, range_ms as f64 / 1000.0)?;
-                millis(seconds).ok_or_else(|| expr.complaint("duration is out of range"))
+                millis(seconds).ok_or_else(|| expr.error_text("duration is out of range"))
             }
         }
     }
@@ -155,7 +155,7 @@ impl Duration {
     pub fn resolve_positive(&self, step_ms: i64, range_ms: i64) -> std::result::Result<i64, String> {
         let millis = self.resolve(step_ms, range_ms)?;
         match self {
-            Duration::Expr(expr) if millis <= 0 => Err(expr.complaint("duration must be greater than 0")),
+            Duration::Expr(expr) if millis <= 0 => Err(expr.error_text("duration must be greater than 0")),
             Duration::Millis(_) if millis <= 0 => Err("duration must be greater than 0".into()),
             _ => Ok(millis),
         }
@@ -163,7 +163,7 @@ impl Duration {
 }
 
 impl DurationExpr {
-    fn complaint(&self, what: &str) -> String {
+    fn error_text(&self, what: &str) -> String {
         format!("{}:{}: {what}", self.span.start, self.span.end)
     }
 
@@ -183,9 +183,9 @@ impl DurationExpr {
                     BinaryOp::Add => a + b,
                     BinaryOp::Sub => a - b,
                     BinaryOp::Mul => a * b,
-                    BinaryOp::Div if b == 0.0 => return Err(self.complaint("division by zero")),
+                    BinaryOp::Div if b == 0.0 => return Err(self.error_text("division by zero")),
                     BinaryOp::Div => a / b,
-                    BinaryOp::Mod if b == 0.0 => return Err(self.complaint("modulo by zero")),
+                    BinaryOp::Mod if b == 0.0 => return Err(self.error_text("modulo by zero")),
                     BinaryOp::Mod => a % b,
                     BinaryOp::Pow => a.powf(b),
                     other => unreachable!("BUG: {other:?} in a duration"),

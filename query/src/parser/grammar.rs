@@ -129,7 +129,7 @@ impl<'a> Parser<'a> {
     pub fn above<T>(&self, node: T, height: u32) -> Result<Tree<T>> {
         if height >= HEIGHT_MAX {
             let message = format!(
-                "expression has more than {HEIGHT_MAX} operations on top of each other; use parentheses to balance it"
+                "expression has more than {HEIGHT_MAX} chained operations; use parentheses to group them"
             );
             return Err(Fault::new(self.token().span.start, message));
         }

@@ -328,19 +328,19 @@ const PRECEDENCE: &[(&str, &str)] = &[
 
 #[test]
 fn precedence_is_prometheus() {
-    fn bare(mut expr: Expr) -> Expr {
+    fn strip_parens(mut expr: Expr) -> Expr {
         while let Kind::Paren(inner) = expr.kind {
             expr = *inner;
         }
         expr.children_mut().into_iter().for_each(|child| {
             let inner = std::mem::replace(&mut child.kind, Kind::Number(0.0, Notation::Decimal));
-            child.kind = bare(Expr { kind: inner, span: child.span }).kind;
+            child.kind = strip_parens(Expr { kind: inner, span: child.span }).kind;
         });
         expr
     }
     for (text, grouped) in PRECEDENCE {
         let (text_tree, grouped_tree) = (parse(text).unwrap(), parse(grouped).unwrap());
-        assert_eq!(shape(&bare(text_tree)), shape(&bare(grouped_tree)), "{text}");
+        assert_eq!(shape(&strip_parens(text_tree)), shape(&strip_parens(grouped_tree)), "{text}");
         check_round_trip(text);
         check_round_trip(grouped);
     }
@@ -444,13 +444,13 @@ fn chains_are_bounded_in_height_and_cost_bounded_stack() {
             let longest = parse(&chain(HEIGHT_MAX as usize)).unwrap();
             assert_eq!(longest.value_type(), ValueType::Vector);
             check_round_trip(&chain(HEIGHT_MAX as usize));
-            assert!(message(&chain(100_000)).contains("more than 500 operations on top of each other"));
+            assert!(message(&chain(100_000)).contains("more than 500 chained operations"));
         }
         // Parentheses reduce the tree's height, so grouped chains can have many more terms.
         let group = format!("({})", vec!["a"; 300].join(" + "));
         parse(&vec![group; 100].join(" + ")).unwrap();
-        assert!(message(&format!("a{}", "[1m:]".repeat(10_000))).contains("on top of each other"));
-        assert!(message(&format!("a[1{}]", " + 1".repeat(10_000))).contains("on top of each other"));
+        assert!(message(&format!("a{}", "[1m:]".repeat(10_000))).contains("chained operations"));
+        assert!(message(&format!("a[1{}]", " + 1".repeat(10_000))).contains("chained operations"));
     });
 }
 

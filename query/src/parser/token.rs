@@ -172,9 +172,9 @@ impl Token {
             TokenKind::Eof | TokenKind::Error => "end of input".into(),
             TokenKind::Identifier => format!("identifier {}", Go(value)),
             TokenKind::MetricIdentifier => format!("metric identifier {}", Go(value)),
-            TokenKind::Number => format!("number {}", Shortened(value)),
-            TokenKind::Duration => format!("duration {}", Shortened(value)),
-            TokenKind::String => format!("string {}", Shortened(value)),
+            TokenKind::Number => format!("number {}", Truncated(value)),
+            TokenKind::Duration => format!("duration {}", Truncated(value)),
+            TokenKind::String => format!("string {}", Truncated(value)),
             TokenKind::Operator(_) | TokenKind::At => format!("<op:{value}>"),
             TokenKind::Aggregate(_) => format!("<aggr:{value}>"),
             TokenKind::Keyword(word) if !word.is_function() => format!("<{value}>"),
@@ -186,9 +186,9 @@ impl Token {
 use model::labels::Quoted as Go;
 
 /// Displays a string in quotes, truncated to ten characters plus `...` if it is too long.
-struct Shortened<'a>(&'a str);
+struct Truncated<'a>(&'a str);
 
-impl fmt::Display for Shortened<'_> {
+impl fmt::Display for Truncated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // As in Prometheus, the length check counts bytes but the truncation counts characters.
         if self.0.len() <= 10 {

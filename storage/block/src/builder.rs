@@ -1,9 +1,9 @@
 //! Writes a block.
 
 use super::format::{FORMAT_VERSION, Footer, HEAD_LEN, MAGIC};
-use super::output::{Output, Waiting};
-use super::series::{self, Pair, Places};
-use super::windows::{self, Sums};
+use super::output::{DeferredSection, Output};
+use super::series::{self, Offsets, Pair};
+use super::windows::{self, WindowDigests};
 use super::{Header, Meta, column, extras, index, order, symbols};
 use crate::codec::{CHUNK_MAX, floats};
 use crate::{Error, Result};
@@ -18,19 +18,19 @@ pub struct Builder<'a> {
     header: Header,
     path: PathBuf,
     output: Output<'a>,
-    times: Waiting<'a>,
+    times: DeferredSection<'a>,
     columns: Columns,
-    extras: Waiting<'a>,
+    extras: DeferredSection<'a>,
     symbols: HashMap<Box<str>, u32>,
     /// Labels and offsets of each series. Symbols are numbered in order of first appearance until `finish` sorts them.
-    series: Vec<(Vec<Pair>, Places)>,
+    series: Vec<(Vec<Pair>, Offsets)>,
     last: Option<Labels>,
     span: TimeRange,
     samples: u64,
     histograms: u64,
     chunks: u64,
     window_ms: i64,
-    windows: Sums,
+    windows: WindowDigests,
     chunk: Vec<u8>,
     lengths: Vec<u8>,
 }
@@ -56,14 +56,14 @@ impl<'a> Builder<'a> {
         Ok(Builder {
             header,
             output,
-            times: Waiting::new(vfs, path.with_extension("times.tmp")),
+            times: DeferredSection::new(vfs, path.with_extension("times.tmp")),
             columns: Columns {
                 key: SeriesKey::of_cluster(header.id),
                 places: HashMap::new(),
                 bytes: Vec::new(),
                 last: (Vec::new(), 0),
             },
-            extras: Waiting::new(vfs, path.with_extension("extras.tmp")),
+            extras: DeferredSection::new(vfs, path.with_extension("extras.tmp")),
             path,
             symbols: HashMap::new(),
             series: Vec::new(),
@@ -73,7 +73,7 @@ impl<'a> Builder<'a> {
             histograms: 0,
             chunks: 0,
             window_ms,
-            windows: Sums::new(window_ms),
+            windows: WindowDigests::new(window_ms),
             chunk: Vec::new(),
             lengths: Vec::new(),
         })
@@ -101,7 +101,7 @@ impl<'a> Builder<'a> {
         if self.series.len() >= u32::MAX as usize {
             return Err(too_large("series of one block", self.series.len() as u64));
         }
-        let mut places = Places::default();
+        let mut places = Offsets::default();
         let base = self.header.range.min.0;
         if let (Some(&first), Some(&last)) = (samples.timestamps.first(), samples.timestamps.last()) {
             assert!(samples.timestamps.is_sorted_by(|a, b| a < b), "BUG: {labels} has unsorted samples");
@@ -194,7 +194,7 @@ impl<'a> Builder<'a> {
         symbols::encode(&texts, &mut table_of_symbols)
             .ok_or_else(|| too_large("bytes of labels in one block", u64::MAX))?;
 
-        let (mut labels, places): (Vec<Vec<Pair>>, Vec<Places>) = series.into_iter().unzip();
+        let (mut labels, places): (Vec<Vec<Pair>>, Vec<Offsets>) = series.into_iter().unzip();
         for pair in labels.iter_mut().flatten() {
             *pair = (numbers[pair.0 as usize], numbers[pair.1 as usize]);
         }
@@ -232,7 +232,7 @@ impl<'a> Builder<'a> {
 
 impl Columns {
     /// Returns the offset of the column with these timestamps, appending the column if it is new.
-    fn place(&mut self, timestamps: &[i64], base: i64, times: &mut Waiting<'_>) -> Result<usize> {
+    fn place(&mut self, timestamps: &[i64], base: i64, times: &mut DeferredSection<'_>) -> Result<usize> {
         if self.last.0 == timestamps {
             return Ok(self.last.1);
         }
@@ -250,7 +250,7 @@ impl Columns {
 }
 
 /// Encodes the `shapes`, `series` and `groups` sections. Returns `None` if an offset exceeds 32 bits.
-fn series_table(labels: &[Vec<Pair>], places: &[Places]) -> Option<(Vec<u8>, Vec<u8>, Vec<u8>)> {
+fn series_table(labels: &[Vec<Pair>], places: &[Offsets]) -> Option<(Vec<u8>, Vec<u8>, Vec<u8>)> {
     let (mut shapes, mut table, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     let mut known: HashMap<Vec<u32>, usize> = HashMap::new();
     let mut values_at = 0;

@@ -2,7 +2,7 @@
 
 use super::format::Section;
 use super::reader::Reader;
-use super::reading::{Near, Table};
+use super::samples::{LoadedPages, Table};
 use super::series::Pair;
 use super::symbols;
 use crate::{Error, Result};
@@ -14,7 +14,7 @@ use std::ops::Range;
 pub struct LabelCursor<'a> {
     reader: &'a Reader,
     table: Table,
-    symbols: Near,
+    symbols: LoadedPages,
     last: Text,
 }
 
@@ -31,7 +31,12 @@ struct Text {
 
 impl<'a> LabelCursor<'a> {
     pub(super) fn new(reader: &'a Reader) -> LabelCursor<'a> {
-        LabelCursor { reader, table: Table::with_labels(), symbols: Near::default(), last: Text::default() }
+        LabelCursor {
+            reader,
+            table: Table::with_labels(),
+            symbols: LoadedPages::default(),
+            last: Text::default(),
+        }
     }
 
     pub fn labels(&mut self, series: u32) -> Result<Labels> {

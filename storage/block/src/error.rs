@@ -28,7 +28,7 @@ pub enum Error {
     #[error(transparent)]
     Disk(#[from] disk::Error),
     /// A limit was exceeded.
-    #[error("{what}: {got} is over the limit of {max} ({})", model::error::way_out(key))]
+    #[error("{what}: {got} is over the limit of {max} ({})", model::error::limit_advice(key))]
     Limit {
         /// Human-readable name of the limited quantity.
         what: &'static str,

@@ -83,10 +83,10 @@ impl Files {
 
     /// Returns the block's cached file handle, opening the file if necessary.
     pub(super) fn open(&self, block: u64, path: &Path) -> disk::vfs::Result<Arc<dyn File>> {
-        if let Some(file) = self.used_lately(block) {
+        if let Some(file) = self.cached_file(block) {
             return Ok(file);
         }
-        let file: Arc<dyn File> = self.open_anew(path)?.into();
+        let file: Arc<dyn File> = self.open_uncached(path)?.into();
         let mut open = self.open.lock();
         open.push((block, file.clone()));
         let oldest = (open.len() > OPEN_MAX).then(|| open.remove(0));
@@ -95,7 +95,7 @@ impl Files {
         Ok(file)
     }
 
-    fn used_lately(&self, block: u64) -> Option<Arc<dyn File>> {
+    fn cached_file(&self, block: u64) -> Option<Arc<dyn File>> {
         let mut open = self.open.lock();
         let at = open.iter().rposition(|(number, _)| *number == block)?;
         let found = open.remove(at);
@@ -105,7 +105,7 @@ impl Files {
     }
 
     /// Opens the file currently at `path`, bypassing the handle cache.
-    pub(super) fn open_anew(&self, path: &Path) -> disk::vfs::Result<Box<dyn File>> {
+    pub(super) fn open_uncached(&self, path: &Path) -> disk::vfs::Result<Box<dyn File>> {
         match self.vfs.open(path, OpenMode::Read) {
             Err(e) if e.is_out_of_files() => {
                 // Out of file descriptors: close the cached handles and retry.

@@ -162,7 +162,7 @@ impl Footer {
         let len = footer_len(version.unwrap_or(FORMAT_VERSION));
         let bytes = end.len().checked_sub(len).and_then(|from| end.get(from..));
         let Some((at, bytes)) = file_len.checked_sub(len).zip(bytes) else {
-            return Err((0, format!("{} bytes are too few for a block", end.len().min(file_len))));
+            return Err((0, format!("{} bytes is too short for a block file", end.len().min(file_len))));
         };
         let fail = |what: String| Err((at as u64, what));
         let mut fields = Fields(bytes);
@@ -177,7 +177,10 @@ impl Footer {
         let checksums = fields.u32();
         let checksum = fields.u32();
         if fields.0 != MAGIC {
-            return fail("the footer does not end with the magic bytes: cut off, or no block".into());
+            return fail(
+                "the footer does not end with the magic bytes; the file is truncated or is not a block"
+                    .into(),
+            );
         }
         let covered = bytes.get(..len - 12).unwrap_or(&[]);
         if crc32fast::hash(covered) != checksum {
@@ -204,14 +207,17 @@ impl Footer {
         };
         let ascending = ends.iter().try_fold(HEAD_LEN as u64, |from, &end| (from <= end).then_some(end));
         let Some(body) = ascending.and_then(|end| usize::try_from(end).ok()).filter(|&end| end <= at) else {
-            return fail("the sections overlap or leave the file".into());
+            return fail("the sections overlap or extend past the end of the file".into());
         };
         let between = (at - body).checked_sub(4 * body.div_ceil(PAGE)).map(|len| len as u64);
         if between.is_none() || between != windows.checked_mul(windows::ENTRY as u64) || window_ms < 1 {
-            return fail(format!("{} bytes of checksums and digests for {body} bytes", at - body));
+            return fail(format!(
+                "unexpected length of the checksums and digests: {} bytes for a body of {body} bytes",
+                at - body
+            ));
         }
         if u32::try_from(series).is_err() {
-            return fail(format!("{series} series"));
+            return fail(format!("invalid series count {series}"));
         }
         Ok(footer)
     }

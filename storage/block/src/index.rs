@@ -26,17 +26,17 @@ pub(super) fn key(name: &str, value: &str) -> Vec<u8> {
 }
 
 /// A decoded FST value: a single series, or the offset of a posting list.
-pub(super) enum Found {
+pub(super) enum PostingsRef {
     One(u32),
     List(usize),
 }
 
-impl Found {
-    pub fn decode(value: u64) -> Option<Found> {
+impl PostingsRef {
+    pub fn decode(value: u64) -> Option<PostingsRef> {
         Some(if value & 1 != 0 {
-            Found::One(u32::try_from(value >> 1).ok()?)
+            PostingsRef::One(u32::try_from(value >> 1).ok()?)
         } else {
-            Found::List(usize::try_from(value >> 1).ok()?)
+            PostingsRef::List(usize::try_from(value >> 1).ok()?)
         })
     }
 }
@@ -70,9 +70,9 @@ pub(super) fn encode(symbols: &[&str], series: &[Vec<Pair>]) -> (Vec<u8>, Vec<u8
                 at
             }),
         };
-        labels.insert(key, value).expect("BUG: keys are sorted and memory takes them");
+        labels.insert(key, value).expect("BUG: the FST keys are not sorted");
     }
-    (labels.into_inner().expect("BUG: memory takes the FST"), bytes)
+    (labels.into_inner().expect("BUG: writing to memory cannot fail"), bytes)
 }
 
 /// An automaton that accepts the keys consisting of only a label name.

@@ -30,7 +30,6 @@ mod extras;
 pub mod faults;
 mod files;
 mod format;
-mod hidden;
 mod index;
 mod lists;
 mod output;
@@ -38,11 +37,12 @@ mod pages;
 mod part;
 pub mod postings;
 mod reader;
-mod reading;
+mod samples;
 mod series;
 mod symbols;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod verify;
 mod windows;
 
@@ -53,7 +53,7 @@ pub use files::Files;
 pub use format::{FORMAT_VERSION, Section, later_version};
 pub use part::Part;
 pub use reader::{Reader, Stats, found_damaged};
-pub use reading::Reading;
+pub use samples::SampleCursor;
 
 use model::{Digest, Labels, Shard, TimeRange};
 use std::cmp::Ordering;

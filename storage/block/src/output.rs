@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 /// Size of one write in bytes.
 const WRITE: usize = 32 * PAGE;
 /// Maximum bytes of a deferred section kept in memory before it spills to a file.
-const WAITING_BYTES_MAX: usize = 8 << 20;
+const DEFERRED_BYTES_MAX: usize = 8 << 20;
 
 /// A temporary file that is deleted on drop unless it was renamed.
 struct Temporary<'a> {
@@ -104,10 +104,10 @@ impl<'a> Output<'a> {
             let offset = file.len + (number * PAGE) as u64;
             checksums.extend(page_checksum(page, *id, offset).to_le_bytes());
         }
-        let on_disk = file.append(&buffer[..len])?;
+        let written = file.append(&buffer[..len])?;
         *unsynced += len as u64;
         if *unsynced >= SYNC_BYTES {
-            on_disk.sync_data()?;
+            written.sync_data()?;
             *unsynced = 0;
         }
         buffer.drain(..len);
@@ -135,14 +135,14 @@ impl<'a> Output<'a> {
 }
 
 /// A section that is buffered until the preceding sections are complete.
-pub(super) struct Waiting<'a> {
+pub(super) struct DeferredSection<'a> {
     file: Temporary<'a>,
     memory: Vec<u8>,
 }
 
-impl<'a> Waiting<'a> {
-    pub fn new(vfs: &'a dyn Vfs, path: PathBuf) -> Waiting<'a> {
-        Waiting { file: Temporary::new(vfs, path), memory: Vec::new() }
+impl<'a> DeferredSection<'a> {
+    pub fn new(vfs: &'a dyn Vfs, path: PathBuf) -> DeferredSection<'a> {
+        DeferredSection { file: Temporary::new(vfs, path), memory: Vec::new() }
     }
 
     /// See [`super::Builder::keep_free`].
@@ -155,7 +155,7 @@ impl<'a> Waiting<'a> {
         let from = self.memory.len();
         encode(&mut self.memory);
         let place = self.file.len as usize + from..self.file.len as usize + self.memory.len();
-        if self.memory.len() > WAITING_BYTES_MAX {
+        if self.memory.len() > DEFERRED_BYTES_MAX {
             self.file.append(&self.memory)?;
             self.memory.clear();
         }
@@ -169,7 +169,7 @@ impl<'a> Waiting<'a> {
         while let Some(file) = self.file.file.as_ref().filter(|_| at < self.file.len) {
             let piece = &mut buffer[..WRITE.min((self.file.len - at) as usize)];
             if !file.read_exact_at(piece, at)? {
-                let what = "it ends before what was written to it".to_owned();
+                let what = "the temporary file is shorter than the data written to it".to_owned();
                 return Err(crate::Error::Corrupt { path: self.file.path.clone(), offset: at, what });
             }
             output.put(piece)?;

@@ -15,7 +15,7 @@
 use super::Reader;
 use super::files::{Files, filled};
 use super::format::{FOOTER_LEN, Footer, PAGE, Section, is_page_intact};
-use super::reading::Near;
+use super::samples::LoadedPages;
 use crate::faults::{Mistake, planted};
 use crate::{Error, Result};
 use bytes::Bytes;
@@ -40,7 +40,7 @@ impl Tail {
     /// Reads and verifies the tail. Unreadable or missing data is reported as corruption, like a checksum failure.
     pub fn read(files: &Files, path: &Path) -> Result<Tail> {
         let corrupt = |(offset, what)| Error::Corrupt { path: path.into(), offset, what };
-        let file = match files.open_anew(path) {
+        let file = match files.open_uncached(path) {
             Err(e) if e.is_loss() => return Err(corrupt((0, unreadable(&e)))),
             file => file?,
         };
@@ -59,21 +59,21 @@ impl Tail {
         let body = footer.body_len();
         let checksums = read(body, len - footer.len() - body)?;
         if crc32fast::hash(&checksums) != footer.checksums {
-            return Err(corrupt((body as u64, "the checksums fail their checksum".into())));
+            return Err(corrupt((body as u64, "checksum mismatch in the table of page checksums".into())));
         }
         Ok(Tail { footer, checksums: checksums.into(), len })
     }
 }
 
 /// Retries a failed read once, because a disk, cable or memory error may be transient.
-pub(super) fn surely<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
+pub(super) fn retry_once<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
     read().or_else(|_| read())
 }
 
-const ENDS_EARLY: &str = "the file ends before this place";
+const ENDS_EARLY: &str = "unexpected end of file";
 
 fn unreadable(e: &disk::Error) -> String {
-    format!("it cannot be read: {e}")
+    format!("the file cannot be read: {e}")
 }
 
 impl Reader {
@@ -81,33 +81,33 @@ impl Reader {
     #[inline]
     pub(super) fn part<'a>(
         &self,
-        near: &'a mut Near,
+        loaded: &'a mut LoadedPages,
         section: Section,
         part: Range<usize>,
     ) -> Result<&'a [u8]> {
         let all = self.footer().section(section);
         if part.start > part.end || part.end > all.len() {
-            return Err(self.malformed(section, part.start, "a place outside of its section"));
+            return Err(self.malformed(section, part.start, "an offset outside the section"));
         }
         let wanted = all.start + part.start..all.start + part.end;
-        if wanted.start < near.at || wanted.end > near.at + near.bytes.len() {
+        if wanted.start < loaded.at || wanted.end > loaded.at + loaded.bytes.len() {
             if wanted.is_empty() {
                 return Ok(&[]);
             }
-            *near = self.load(section, &wanted)?;
+            *loaded = self.load(section, &wanted)?;
         }
-        Ok(near.bytes.get(wanted.start - near.at..wanted.end - near.at).unwrap_or(&[]))
+        Ok(loaded.bytes.get(wanted.start - loaded.at..wanted.end - loaded.at).unwrap_or(&[]))
     }
 
     /// Returns a whole section, verified.
     #[inline]
-    pub(super) fn whole<'a>(&self, near: &'a mut Near, section: Section) -> Result<&'a [u8]> {
-        self.part(near, section, 0..self.footer().section(section).len())
+    pub(super) fn whole<'a>(&self, loaded: &'a mut LoadedPages, section: Section) -> Result<&'a [u8]> {
+        self.part(loaded, section, 0..self.footer().section(section).len())
     }
 
     /// Loads and verifies pages that contain the file range `wanted`.
     #[cold]
-    fn load(&self, section: Section, wanted: &Range<usize>) -> Result<Near> {
+    fn load(&self, section: Section, wanted: &Range<usize>) -> Result<LoadedPages> {
         let body = self.footer().body_len();
         let pages = |range: &Range<usize>| {
             range.start - range.start % PAGE..range.end.next_multiple_of(PAGE).min(body)
@@ -122,20 +122,20 @@ impl Reader {
         };
         if let Some(together) = together {
             match self.checked(together.clone()) {
-                Ok(bytes) => return Ok(Near { at: together.start, bytes }),
+                Ok(bytes) => return Ok(LoadedPages { at: together.start, bytes }),
                 Err(e) if together == exact => return Err(e),
                 // The corruption may be outside the wanted pages, so try those alone.
                 Err(_) => {}
             }
         }
         if exact.len() <= PAGE {
-            return Ok(Near { at: exact.start, bytes: self.checked(exact)? });
+            return Ok(LoadedPages { at: exact.start, bytes: self.checked(exact)? });
         }
         let mut bytes = Vec::with_capacity(exact.len());
         for start in exact.clone().step_by(PAGE) {
             bytes.extend_from_slice(&self.checked(start..(start + PAGE).min(body))?);
         }
-        Ok(Near { at: exact.start, bytes: bytes.into() })
+        Ok(LoadedPages { at: exact.start, bytes: bytes.into() })
     }
 
     /// Returns verified whole pages from the cache or the file.
@@ -144,7 +144,7 @@ impl Reader {
             return Ok(bytes);
         }
         if self.damaged().is_some() && self.bad.lock().contains(&pages) {
-            return Err(self.corrupt(pages.start, "it was found damaged before"));
+            return Err(self.corrupt(pages.start, "this page is known to be damaged"));
         }
         let read = || {
             let file = self.file()?;
@@ -153,7 +153,7 @@ impl Reader {
                 false => self.read_pages(&*file, pages.start, into),
             })
         };
-        match surely(read) {
+        match retry_once(read) {
             Ok(bytes) => {
                 self.files.keep(self.pages, pages, &bytes);
                 Ok(bytes)
@@ -169,7 +169,7 @@ impl Reader {
 
     /// Forgets the failed page ranges so that they are read again. The file may have been restored, or the disk may
     /// have recovered.
-    pub fn try_again(&self) {
+    pub fn clear_bad_pages(&self) {
         self.bad.lock().clear();
     }
 
@@ -218,8 +218,8 @@ impl Reader {
     }
 
     /// Reopens the file by its path, bypassing cached handles.
-    pub(super) fn file_anew(&self) -> Result<Box<dyn File>> {
-        self.files.open_anew(&self.meta().path).map_err(|e| self.failed(0, e))
+    pub(super) fn reopen_file(&self) -> Result<Box<dyn File>> {
+        self.files.open_uncached(&self.meta().path).map_err(|e| self.failed(0, e))
     }
 
     /// Keeps the file open for queries that still use this reader. Call it after the block was removed from the shard's

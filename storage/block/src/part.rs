@@ -72,7 +72,7 @@ impl Part {
             let whole = file.len()? == block.bytes && file.read_exact_at(&mut found, block.tail_at())?;
             if whole && found == tail {
                 let part = part(file);
-                part.look()?;
+                part.scan()?;
                 return Ok(part);
             }
             drop(file);
@@ -106,12 +106,12 @@ impl Part {
         self.footer.body_len()
     }
 
-    fn page_is(&self, page: usize, content: &[u8]) -> bool {
+    fn is_intact(&self, page: usize, content: &[u8]) -> bool {
         is_page_intact(&self.checksums, content, self.footer.header.id, page * PAGE)
     }
 
     /// Scans the file and marks the pages with valid checksums as present.
-    fn look(&self) -> Result<()> {
+    fn scan(&self) -> Result<()> {
         let mut buffer = vec![0; READ];
         let mut held = self.held.lock();
         let mut at = 0;
@@ -122,7 +122,7 @@ impl Part {
             }
             for (number, content) in piece.chunks(PAGE).enumerate() {
                 let page = at / PAGE + number;
-                held[page] = self.page_is(page, content);
+                held[page] = self.is_intact(page, content);
             }
             at += piece.len();
         }
@@ -149,25 +149,26 @@ impl Part {
         let end = at.checked_add(piece.len() as u64).filter(|&end| end <= body);
         let is_whole = |place: u64| place.is_multiple_of(PAGE as u64) || place == body;
         if !end.is_some_and(is_whole) || !is_whole(at) || piece.is_empty() {
-            return Err(self.corrupt(at, format!("a piece of {} bytes is not of whole pages", piece.len())));
+            return Err(self
+                .corrupt(at, format!("received {} bytes that are not aligned to whole pages", piece.len())));
         }
         let first = at as usize / PAGE;
         for (number, content) in piece.chunks(PAGE).enumerate() {
-            if !self.page_is(first + number, content) && !planted(Mistake::TrustSender) {
+            if !self.is_intact(first + number, content) && !planted(Mistake::TrustSender) {
                 let place = ((first + number) * PAGE) as u64;
-                return Err(self.corrupt(place, "the page that came fails its checksum"));
+                return Err(self.corrupt(place, "the received page fails its checksum"));
             }
         }
-        self.on_disk(self.file.write_all_at(piece, at))?;
+        self.observe(self.file.write_all_at(piece, at))?;
         self.held.lock()[first..first + piece.len().div_ceil(PAGE)].fill(true);
         let unsynced = self.unsynced.fetch_add(piece.len() as u64, Relaxed) + piece.len() as u64;
         if unsynced >= SYNC_BYTES && self.unsynced.compare_exchange(unsynced, 0, Relaxed, Relaxed).is_ok() {
-            self.on_disk(self.file.sync_data())?;
+            self.observe(self.file.sync_data())?;
         }
         Ok(())
     }
 
-    fn on_disk<T>(&self, outcome: std::result::Result<T, disk::Error>) -> Result<T> {
+    fn observe<T>(&self, outcome: std::result::Result<T, disk::Error>) -> Result<T> {
         if outcome.is_err() {
             self.failed.store(true, Relaxed);
         }
@@ -187,7 +188,7 @@ impl Part {
     /// Checks that all pages are present and all series belong to the shard, then durably renames the file.
     pub fn finish(&self, files: &Arc<Files>, dir: &Path, key: SeriesKey, shards: u32) -> Result<Meta> {
         if let Some(missing) = self.missing().first() {
-            return Err(self.corrupt(missing.start, "the page has not come"));
+            return Err(self.corrupt(missing.start, "the page was not received"));
         }
         // All writes are done. Series ids are recomputed from the labels, so the sender cannot forge them.
         let (vfs, reader) = (files.vfs(), Reader::open_as(files, &self.path)?);
@@ -203,7 +204,7 @@ impl Part {
         let meta = reader.meta().clone();
         // The contents must be durable before the rename, and the rename before the block is used.
         if !planted(Mistake::ShowUnsynced) {
-            self.on_disk(self.file.sync_data())?;
+            self.observe(self.file.sync_data())?;
         }
         let path = dir.join(self.file_name());
         vfs.rename(&self.path, &path)?;
@@ -221,21 +222,21 @@ impl Part {
 fn check(dir: &Path, shard: model::Shard, block: &SealedBlock, tail: &[u8]) -> Result<Footer> {
     let path = || dir.join(format!("{:032x}", block.id));
     let corrupt = |(offset, what): (u64, String)| Error::Corrupt { path: path(), offset, what };
-    let wrong = |what: &str| corrupt((block.tail_at(), format!("the tail that came {what}")));
-    let len = usize::try_from(block.bytes).map_err(|_| wrong("is of a file that is too long"))?;
+    let wrong = |what: &str| corrupt((block.tail_at(), format!("the received block footer {what}")));
+    let len = usize::try_from(block.bytes).map_err(|_| wrong("describes a file that is too large"))?;
     let footer = Footer::decode_end(tail, len).map_err(corrupt)?;
     let checksums = tail.len().checked_sub(footer.len()).and_then(|len| tail.get(..len));
     if footer.body_len() + tail.len() != len
         || checksums.is_none_or(|c| crc32fast::hash(c) != footer.checksums)
     {
-        return Err(wrong("has other checksums"));
+        return Err(wrong("does not match its checksums"));
     }
     let Header { shard: of, id, range, .. } = footer.header;
     if of != shard {
-        return Err(wrong(&format!("is of shard {}", of.0)));
+        return Err(wrong(&format!("belongs to shard {}", of.0)));
     }
     if (id, footer.seal(), range) != (block.id, block.seal, block.range) {
-        return Err(wrong("is of another block"));
+        return Err(wrong("belongs to another block"));
     }
     Ok(footer)
 }

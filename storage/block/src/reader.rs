@@ -5,10 +5,10 @@ use super::cursor::LabelCursor;
 use super::extras::Extras;
 use super::files::Files;
 use super::format::{Footer, PAGE, Section};
-use super::hidden::Hidden;
-use super::index::{BareNames, Found, SEPARATOR, key};
-use super::pages::{Tail, surely};
-use super::reading::{Near, Reading};
+use super::index::{BareNames, PostingsRef, SEPARATOR, key};
+use super::pages::{Tail, retry_once};
+use super::samples::{LoadedPages, SampleCursor};
+use super::tombstones::Tombstones;
 use super::{Meta, lists};
 use crate::postings::{Index, Values, intersect, resolve};
 use crate::{Error, Result};
@@ -45,13 +45,13 @@ pub struct Reader {
     pub(super) number: u64,
     /// Cache key in `files`. Shared by readers of the same file that differ only in their deletions.
     pub(super) pages: u64,
-    pub(super) hidden: Hidden,
+    pub(super) hidden: Tombstones,
     /// Set before the file is deleted or renamed. Holds the open file if a query still uses it.
     pub(super) detached: OnceLock<Option<Arc<dyn File>>>,
     /// Page ranges that failed to read. They are not retried, because a disk takes seconds to fail on a bad sector.
     pub(super) bad: Mutex<Vec<Range<usize>>>,
     /// Set when the FST has passed its own checksum.
-    pub(super) walkable: OnceLock<()>,
+    pub(super) fst_verified: OnceLock<()>,
     /// Description of the first corruption found.
     pub(super) damaged: OnceLock<String>,
 }
@@ -72,14 +72,17 @@ impl Reader {
         let reader = Reader::open_as(files, path)?;
         let name = reader.footer.header.file_name();
         if path.file_name().is_none_or(|found| found != &*name) {
-            return Err(reader.corrupt(reader.footer.body_len(), format!("this is the content of {name}")));
+            return Err(reader.corrupt(
+                reader.footer.body_len(),
+                format!("the file name does not match its footer, which identifies it as {name}"),
+            ));
         }
         Ok(reader)
     }
 
     /// Opens a block file without checking its name.
     pub(super) fn open_as(files: &Arc<Files>, path: &Path) -> Result<Reader> {
-        let tail = surely(|| Tail::read(files, path))?;
+        let tail = retry_once(|| Tail::read(files, path))?;
         let number = files.number();
         Ok(Reader {
             meta: tail.footer.meta(path, tail.len),
@@ -88,10 +91,10 @@ impl Reader {
             files: files.clone(),
             number,
             pages: number,
-            hidden: Hidden::default(),
+            hidden: Tombstones::default(),
             detached: OnceLock::new(),
             bad: Mutex::default(),
-            walkable: OnceLock::new(),
+            fst_verified: OnceLock::new(),
             damaged: OnceLock::new(),
         })
     }
@@ -146,15 +149,15 @@ impl Reader {
         self.cursor().bytes(series, out)
     }
 
-    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged. Use a [`Reading`] for
+    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged. Use a [`SampleCursor`] for
     /// several series.
     pub fn read(&self, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
-        Reading::default().read(self, series, range, out)
+        SampleCursor::default().read(self, series, range, out)
     }
 
     /// Returns the range from the first to the last sample of a series.
     pub fn span(&self, series: u32) -> Result<TimeRange> {
-        Reading::default().span(self, series)
+        SampleCursor::default().span(self, series)
     }
 
     /// Returns all label names, sorted.
@@ -253,28 +256,28 @@ impl Reader {
 
     fn fst(&self) -> Result<fst::Map<Bytes>> {
         let wrong = |e: fst::Error| self.malformed(Section::Labels, 0, &e.to_string());
-        let mut near = Near::default();
-        self.whole(&mut near, Section::Labels)?;
-        let map = fst::Map::new(near.shared(self.footer.section(Section::Labels))).map_err(wrong)?;
+        let mut loaded = LoadedPages::default();
+        self.whole(&mut loaded, Section::Labels)?;
+        let map = fst::Map::new(loaded.shared(self.footer.section(Section::Labels))).map_err(wrong)?;
         // `fst` panics on malformed nodes. Page checksums do not rule those out, because another program may have
         // written the file. Verifying once is enough, since pages that are reread must have the same checksums.
-        if self.walkable.get().is_none() {
+        if self.fst_verified.get().is_none() {
             map.as_fst().verify().map_err(wrong)?;
-            self.walkable.get_or_init(|| ());
+            self.fst_verified.get_or_init(|| ());
         }
         Ok(map)
     }
 
     /// Returns the posting list for an FST value.
     pub(super) fn list(&self, value: u64) -> Result<Vec<u32>> {
-        match Found::decode(value) {
-            Some(Found::One(one)) if one < self.series_count() => Ok(vec![one]),
-            Some(Found::List(at)) => {
-                self.parse(&mut Near::default(), Section::Postings, at, "a posting list", |bytes| {
+        match PostingsRef::decode(value) {
+            Some(PostingsRef::One(one)) if one < self.series_count() => Ok(vec![one]),
+            Some(PostingsRef::List(at)) => {
+                self.parse(&mut LoadedPages::default(), Section::Postings, at, "a posting list", |bytes| {
                     lists::decode(bytes, self.series_count())
                 })
             }
-            _ => Err(self.malformed(Section::Labels, 0, "a label that leads nowhere")),
+            _ => Err(self.malformed(Section::Labels, 0, "a label with an invalid posting list reference")),
         }
     }
 
@@ -288,38 +291,38 @@ impl Reader {
         Ok(())
     }
 
-    pub(super) fn column(&self, near: &mut Near, at: usize) -> Result<Column> {
+    pub(super) fn column(&self, loaded: &mut LoadedPages, at: usize) -> Result<Column> {
         let base = self.meta.range.min.0;
-        self.parse(near, Section::Times, at, "a column of timestamps", |bytes| Column::decode(bytes, base))
+        self.parse(loaded, Section::Times, at, "a column of timestamps", |bytes| Column::decode(bytes, base))
     }
 
     pub(super) fn extras<'a>(
         &self,
-        near: &'a mut Near,
+        loaded: &'a mut LoadedPages,
         place: Range<usize>,
         float_chunks: usize,
     ) -> Result<Extras<'a>> {
-        let bytes = self.part(near, Section::Extras, place.clone())?;
+        let bytes = self.part(loaded, Section::Extras, place.clone())?;
         Extras::decode(bytes, float_chunks, self.meta.range.min.0)
             .ok_or_else(|| self.malformed(Section::Extras, place.start, "extras"))
     }
 
     /// Returns the byte range of a group in the series section.
-    pub(super) fn group(&self, near: &mut Near, group: usize) -> Result<Range<usize>> {
-        let groups = self.whole(near, Section::Groups)?;
+    pub(super) fn group(&self, loaded: &mut LoadedPages, group: usize) -> Result<Range<usize>> {
+        let groups = self.whole(loaded, Section::Groups)?;
         let start = |group: usize| {
             let bytes = groups.get(4 * group..)?.first_chunk::<4>()?;
             Some(u32::from_le_bytes(*bytes) as usize)
         };
-        let from =
-            start(group).ok_or_else(|| self.malformed(Section::Groups, 4 * group, "a group's place"))?;
+        let from = start(group)
+            .ok_or_else(|| self.malformed(Section::Groups, 4 * group, "the offset of a series group"))?;
         Ok(from..start(group + 1).unwrap_or(self.footer.section(Section::Series).len()))
     }
 
     /// Parses a structure of unknown length at offset `at`, reading as few pages as possible.
     fn parse<T>(
         &self,
-        near: &mut Near,
+        loaded: &mut LoadedPages,
         section: Section,
         at: usize,
         what: &str,
@@ -331,7 +334,7 @@ impl Reader {
             let start = all.start.saturating_add(at);
             // Extend to the end of the page, which is read anyway.
             let end = start.saturating_add(room).next_multiple_of(PAGE).min(all.end);
-            if let Some(parsed) = parse(self.part(near, section, at..end.max(all.start) - all.start)?) {
+            if let Some(parsed) = parse(self.part(loaded, section, at..end.max(all.start) - all.start)?) {
                 return Ok(parsed);
             }
             if end == all.end {
@@ -387,7 +390,7 @@ impl Reader {
     #[cold]
     pub(super) fn malformed(&self, section: Section, at: usize, what: &str) -> Error {
         let offset = self.footer.section(section).start.saturating_add(at);
-        self.corrupt(offset, format!("malformed in {section:?}: {what}"))
+        self.corrupt(offset, format!("malformed data in section {section:?}: {what}"))
     }
 }
 
@@ -421,7 +424,7 @@ impl Index for Reader {
             }
         } else {
             self.each_text(Some(name), |value, list| {
-                if values.contain(&self.text(value)?) {
+                if values.contains(&self.text(value)?) {
                     lists.push(Cow::Owned(self.list(list)?));
                 }
                 Ok(())
@@ -433,9 +436,9 @@ impl Index for Reader {
     fn count(&self, name: &str, value: &str) -> Result<usize> {
         match self.fst()?.get(key(name, value)).filter(|_| !value.is_empty()) {
             None => Ok(0),
-            Some(list) => match Found::decode(list) {
-                Some(Found::List(at)) => self.parse(
-                    &mut Near::default(),
+            Some(list) => match PostingsRef::decode(list) {
+                Some(PostingsRef::List(at)) => self.parse(
+                    &mut LoadedPages::default(),
                     Section::Postings,
                     at,
                     "the length of a posting list",

@@ -27,7 +27,7 @@ pub(super) type Pair = (u32, u32);
 
 /// Offsets of a series' samples, relative to their sections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Places {
+pub(super) struct Offsets {
     /// Offset of the timestamp column, if there are floats.
     pub column: Option<usize>,
     pub values: Range<usize>,
@@ -35,7 +35,7 @@ pub(super) struct Places {
 }
 
 /// Appends the entry of a series with these labels.
-pub(super) fn encode(shape: usize, labels: &[Pair], before: &[Pair], places: &Places, out: &mut Vec<u8>) {
+pub(super) fn encode(shape: usize, labels: &[Pair], before: &[Pair], places: &Offsets, out: &mut Vec<u8>) {
     varint::put(out, shape as u64);
     let mask = out.len();
     out.resize(mask + labels.len().div_ceil(8), 0);
@@ -85,7 +85,7 @@ impl Entries {
 
     /// Decodes the next entry. `labels` is valid only if `keep_labels` was set for every entry of the group so far.
     #[inline]
-    pub fn next(&mut self, group: &[u8], shapes: &[u8], keep_labels: bool) -> Option<Places> {
+    pub fn next(&mut self, group: &[u8], shapes: &[u8], keep_labels: bool) -> Option<Offsets> {
         let mut input = Input(group.get(self.at..)?);
         let shape = input.count(shapes.len())?;
         let mut shape = Input(shapes.get(shape..)?);
@@ -119,6 +119,6 @@ impl Entries {
             None
         };
         self.at = group.len() - input.0.len();
-        Some(Places { column, values, extras })
+        Some(Offsets { column, values, extras })
     }
 }

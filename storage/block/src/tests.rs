@@ -197,7 +197,7 @@ proptest! {
         let bytes = build(&content);
         let reader = open(&bytes).unwrap();
         prop_assert_eq!(reader.series_count() as usize, content.len());
-        reader.verify_meaning(KEY).unwrap();
+        reader.verify_contents(KEY).unwrap();
         let length = (WINDOW.max.0 - WINDOW.min.0) as u32;
         let (from, to) = (cut.0 % length, cut.1 % length);
         let part = TimeRange::new(WINDOW.min.0 + i64::from(from.min(to)), WINDOW.min.0 + i64::from(from.max(to)));
@@ -365,7 +365,7 @@ fn damage_that_keeps_checksums_valid_never_panics_in_tables_and_columns() {
             damaged.extend(footer.encode());
             let reader = open(&damaged).unwrap();
             let _ = read_everything(&reader);
-            let _ = reader.verify_meaning(KEY);
+            let _ = reader.verify_contents(KEY);
         }
     }
 }
@@ -393,7 +393,7 @@ fn a_finished_block_is_found_under_its_name_and_verifies() {
     let moved = folder.path().join("1-2-0-00000000000000000000000000000001.block");
     RealVfs.rename(&meta.path, &moved).unwrap();
     let error = Reader::open(&files, &moved).err().unwrap().to_string();
-    assert!(error.contains("this is the content of 1767225600000"), "{error}");
+    assert!(error.contains("identifies it as 1767225600000"), "{error}");
 }
 
 #[test]
@@ -436,7 +436,7 @@ fn neighbours_are_read_with_few_looks_at_the_disk_and_scans_leave_in_the_cache_w
     assert_eq!(reads(), before, "a lookup that was done before reads nothing");
     let mut samples = Samples::default();
     for _ in 0..3 {
-        let mut reading = Reading::default();
+        let mut reading = SampleCursor::default();
         for series in 0..reader.series_count() {
             samples.clear();
             reading.read(&reader, series, TimeRange::ALL, &mut samples).unwrap();
@@ -483,7 +483,7 @@ fn many_series_of_a_metric_use_every_kind_of_list() {
     }
     let content: Content = series.into_iter().collect();
     let reader = open(&build(&content)).unwrap();
-    reader.verify_meaning(KEY).unwrap();
+    reader.verify_contents(KEY).unwrap();
     let select = |name: &str, value: &str| reader.select(&[Matcher::equal(name, value)]).unwrap().len();
     assert_eq!(
         (select("half", "y"), select("tens", "5"), select("i", "00007"), select("i", "7")),
@@ -538,7 +538,7 @@ fn the_golden_file_of_every_version_reads_as_it_did() {
         }
         let bytes = unhex(&std::fs::read_to_string(path).unwrap());
         let reader = open(&bytes).unwrap();
-        reader.verify_meaning(KEY).unwrap();
+        reader.verify_contents(KEY).unwrap();
         // The footer re-encodes to the same bytes.
         assert!(bytes.ends_with(&reader.footer().encode()));
         let digests = content.iter().map(|(labels, samples)| Digest::of(KEY.id(labels.as_bytes()), samples));
@@ -556,14 +556,14 @@ fn the_golden_file_of_every_version_reads_as_it_did() {
 fn a_digest_that_is_not_that_of_the_samples_is_noticed() {
     let bytes = build(&small());
     let reader = open(&bytes).unwrap();
-    reader.verify_meaning(KEY).unwrap();
+    reader.verify_contents(KEY).unwrap();
     // A different key gives different series ids.
-    assert!(reader.verify_meaning(SeriesKey([1, 2, 3, 5])).unwrap_err().to_string().contains("digest"));
+    assert!(reader.verify_contents(SeriesKey([1, 2, 3, 5])).unwrap_err().to_string().contains("digest"));
     let mut footer = reader.footer().clone();
     footer.digest = footer.digest.map(|digest| digest + Digest(1));
     let end = bytes.len() - footer.len();
     let other = open(&[&bytes[..end], &footer.encode()].concat()).unwrap();
-    assert!(other.verify_meaning(KEY).unwrap_err().to_string().contains("digest"));
+    assert!(other.verify_contents(KEY).unwrap_err().to_string().contains("digest"));
 }
 
 /// Returns several pages of incompressible values.

@@ -3,10 +3,10 @@
 use super::format::{Footer, PAGE, Section};
 use super::index::key;
 use super::order;
-use super::pages::surely;
+use super::pages::retry_once;
 use super::reader::Reader;
-use super::reading::Reading;
-use super::windows::Sums;
+use super::samples::SampleCursor;
+use super::windows::WindowDigests;
 use crate::Result;
 use disk::File;
 use model::{Labels, Samples, SeriesKey, TimeRange};
@@ -18,7 +18,7 @@ impl Reader {
     /// needed to check the digest.
     pub fn verify(&self, key: SeriesKey) -> Result<()> {
         self.verify_bytes()?;
-        self.verify_meaning(key)
+        self.verify_contents(key)
     }
 
     /// Reads the whole file and verifies all checksums.
@@ -31,7 +31,7 @@ impl Reader {
     ///
     /// Bypasses the cache, so that the disk is really read and no cached page is evicted.
     pub fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
-        let file = surely(|| self.file_anew()).map_err(|e| self.found(e))?;
+        let file = retry_once(|| self.reopen_file()).map_err(|e| self.found(e))?;
         let body = self.footer().body_len();
         let mut buffer = vec![0; PAGE.min(body)];
         let mut start = from - from % PAGE;
@@ -40,13 +40,13 @@ impl Reader {
                 return Ok(((start - from) as u64, false));
             }
             let page = &mut buffer[..PAGE.min(body - start)];
-            surely(|| self.read_pages(&*file, start, page)).map_err(|e| self.found(e))?;
+            retry_once(|| self.read_pages(&*file, start, page)).map_err(|e| self.found(e))?;
             start += page.len();
         }
         let mut tail = vec![0; self.meta().bytes as usize - body];
-        surely(|| self.read_at(&*file, body, &mut tail)).map_err(|e| self.found(e))?;
+        retry_once(|| self.read_at(&*file, body, &mut tail)).map_err(|e| self.found(e))?;
         if file.len()? != self.meta().bytes {
-            return Err(self.corrupt(body, "the file on disk has another length"));
+            return Err(self.corrupt(body, "the file's length has changed since it was opened"));
         }
         self.verify_tail(&tail)?;
         Ok((self.meta().bytes.saturating_sub(from as u64), true))
@@ -71,7 +71,7 @@ impl Reader {
             }
             Ok(())
         };
-        surely(read).map_err(|e| self.found(e))?;
+        retry_once(read).map_err(|e| self.found(e))?;
         if from == body && at + into.len() as u64 == len {
             self.verify_tail(into)?;
         }
@@ -82,23 +82,25 @@ impl Reader {
         let (checksums, footer) = tail.split_at(tail.len() - self.footer().len());
         if crc32fast::hash(checksums) != self.footer().checksums || footer != Footer::encode(self.footer()) {
             let body = self.footer().body_len();
-            return Err(self.corrupt(body, "the checksums or the footer on disk differ from what was opened"));
+            return Err(
+                self.corrupt(body, "the checksums or the footer have changed since the file was opened")
+            );
         }
         Ok(())
     }
 
     /// Decodes the whole block and checks its consistency: ordering, counts, time spans, digests and the index.
-    pub(super) fn verify_meaning(&self, key_of_ids: SeriesKey) -> Result<()> {
+    pub(super) fn verify_contents(&self, key_of_ids: SeriesKey) -> Result<()> {
         if !self.deletions().is_empty() {
-            return self.hiding(Arc::default()).verify_meaning(key_of_ids);
+            return self.with_deletions(Arc::default()).verify_contents(key_of_ids);
         }
         let meta = self.meta();
         let mut lists: HashMap<Vec<u8>, Vec<u32>> = HashMap::new();
-        let (mut cursor, mut reading) = (self.cursor(), Reading::default());
+        let (mut cursor, mut reading) = (self.cursor(), SampleCursor::default());
         let mut last: Option<Labels> = None;
         let mut samples = Samples::default();
         let (mut floats, mut histograms) = (0, 0);
-        let mut windows = Sums::new(self.footer().window_ms);
+        let mut windows = WindowDigests::new(self.footer().window_ms);
         let mut span = TimeRange::new(i64::MAX, i64::MIN);
         for series in 0..self.series_count() {
             let wrong = |what: &str| self.malformed(Section::Series, 0, &format!("series {series}: {what}"));
@@ -116,7 +118,7 @@ impl Reader {
             let own = reading.span(self, series)?;
             let times = || samples.timestamps.iter().copied().chain(samples.histograms.iter().map(|h| h.0));
             if times().min() != Some(own.min.0) || times().max() != Some(own.max.0) {
-                return Err(wrong("its samples do not fill its span"));
+                return Err(wrong("its samples do not match its recorded time span"));
             }
             span = span.hull(own);
             floats += samples.timestamps.len() as u64;
@@ -129,17 +131,21 @@ impl Reader {
             last = Some(labels);
         }
         if (floats + histograms, histograms) != (meta.samples, meta.histograms) {
-            let found = format!("{floats} floats and {histograms} histograms, the footer says otherwise");
+            let found =
+                format!("found {floats} floats and {histograms} histograms, which does not match the footer");
             return Err(self.corrupt(self.footer().body_len(), found));
         }
         let is_other = |stored: &[u8]| !stored.is_empty() && stored != windows.encode();
         if meta.digest.is_some_and(|stored| stored != windows.total()) || is_other(self.windows()) {
-            let found = "the samples have another digest than the footer (is it a block of another cluster?)";
+            let found =
+                "the digest of the samples does not match the footer (is the block from another cluster?)";
             return Err(self.corrupt(self.footer().body_len(), found));
         }
         let inside = meta.range.min <= span.min && span.max <= meta.range.max;
         if span != meta.span || (meta.series > 0 && !inside) {
-            return Err(self.corrupt(self.footer().body_len(), "the samples do not fill the footer's span"));
+            return Err(
+                self.corrupt(self.footer().body_len(), "the samples do not match the footer's time span")
+            );
         }
         self.each_label(|key, list| {
             if lists.remove(key) == Some(list) {
@@ -149,7 +155,7 @@ impl Reader {
             Err(self.malformed(
                 Section::Labels,
                 0,
-                &format!("the list of {label:?} is not that of its series"),
+                &format!("the posting list of {label:?} does not match the series that have this label"),
             ))
         })?;
         match lists.into_keys().next() {

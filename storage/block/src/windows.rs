@@ -16,22 +16,22 @@ use std::collections::BTreeMap;
 pub(super) const ENTRY: usize = 24;
 
 /// Accumulates window digests while a block is built.
-pub(super) struct Sums {
+pub(super) struct WindowDigests {
     window_ms: i64,
     windows: BTreeMap<i64, Digest>,
     /// Scratch buffer for one window of a series with histograms or start timestamps.
     part: Samples,
 }
 
-impl Sums {
-    pub fn new(window_ms: i64) -> Sums {
+impl WindowDigests {
+    pub fn new(window_ms: i64) -> WindowDigests {
         assert!(window_ms > 0, "BUG: windows of {window_ms} ms");
-        Sums { window_ms, windows: BTreeMap::new(), part: Samples::default() }
+        WindowDigests { window_ms, windows: BTreeMap::new(), part: Samples::default() }
     }
 
     /// Adds the samples of one series, which are sorted.
     pub fn add(&mut self, id: SeriesId, samples: &Samples) {
-        let Sums { window_ms, windows, part } = self;
+        let WindowDigests { window_ms, windows, part } = self;
         let key = DigestKey::new(id);
         let is_plain = samples.starts.is_empty() && samples.histograms.is_empty();
         let (mut float, mut histogram) = (0, 0);
@@ -98,7 +98,7 @@ impl Reader {
         if !span.overlaps(&range) {
             return Some(Digest::default());
         }
-        if self.may_hide_of(range) {
+        if self.may_hide(range) {
             return None;
         }
         if range.min <= span.min && span.max <= range.max {

@@ -49,7 +49,7 @@ pub(super) enum Origin {
 }
 
 /// The results of an append, accumulated while the batch is processed.
-struct Outcomes {
+struct AppendResults {
     now: i64,
     accept: std::ops::RangeInclusive<i64>,
     origin: Origin,
@@ -79,7 +79,7 @@ impl Sink for Engine {
         self.wal.health.check_writable()?;
         let deleted = self.deleted.read();
         let (oldest, newest) = self.retention.accepted();
-        Ok(self.exemplars.append(deleted.made(), TimeRange::new(oldest, newest), exemplars))
+        Ok(self.exemplars.append(deleted.applied(), TimeRange::new(oldest, newest), exemplars))
     }
 }
 
@@ -92,9 +92,9 @@ impl Engine {
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
         let log = self.wal.admit()?;
-        let noted = self.deleted.read();
+        let deletion_state = self.deleted.read();
         if let Origin::Replica { deleted } = origin {
-            noted.admit(deleted)?;
+            deletion_state.admit(deleted)?;
         }
         let now = self.clock.now().0;
         let (oldest, newest) = match origin {
@@ -104,7 +104,7 @@ impl Engine {
             }
             Origin::Replica { .. } => (i64::MIN, i64::MAX),
         };
-        let mut outcomes = Outcomes {
+        let mut outcomes = AppendResults {
             now,
             // A full flush covers timestamps before `i64::MAX`, so a sample at `i64::MAX` could never be flushed.
             accept: oldest..=newest.min(i64::MAX - 1),
@@ -119,7 +119,7 @@ impl Engine {
         let appended =
             SCRATCH.with_borrow_mut(|scratch| self.append_all(batch, only, scratch, &mut outcomes));
         // Wake the commit thread once, so that all shards share an fsync. Records may be pending even after an error.
-        log.call();
+        log.wake_committer();
         appended?;
         self.count(&outcomes);
         if planted(Mistake::DropByOwnClock) {
@@ -132,7 +132,7 @@ impl Engine {
             }
             _ => Box::pin(std::future::ready(Ok(()))),
         };
-        let Outcomes { written, unknown, rejected, .. } = outcomes;
+        let AppendResults { written, unknown, rejected, .. } = outcomes;
         Ok(Appended { durable, written, unknown, rejected })
     }
 
@@ -141,7 +141,7 @@ impl Engine {
         batch: &Batch,
         only: Option<&[u32]>,
         scratch: &mut Scratch,
-        outcomes: &mut Outcomes,
+        outcomes: &mut AppendResults,
     ) -> Result<(), Error> {
         let Scratch { starts, order, slots, writer, record } = scratch;
         group(batch, only, self.options.shards, starts, order);
@@ -181,7 +181,7 @@ impl Engine {
     ) -> crate::Result<()> {
         if !writer.is_empty() {
             writer.finish(shard, state.generation, record);
-            state.logged = Some(self.wal.append_part(&state.log, record)?);
+            state.logged = Some(self.wal.append_without_wake(&state.log, record)?);
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Engine {
         index: u32,
         located: Option<u32>,
         writer: &mut RowsWriter,
-        outcomes: &mut Outcomes,
+        outcomes: &mut AppendResults,
     ) {
         let series = &batch.series[index as usize];
         let refused = outcomes.reject_out_of_bounds(batch, series, index);
@@ -212,7 +212,7 @@ impl Engine {
                 outcomes.unknown.push(index);
                 return;
             }
-            None if outcomes.origin != Origin::Writer && !self.is_named_rightly(batch, series) => {
+            None if outcomes.origin != Origin::Writer && !self.has_valid_id(batch, series) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
             }
             None => {
@@ -243,7 +243,7 @@ impl Engine {
                 continue;
             }
             outcomes.written.floats += 1;
-            let straight = known.is_straight(t, start);
+            let straight = known.is_in_order(t, start);
             outcomes.out_of_order += u64::from(!straight);
             if known.append_float(t, start, v, &mut head.scratch, &mut head.sample_bytes) == Outcome::Known {
                 continue;
@@ -251,7 +251,7 @@ impl Engine {
             (first, last) = (first.min(t), last.max(t));
             match straight {
                 true => minutes.count(outcomes.now, key, t, v),
-                false => minutes.mix(outcomes.now, TimeRange::new(t, t)),
+                false => minutes.mark_mixed(outcomes.now, TimeRange::new(t, t)),
             }
             if start == 0 {
                 writer.float(number, t, v);
@@ -268,22 +268,22 @@ impl Engine {
             let shared = Arc::new(row.histogram.clone());
             known.append_histogram(row.timestamp, row.start, shared, &mut head.sample_bytes);
             (first, last) = (first.min(row.timestamp), last.max(row.timestamp));
-            minutes.mix(outcomes.now, TimeRange::new(row.timestamp, row.timestamp));
+            minutes.mark_mixed(outcomes.now, TimeRange::new(row.timestamp, row.timestamp));
             writer.histogram(number, row.timestamp, row.start, &row.histogram);
         }
         if first <= last {
-            head.saw(TimeRange::new(first, last));
+            head.record_range(TimeRange::new(first, last));
             digests.changed(TimeRange::new(first, last));
         }
     }
 
     /// Returns whether labels received from another node are canonical and hash to the claimed id.
-    fn is_named_rightly(&self, batch: &Batch, series: &BatchSeries) -> bool {
+    fn has_valid_id(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let labels = batch.labels(series);
         model::labels::is_canonical(labels) && self.key.id(labels) == series.id
     }
 
-    fn count(&self, outcomes: &Outcomes) {
+    fn count(&self, outcomes: &AppendResults) {
         let c = &self.counters;
         let add = |counter: &AtomicU64, n: u64| {
             if n > 0 {
@@ -363,7 +363,7 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
     }
 }
 
-impl Outcomes {
+impl AppendResults {
     /// Rejects the rows outside the accepted time range and returns their number.
     #[inline]
     fn reject_out_of_bounds(&mut self, batch: &Batch, series: &BatchSeries, index: u32) -> u32 {

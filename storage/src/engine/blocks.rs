@@ -28,10 +28,10 @@ use std::sync::Arc;
 
 /// The action to take on an obsolete block file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    Removed,
+pub(super) enum Disposal {
+    Delete,
     /// Move the damaged file of this shard to quarantine.
-    SetAside(Shard),
+    Quarantine(Shard),
 }
 
 /// The files in `blocks/`. A block that leaves its shard's list becomes obsolete in the same step.
@@ -44,7 +44,7 @@ pub(super) struct BlockStore {
     window_ms: i64,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// The files that are waiting for the next sweep.
-    obsolete: Mutex<BTreeMap<PathBuf, Fate>>,
+    obsolete: Mutex<BTreeMap<PathBuf, Disposal>>,
 }
 
 impl BlockStore {
@@ -79,7 +79,7 @@ impl BlockStore {
     /// Schedules the deletion of blocks that never entered a shard's list.
     pub fn discard<'a>(&self, blocks: impl IntoIterator<Item = &'a Arc<block::Reader>>) {
         for block in blocks {
-            self.obsolete.lock().insert(block.meta().path.clone(), Fate::Removed);
+            self.obsolete.lock().insert(block.meta().path.clone(), Disposal::Delete);
         }
     }
 
@@ -99,7 +99,7 @@ impl BlockStore {
         &self,
         shard: &ShardStore,
         change: Change,
-        fate: Fate,
+        disposal: Disposal,
         also: impl FnOnce(&mut State) -> T,
     ) -> Option<T> {
         let (removed, is_new) = (change.remove.clone(), change.remove.is_empty() && !change.add.is_empty());
@@ -113,7 +113,7 @@ impl BlockStore {
         }?;
         for block in removed {
             block.detach();
-            obsolete.insert(block.meta().path.clone(), fate);
+            obsolete.insert(block.meta().path.clone(), disposal);
         }
         Some(done)
     }
@@ -124,8 +124,8 @@ impl BlockStore {
             let mut obsolete = self.obsolete.lock();
             let Some(first) = obsolete.first_entry() else { break };
             match *first.get() {
-                Fate::Removed => _ = disk::if_exists(self.dir.vfs.remove(first.key()))?,
-                Fate::SetAside(shard) => quarantine::add(&self.dir, shard, first.key())?,
+                Disposal::Delete => _ = disk::if_exists(self.dir.vfs.remove(first.key()))?,
+                Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, first.key())?,
             }
             folders.extend(first.remove_entry().0.parent().map(Path::to_owned));
         }

@@ -35,8 +35,8 @@ impl Engine {
     /// Fails on a disk error, and with [`Error::Refused`] if there is too little space. Finished work is kept.
     pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
-        let (made, mut done) = (self.deleted.read().made(), Compacted::default());
-        if self.cleaned() >= made {
+        let (applied, mut done) = (self.deleted.read().applied(), Compacted::default());
+        if self.cleaned() >= applied {
             return Ok(done);
         }
         let refused = |why: String| Err(self.dir.refusal(why));
@@ -53,7 +53,7 @@ impl Engine {
             }
         }
         self.clean_other_files(&mut self.tasks.maintenance.lock())?;
-        if self.cleaned() >= made {
+        if self.cleaned() >= applied {
             return Ok(done);
         }
         let free = self.dir.free_bytes()?;
@@ -99,7 +99,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        if self.settle_deletions(shard, &block)? {
+        if self.clear_unaffecting_deletions(shard, &block)? {
             return Ok(Merge::Finished);
         }
         let bytes = block.meta().bytes;
@@ -114,7 +114,7 @@ impl Engine {
 
     fn clean_other_files(&self, maintenance: &mut Maintenance) -> Result<()> {
         self.sweep(maintenance)?;
-        self.look_at_space(maintenance)?;
+        self.check_free_space(maintenance)?;
         self.quarantine(maintenance)?;
         let is_logged = self.deleted.read().is_logged();
         if is_logged && self.has_room_to_flush()? {
@@ -122,19 +122,19 @@ impl Engine {
         }
         self.clean_quarantine()?;
         self.forget_deletions()?;
-        self.look_at_space(maintenance)
+        self.check_free_space(maintenance)
     }
 
     /// Removes the quarantined files that may contain deleted samples. A damaged file cannot be rewritten, so it stays
     /// only if its time range or its intact index shows that no deletion affects it.
     fn clean_quarantine(&self) -> Result<()> {
-        let mut noted = self.deleted.write();
+        let mut deletion_state = self.deleted.write();
         for file in quarantine::list(&self.dir)? {
-            let mut pending = noted.pending(file.id);
+            let mut pending = deletion_state.pending(file.id);
             pending.retain(|deletion| deletion.range.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
                 let opened = self.blocks.open(&file.path);
-                match opened.and_then(|block| block.hiding(pending.into()).hides_any()) {
+                match opened.and_then(|block| block.with_deletions(pending.into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
                     Err(error) => return Err(error),
@@ -143,7 +143,7 @@ impl Engine {
             if !is_unaffected {
                 quarantine::remove(&self.dir, &file.path)?;
             }
-            noted.release(file.id);
+            deletion_state.release(file.id);
         }
         Ok(())
     }

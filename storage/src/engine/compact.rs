@@ -10,7 +10,7 @@
 //!
 //! Replicas compact independently. They are compared by per-window digests, which do not depend on block boundaries.
 
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use super::clean::Effort;
 use super::levels::{self, Candidate};
 use super::{Engine, Result};
@@ -46,7 +46,7 @@ pub(super) enum Merge {
 struct Input<'a> {
     block: &'a Arc<block::Reader>,
     labels: block::LabelCursor<'a>,
-    samples: block::Reading,
+    samples: block::SampleCursor,
     /// Number of the next series to merge.
     next: u32,
     next_labels: Option<Labels>,
@@ -54,13 +54,13 @@ struct Input<'a> {
 
 impl<'a> Input<'a> {
     fn new(block: &'a Arc<block::Reader>) -> Result<Input<'a>> {
-        let reading = block::Reading::default();
+        let reading = block::SampleCursor::default();
         let mut input = Input { block, labels: block.cursor(), samples: reading, next: 0, next_labels: None };
-        input.look()?;
+        input.load_labels()?;
         Ok(input)
     }
 
-    fn look(&mut self) -> Result<()> {
+    fn load_labels(&mut self) -> Result<()> {
         let is_there = self.next < self.block.series_count();
         self.next_labels = is_there.then(|| self.labels.labels(self.next)).transpose()?;
         Ok(())
@@ -69,7 +69,7 @@ impl<'a> Input<'a> {
     fn take(&mut self, into: &mut Samples) -> Result<()> {
         self.samples.read(self.block, self.next, TimeRange::ALL, into)?;
         self.next += 1;
-        self.look()
+        self.load_labels()
     }
 }
 
@@ -113,7 +113,8 @@ impl Engine {
 
     /// Returns the next blocks of a shard to merge.
     fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
-        let (cells, now) = (levels::cells(self.options.block_window_ms, self.kept_ms()), self.clock.now().0);
+        let (cells, now) =
+            (levels::cells(self.options.block_window_ms, self.effective_retention_ms()), self.clock.now().0);
         let (mut blocks, in_head) = {
             let state = shard.state.lock();
             self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
@@ -157,7 +158,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<Option<u64>> {
         let ranges = blocks.iter().map(|block| block.meta().range);
-        let range = ranges.reduce(TimeRange::hull).expect("BUG: nothing is to be merged");
+        let range = ranges.reduce(TimeRange::hull).expect("BUG: a merge without blocks");
         let level = blocks.iter().map(|block| block.meta().level).max().unwrap_or(0).saturating_add(1);
         let kept = TimeRange::new(self.retention.removable().max(range.min.0).min(range.max.0), range.max.0);
         let mut builder = self.blocks.builder(shard.number, range, level)?;
@@ -198,12 +199,12 @@ impl Engine {
             return Ok(Some(0));
         }
         let new = self.blocks.finish(builder)?;
-        self.take_the_place(shard, blocks, new.as_ref(), kept);
+        self.replace_inputs(shard, blocks, new.as_ref(), kept);
         Ok(Some(new.map_or(0, |block| block.meta().bytes)))
     }
 
     /// Replaces `blocks` with `new`, or discards `new` if one of them is no longer listed.
-    fn take_the_place(
+    fn replace_inputs(
         &self,
         shard: &ShardStore,
         blocks: &[Arc<block::Reader>],
@@ -215,7 +216,7 @@ impl Engine {
         let differs =
             first.filter(|first| *first < kept.min).map(|_| TimeRange::new(i64::MIN, kept.min.0 - 1));
         let change = Change { remove: blocks.to_vec(), add: new.cloned().into_iter().collect(), differs };
-        if self.blocks.change(shard, change, Fate::Removed, |_| ()).is_none() {
+        if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_none() {
             self.blocks.discard(new);
         }
     }

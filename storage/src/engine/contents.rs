@@ -113,7 +113,7 @@ impl List {
         self.missing_log(found.log).into_iter().chain(self.missing_blocks(found)).collect()
     }
 
-    /// The description is compared with the saved one ([`Ledger::withdraw_outgrown`]), so its wording must not change.
+    /// The description is compared with the saved one ([`Ledger::remove_if_changed`]), so its wording must not change.
     fn missing_log(&self, log: &Log) -> Option<Finding> {
         let segments = log.segments();
         let first = segments.first().map(|info| info.segment);
@@ -147,7 +147,7 @@ impl List {
             let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
             if there.contains(&(*shard, name.as_str().into()))
                 || range.max.0 < found.removable
-                || found.ledger.knows(&block_source(*shard, name))
+                || found.ledger.has_entry(&block_source(*shard, name))
             {
                 continue;
             }
@@ -183,8 +183,8 @@ pub(super) fn refusal(missing: &[&str]) -> String {
         more => format!("; and {more} more"),
     };
     format!(
-        "a part of the data is missing ({}{more}), and no other node has it. Was a volume not mounted, or a copy made while the server was running? Put back what is \
-         missing; or remove the file `{FILE}` there to accept the loss and start with what is left",
+        "data is missing ({}{more}), and no other node has it. Was a volume not mounted, or a copy made while the server was running? Restore the \
+         missing files, or remove the file `{FILE}` in this directory to accept the loss and start with the remaining data",
         missing[..missing.len().min(SHOWN)].join("; ")
     )
 }
@@ -228,7 +228,7 @@ impl Engine {
     }
 
     /// Writes the list at startup, so that the files found now are required from here on.
-    pub(super) fn begin_list(&self, is_flush_listed: bool) -> Result<()> {
+    pub(super) fn create_list(&self, is_flush_listed: bool) -> Result<()> {
         // On a full disk reads still work, and maintenance writes the list once there is space.
         if self.list_contents_if_room()? && !is_flush_listed {
             self.log_listed(&self.wal.log())?;

@@ -158,7 +158,7 @@ impl Ledger {
                 range: TimeRange::ALL,
                 source: FILE.to_owned(),
                 what: format!(
-                    "{} is damaged itself: what was damaged is not known any more",
+                    "{} (the list of known damage) is corrupt, so any data may be incomplete",
                     dir.path.join(FILE).display()
                 ),
             });
@@ -176,13 +176,13 @@ impl Ledger {
     }
 
     /// Returns whether there is an entry for `source`, open or not.
-    pub fn knows(&self, source: &str) -> bool {
+    pub fn has_entry(&self, source: &str) -> bool {
         self.entries.iter().any(|entry| entry.source == source)
     }
 
     /// Adds an entry, unless one with the same source exists.
     pub fn add(&mut self, finding: Finding) {
-        if self.knows(&finding.source) {
+        if self.has_entry(&finding.source) {
             return;
         }
         self.dirty = true;
@@ -194,7 +194,7 @@ impl Ledger {
                 shard: None,
                 range: TimeRange::ALL,
                 source: format!("many/{}", self.next),
-                what: format!("more than {ENTRIES_MAX} damaged places; the last: {}", finding.what),
+                what: format!("more than {ENTRIES_MAX} damaged locations; the latest: {}", finding.what),
             });
             return;
         }
@@ -215,21 +215,21 @@ impl Ledger {
     }
 
     /// Removes an entry with the same source but a different description, so that `finding` counts as new.
-    pub fn withdraw_outgrown(&mut self, finding: &Finding) {
+    pub fn remove_if_changed(&mut self, finding: &Finding) {
         if self.entries.iter().any(|entry| entry.source == finding.source && entry.what != finding.what) {
-            self.withdraw(&finding.source);
+            self.remove(&finding.source);
         }
     }
 
     /// Drops the repaired WAL entries whose damage was not found again at startup.
-    pub fn forget_gone(&mut self, found: &[String]) {
+    pub fn drop_repaired(&mut self, found: &[String]) {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.is_open() || found.contains(&entry.source));
         self.dirty |= self.entries.len() < before;
     }
 
     /// Removes the entry for `source`, for example because a block file was restored.
-    pub fn withdraw(&mut self, source: &str) {
+    pub fn remove(&mut self, source: &str) {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.source != source);
         self.dirty |= self.entries.len() < before;
@@ -269,7 +269,7 @@ impl Ledger {
         let wanted: Vec<String> = self.entries.iter().filter_map(|e| quarantined_name(&e.source)).collect();
         for file in dir.list(&folder)? {
             // If the ledger itself was corrupt, no file is known to be repaired.
-            if !self.knows(FILE) && !wanted.contains(&file.name) {
+            if !self.has_entry(FILE) && !wanted.contains(&file.name) {
                 dir.vfs.remove(&folder.join(&file.name))?;
             }
         }
@@ -277,7 +277,7 @@ impl Ledger {
     }
 
     /// Marks a damage number as repaired. Returns the name of the quarantined file if it can now be deleted.
-    fn mend(&mut self, number: u64, shards: u32) -> Option<String> {
+    fn mark_repaired(&mut self, number: u64, shards: u32) -> Option<String> {
         let (number, shard) = (number >> 16, model::Shard(number as u16));
         let at = self.entries.iter().position(|entry| entry.number == number)?;
         let entry = &mut self.entries[at];
@@ -354,7 +354,7 @@ impl DamageLog {
     /// Gives a block's entry a new number, so that a repair started under the old number cannot close it.
     pub fn renew(&self, shard: &ShardStore, block: &block::Reader) {
         let (finding, mut ledger) = (finding(shard, block), self.ledger.lock());
-        ledger.withdraw(&finding.source);
+        ledger.remove(&finding.source);
         ledger.add(finding);
     }
 
@@ -369,10 +369,10 @@ impl DamageLog {
     }
 
     /// See [`model::Replica::mended`].
-    pub fn mend(&self, number: u64) -> Result<()> {
+    pub fn mark_repaired(&self, number: u64) -> Result<()> {
         let file = {
             let mut ledger = self.ledger.lock();
-            let file = ledger.mend(number, self.shards);
+            let file = ledger.mark_repaired(number, self.shards);
             // Force a rescan: a damaged block that was not quarantined yet must be reported again.
             self.scanned.store(u64::MAX, SeqCst);
             ledger.save(&self.dir)?;
@@ -390,7 +390,7 @@ impl DamageLog {
         }
         let all = ledger.damages(self.shards);
         drop(ledger);
-        all.iter().filter(|one| one.range.max.0 < cut_off).try_for_each(|one| self.mend(one.number))
+        all.iter().filter(|one| one.range.max.0 < cut_off).try_for_each(|one| self.mark_repaired(one.number))
     }
 }
 
@@ -445,17 +445,17 @@ mod tests {
         );
         assert_eq!(again.damages(4).len(), 5);
         // A repaired block's entry is removed. A repaired WAL entry stays while the WAL has the hole.
-        assert_eq!(again.mend(3, 4).as_deref(), Some("3.a.block"));
-        assert_eq!(again.mend(3, 4), None);
+        assert_eq!(again.mark_repaired(3, 4).as_deref(), Some("3.a.block"));
+        assert_eq!(again.mark_repaired(3, 4), None);
         for damage in again.damages(4) {
-            again.mend(damage.number, 4);
+            again.mark_repaired(damage.number, 4);
         }
         assert_eq!(again.damages(4), []);
-        assert!(again.knows("log/1/20") && !again.knows("block/3/a.block"));
-        again.forget_gone(&["log/1/20".to_owned()]);
+        assert!(again.has_entry("log/1/20") && !again.has_entry("block/3/a.block"));
+        again.drop_repaired(&["log/1/20".to_owned()]);
         again.add(finding(None, "log/1/20"));
         assert_eq!(again.damages(4), []);
-        again.forget_gone(&[]);
+        again.drop_repaired(&[]);
         again.add(finding(None, "log/1/20"));
         assert_eq!(again.damages(4).len(), 4);
         assert_eq!(again.damages(1)[0].number, 2 << 16, "numbers are never given again");

@@ -12,9 +12,9 @@
 //!   that a deletion could not see.
 
 mod metadata;
-mod noted;
+mod state;
 
-pub(super) use noted::Noted;
+pub(super) use state::DeletionState;
 
 use super::Engine;
 use crate::faults::{Mistake, planted};
@@ -25,13 +25,13 @@ use std::sync::Arc;
 
 impl Engine {
     /// See [`model::Replica::delete`].
-    pub(super) fn make_deletions(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<()> {
-        let mut noted = self.deleted.write();
-        if upto <= noted.made() {
+    pub(super) fn apply_deletions(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<()> {
+        let mut deletion_state = self.deleted.write();
+        if upto <= deletion_state.applied() {
             return Ok(());
         }
         let new: Vec<_> =
-            deletions.iter().filter(|deletion| deletion.number > noted.made()).cloned().collect();
+            deletions.iter().filter(|deletion| deletion.number > deletion_state.applied()).cloned().collect();
         if !new.is_empty() {
             let (log, mut record) = (self.wal.log(), Vec::new());
             for deletion in &new {
@@ -45,16 +45,16 @@ impl Engine {
             self.delete_metadata(&new)?;
         }
         self.exemplars.delete(upto, &new)?;
-        let after = noted.after(upto, &new, self)?;
+        let after = deletion_state.after(upto, &new, self)?;
         after.write(&self.dir)?;
-        *noted = after;
+        *deletion_state = after;
         Ok(())
     }
 
     /// Returns the deletion state to write into a snapshot of the current blocks.
-    pub(super) fn deletions_of_copy(&self) -> Result<Noted> {
-        let noted = self.deleted.read();
-        Ok(noted.after(noted.made(), &[], self)?.of_copy())
+    pub(super) fn deletions_for_snapshot(&self) -> Result<DeletionState> {
+        let deletion_state = self.deleted.read();
+        Ok(deletion_state.after(deletion_state.applied(), &[], self)?.for_snapshot())
     }
 
     /// Drops fully applied deletions from the note, because their selectors may contain sensitive data.
@@ -62,18 +62,18 @@ impl Engine {
         if self.deleted.read().is_settled() {
             return Ok(());
         }
-        let mut noted = self.deleted.write();
-        let after = noted.after(noted.made(), &[], self)?;
-        if after != *noted {
+        let mut deletion_state = self.deleted.write();
+        let after = deletion_state.after(deletion_state.applied(), &[], self)?;
+        if after != *deletion_state {
             after.write(&self.dir)?;
-            *noted = after;
+            *deletion_state = after;
         }
         Ok(())
     }
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
         // An import may contain deleted series, and its series are unknown until it is complete.
-        self.give_up_imports(shard, None)?;
+        self.abandon_shard_imports(shard, None)?;
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
         let mut has_empty = false;
@@ -93,10 +93,10 @@ impl Engine {
             new.iter().any(|deletion| deletion.range.overlaps(&block.meta().span))
         };
         let remove: Vec<_> = state.blocks.iter().filter(concerns).cloned().collect();
-        let hiding = |block: &Arc<block::Reader>| {
-            Arc::new(block.hiding(block.deletions().iter().chain(new).cloned().collect()))
+        let with_deletions = |block: &Arc<block::Reader>| {
+            Arc::new(block.with_deletions(block.deletions().iter().chain(new).cloned().collect()))
         };
-        let add = remove.iter().map(hiding).collect();
+        let add = remove.iter().map(with_deletions).collect();
         state.change_blocks(now, Change { remove: remove.clone(), add, differs: None });
         drop(state);
         // Queries on the old readers must keep working even after the files are deleted.
@@ -105,13 +105,17 @@ impl Engine {
     }
 
     /// Clears a block's pending deletions if none of them affects it, and returns whether that was the case.
-    pub(super) fn settle_deletions(&self, shard: &ShardStore, block: &Arc<block::Reader>) -> Result<bool> {
+    pub(super) fn clear_unaffecting_deletions(
+        &self,
+        shard: &ShardStore,
+        block: &Arc<block::Reader>,
+    ) -> Result<bool> {
         if block.hides_any()? {
             return Ok(false);
         }
         let change = Change {
             remove: vec![block.clone()],
-            add: vec![Arc::new(block.hiding(Arc::default()))],
+            add: vec![Arc::new(block.with_deletions(Arc::default()))],
             differs: None,
         };
         if shard.state.lock().change_blocks(self.clock.now().0, change) {

@@ -16,7 +16,7 @@
 //! windows that it touches.
 
 use super::Engine;
-use super::read::Places;
+use super::read::Cursors;
 use crate::block::Reader;
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
@@ -76,7 +76,7 @@ impl Digests {
             self.windows.remove(key);
         }
         if !touched.is_empty() {
-            self.measure();
+            self.update_bounds();
         }
         let before = self.windows.keys().map(|key| key.1).filter(|max| *max < range.min).max();
         let behind = self.windows.keys().map(|key| key.0).filter(|min| *min > range.max).min();
@@ -86,7 +86,7 @@ impl Digests {
         });
     }
 
-    fn measure(&mut self) {
+    fn update_bounds(&mut self) {
         self.newest = self.windows.keys().map(|key| key.1).max().unwrap_or(Timestamp::MIN);
         self.longest = self.windows.keys().map(|key| key.1.0.abs_diff(key.0.0)).max().unwrap_or(0);
     }
@@ -106,7 +106,7 @@ impl Digests {
             // Evict the least recently used. Ranges whose ends move with time are never requested again.
             let oldest = self.windows.iter().min_by_key(|(_, window)| window.used).map(|(key, _)| *key);
             oldest.map(|key| self.windows.remove(&key));
-            self.measure();
+            self.update_bounds();
         }
         self.gap = self.gap.filter(|gap| !gap.overlaps(&window));
         self.windows.insert(key, Window { ticket: asked, used: asked, digest: None });
@@ -132,7 +132,7 @@ type InHead<'a> = (Option<TimeRange>, &'a dyn Fn(TimeRange) -> bool);
 
 /// Sums the blocks' stored digests over `range`. Also returns the subranges that need a scan, because several blocks
 /// share a window or the head has samples in it.
-fn settle(
+fn sum_stored(
     blocks: &[Arc<Reader>],
     range: TimeRange,
     window_ms: i64,
@@ -158,14 +158,14 @@ fn settle(
         places = behind;
         match together {
             [(_, Some(block))] if let Some(digest) = block.digest(range) => sum += digest,
-            _ => settle_windows(together, whole, window_ms, in_head, &mut sum, &mut rest),
+            _ => sum_stored_windows(together, whole, window_ms, in_head, &mut sum, &mut rest),
         }
     }
     (sum, rest)
 }
 
-/// Like [`settle`], but handles each window of overlapping sources separately.
-fn settle_windows(
+/// Like [`sum_stored`], but handles each window of overlapping sources separately.
+fn sum_stored_windows(
     places: &[(TimeRange, Option<&Reader>)],
     range: TimeRange,
     window_ms: i64,
@@ -204,19 +204,19 @@ fn windows_of(range: TimeRange, window_ms: i64) -> Option<impl Iterator<Item = T
 }
 
 /// A locked view of the digests of one shard that are available without scanning.
-struct Known<'a> {
+struct KnownDigests<'a> {
     state: &'a mut State,
     window_ms: i64,
     /// Time bounds of all samples in the shard.
     bounds: TimeRange,
 }
 
-impl Known<'_> {
-    fn new(state: &mut State, window_ms: i64) -> Known<'_> {
+impl KnownDigests<'_> {
+    fn new(state: &mut State, window_ms: i64) -> KnownDigests<'_> {
         let spans = state.blocks.iter().map(|block| block.meta().span);
         let nothing = TimeRange { min: Timestamp::MAX, max: Timestamp::MIN };
         let bounds = spans.chain(state.head.span()).fold(nothing, TimeRange::hull);
-        Known { state, window_ms, bounds }
+        KnownDigests { state, window_ms, bounds }
     }
 
     /// Clips `range` to the shard's bounds, widened to multiples of `cell_ms`. Returns `None` if they do not overlap.
@@ -232,15 +232,15 @@ impl Known<'_> {
         if let Some(digest) = self.state.head.minutes.digest(minutes) {
             return Some(digest);
         }
-        let (sum, unknown) = self.look(self.within(range, self.window_ms)?);
+        let (sum, unknown) = self.sum_known(self.within(range, self.window_ms)?);
         unknown.is_empty().then_some(sum)
     }
 
     /// Returns the sum of the stored, cached and per-minute digests in `range`, and the windows that have none.
-    fn look(&mut self, range: TimeRange) -> (Digest, Vec<TimeRange>) {
+    fn sum_known(&mut self, range: TimeRange) -> (Digest, Vec<TimeRange>) {
         let State { digests, head, blocks, .. } = &mut *self.state;
-        let in_head = |window| head.may_touch(window);
-        let (mut sum, rest) = settle(blocks, range, self.window_ms, (head.span(), &in_head));
+        let in_head = |window| head.may_overlap(window);
+        let (mut sum, rest) = sum_stored(blocks, range, self.window_ms, (head.span(), &in_head));
         let mut unknown = Vec::new();
         for part in rest {
             let Some(windows) = windows_of(part, self.window_ms) else {
@@ -270,7 +270,7 @@ impl Known<'_> {
             let first = floor(at, self.window_ms);
             let whole = TimeRange::new(first, ceil(within.max.0.min(minutes_from - 1), self.window_ms));
             let Some(windows) = windows_of(whole, self.window_ms) else { return Vec::new() };
-            let (_, unknown) = self.look(whole);
+            let (_, unknown) = self.sum_known(whole);
             let mut next = unknown.iter().peekable();
             let is_known = |window: &TimeRange| {
                 while next.next_if(|part| part.max < window.min).is_some() {}
@@ -292,7 +292,7 @@ impl Known<'_> {
         join(minutes, &mut pieces);
         let digest = |piece| {
             let counted = self.state.head.minutes.digest(piece);
-            (piece, counted.unwrap_or_else(|| self.look(piece).0))
+            (piece, counted.unwrap_or_else(|| self.sum_known(piece).0))
         };
         let mut pieces: Vec<(TimeRange, Digest)> = pieces.into_iter().map(digest).collect();
         // There are no samples outside the bounds, so extending the outer pieces does not change their digests.
@@ -342,7 +342,7 @@ fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
 impl Engine {
     /// See [`model::Replica::summary`].
     pub(super) fn summary_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Vec<(TimeRange, Digest)> {
-        Known::new(&mut shard.state.lock(), self.options.block_window_ms).summary(range)
+        KnownDigests::new(&mut shard.state.lock(), self.options.block_window_ms).summary(range)
     }
 
     /// See [`model::Replica::known_digests`].
@@ -352,34 +352,34 @@ impl Engine {
         ranges: &[TimeRange],
     ) -> Vec<Option<Digest>> {
         let mut state = shard.state.lock();
-        let mut known = Known::new(&mut state, self.options.block_window_ms);
+        let mut known = KnownDigests::new(&mut state, self.options.block_window_ms);
         ranges.iter().map(|range| known.digest(*range)).collect()
     }
 
     /// See [`model::Replica::digest`].
     pub(super) fn digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
         let mut series = Vec::new();
-        let mut gather = self.gather(range, false, &mut series);
+        let mut collector = self.collector(range, false, &mut series);
         let (ticket, blocks) = {
             let mut state = shard.state.lock();
             if let Some(known) = state.digests.get(range).or_else(|| state.head.minutes.digest(range)) {
                 return Ok(known);
             }
-            gather.head(&state.head, state.head.slots())?;
+            collector.head(&state.head, state.head.slots())?;
             (state.digests.begin(range), state.blocks.to_vec())
         };
         let window_ms = self.options.block_window_ms;
-        let in_head = gather.head_windows(window_ms);
+        let in_head = collector.head_windows(window_ms);
         let span = in_head.first().zip(in_head.last()).map(|(first, last)| {
             let (first, last) = (first.saturating_mul(window_ms), last.saturating_mul(window_ms));
             TimeRange::new(first, last.saturating_add(window_ms - 1))
         });
         let touches = |window: TimeRange| in_head.contains(&window.min.0.div_euclid(window_ms));
-        let (mut digest, rest) = settle(&blocks, range, window_ms, (span, &touches));
+        let (mut digest, rest) = sum_stored(&blocks, range, window_ms, (span, &touches));
         for block in blocks.iter().filter(|block| rest.iter().any(|part| part.overlaps(&block.meta().span))) {
-            gather.block(block, |_| true)?;
+            collector.block(block, |_| true)?;
         }
-        let (mut places, mut samples) = (Places::default(), Samples::default());
+        let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in &series {
             for part in &rest {
                 series.read(*part, &mut places, &mut samples)?;
@@ -397,11 +397,11 @@ impl Engine {
         range: TimeRange,
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
         let (mut all, mut digests) = (Vec::new(), Vec::new());
-        let mut gather = self.gather(range, false, &mut all);
-        let (head, blocks) = self.view_shard(shard, range, |head| gather.head(head, head.slots()));
+        let mut collector = self.collector(range, false, &mut all);
+        let (head, blocks) = self.view_shard(shard, range, |head| collector.head(head, head.slots()));
         head?;
-        blocks.iter().try_for_each(|block| gather.block(block, |_| true))?;
-        let (mut places, mut samples) = (Places::default(), Samples::default());
+        blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
+        let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in all {
             series.read(range, &mut places, &mut samples)?;
             if !samples.is_empty() {

@@ -81,9 +81,9 @@ fn length(log: &Log) -> u64 {
 
 /// Appends exemplars to a log and waits until they are durable.
 fn write(log: &Log, deleted: i64, exemplars: &[Exemplar]) -> Result<()> {
-    log.append_part(&record(deleted, &[]))?;
+    log.append_without_wake(&record(deleted, &[]))?;
     for part in exemplar::parts(exemplars, RECORD_BYTES) {
-        log.append_part(&record(deleted, part))?;
+        log.append_without_wake(&record(deleted, part))?;
         if log.pending_bytes() > PENDING_BYTES {
             log.commit(log.appended())?;
         }
@@ -131,7 +131,7 @@ impl Exemplars {
         let added: Vec<Exemplar> = new.iter().filter(is_new).cloned().collect();
         if let Journal::Open(log) = journal
             && exemplar::parts(&added, RECORD_BYTES)
-                .any(|part| log.append_part(&record(deleted, part)).is_err())
+                .any(|part| log.append_without_wake(&record(deleted, part)).is_err())
         {
             *journal = Journal::Failed;
         }

@@ -1,7 +1,7 @@
 //! Deletes the data that [`super::retention`] has expired, and reports how much data is hidden.
 
 use super::Engine;
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use super::flush::{Maintained, Maintenance};
 use crate::Result;
 use crate::shard::{Change, ShardStore};
@@ -49,7 +49,7 @@ impl Engine {
     /// size of the expired blocks in bytes.
     pub(super) fn expire(&self, maintenance: &Maintenance, done: &mut Maintained) -> Result<u64> {
         let bytes_max = self.retention.effective_bytes_max();
-        let (removable, mut bytes) = (self.retention.removable().max(self.oversize(bytes_max)), 0);
+        let (removable, mut bytes) = (self.retention.removable().max(self.size_cut_off(bytes_max)), 0);
         let before = TimeRange::new(i64::MIN, removable.saturating_sub(1));
         self.exemplars.expire(removable);
         for shard in self.shards.iter().filter(|_| removable > i64::MIN) {
@@ -62,7 +62,7 @@ impl Engine {
                 (remove.len() as u64, remove.iter().map(|block| block.meta().bytes).sum::<u64>());
             let change = Change { remove, differs: Some(before), ..Change::default() };
             // If compaction replaced one of them meanwhile, the next maintenance run tries again.
-            if self.blocks.change(shard, change, Fate::Removed, |_| ()).is_some() {
+            if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_some() {
                 bytes += size;
                 done.expired += count;
                 self.counters.blocks_expired.fetch_add(count, Relaxed);
@@ -81,7 +81,7 @@ impl Engine {
         self.retention.skip_grace(cut_off);
         // Remove blocks first, because that needs no free space and makes room for the flush.
         let bytes = self.expire(&maintenance, &mut Maintained::default())?;
-        self.look_at_space(&mut maintenance)?;
+        self.check_free_space(&mut maintenance)?;
         self.purge_heads(&mut maintenance, cut_off)?;
         Ok(Amount { bytes, ..hidden })
     }
@@ -99,7 +99,7 @@ impl Engine {
     /// Returns the amount of data in `range`, including hidden data.
     pub fn amount(&self, range: TimeRange) -> Amount {
         let mut all = Amount::default();
-        let mut saw = |t: i64| {
+        let mut record_range = |t: i64| {
             let t = Timestamp(t.max(range.min.0));
             all.oldest = Some(all.oldest.map_or(t, |oldest| oldest.min(t)));
         };
@@ -115,7 +115,7 @@ impl Engine {
                     let times = run.timestamps.iter().copied().chain(run.histograms.iter().map(|row| row.0));
                     times.filter(|t| range.contains(*t)).for_each(|t| {
                         samples += 1;
-                        saw(t);
+                        record_range(t);
                     });
                 }
             }
@@ -129,7 +129,7 @@ impl Engine {
                 };
                 samples += share(meta.samples);
                 bytes += share(meta.bytes);
-                saw(span.min.0);
+                record_range(span.min.0);
             }
         }
         Amount { samples, bytes, ..all }
@@ -151,7 +151,9 @@ impl Engine {
 
     /// Returns the amount of data that is beyond the retention or the size limit, but not deleted yet.
     pub fn hidden(&self) -> Amount {
-        self.amount_before(Timestamp(self.retention.cut_off().max(self.oversize(self.retention.bytes_max()))))
+        self.amount_before(Timestamp(
+            self.retention.cut_off().max(self.size_cut_off(self.retention.bytes_max())),
+        ))
     }
 
     /// Returns details if the retention or the size limit was lowered during the last grace period.
@@ -165,7 +167,7 @@ impl Engine {
         let bytes = bytes.map(|(was, left_ms)| Lowered {
             was: (was < u64::MAX).then_some(was),
             left_ms,
-            before: Timestamp(self.oversize(self.retention.bytes_max())),
+            before: Timestamp(self.size_cut_off(self.retention.bytes_max())),
         });
         (retention_ms.is_some() || bytes.is_some()).then_some(Shortened { retention_ms, bytes })
     }

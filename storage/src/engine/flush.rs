@@ -12,7 +12,7 @@
 //! Everything is flushed when the heads use too much memory, the WAL is too large, or the WAL is more than two windows
 //! old. Then `T` is `i64::MAX` and nothing is carried over.
 
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use super::{Engine, append};
 use crate::critical::Critical;
 use crate::head::{Garbage, Snapshot};
@@ -153,9 +153,9 @@ impl Engine {
         let read = self.retention.observe();
         // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);
-        let looked = self.look_at_space(&mut maintenance);
+        let looked = self.check_free_space(&mut maintenance);
         let quarantined = self.quarantine(&maintenance);
-        let flushed = self.flush_what_is_due(&mut maintenance, &mut done);
+        let flushed = self.flush_due(&mut maintenance, &mut done);
         let listed = self.list_contents(None);
         let forgotten = self.forget_deletions();
         let saved = self.save_exemplars();
@@ -169,10 +169,10 @@ impl Engine {
             return Ok(());
         }
         let deleted = self.deleted.read();
-        self.exemplars.save(deleted.made())
+        self.exemplars.save(deleted.applied())
     }
 
-    fn flush_what_is_due(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
+    fn flush_due(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
         let _critical = Critical::begin("a flush");
         loop {
             match self.view(maintenance).decide() {
@@ -349,11 +349,12 @@ impl Engine {
         // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };
-        let changed = self.blocks.change(shard, change, Fate::Removed, |state| {
+        let changed = self.blocks.change(shard, change, Disposal::Delete, |state| {
             last.into_iter().for_each(|last| state.head.minutes.seal(last));
             (state.head.forget(&frozen), state.head.shrink())
         });
-        let (_garbage, dropped): (Garbage, usize) = changed.expect("BUG: a flush removes no block");
+        let (_garbage, dropped): (Garbage, usize) =
+            changed.expect("BUG: a change that only adds blocks cannot fail");
         self.count_dropped(dropped);
         Ok(written)
     }

@@ -4,7 +4,7 @@
 //! A crash can bring the files back, and WAL replay can bring rows back. The caller must then forget the shard again.
 
 use super::Engine;
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use crate::shard::Change;
 use model::{Error, Forgotten, Shard};
 
@@ -22,7 +22,7 @@ impl Engine {
         let remove = shard.blocks();
         let blocks = remove.len() as u64;
         let head =
-            self.blocks.change(shard, Change { remove, ..Change::default() }, Fate::Removed, |state| {
+            self.blocks.change(shard, Change { remove, ..Change::default() }, Disposal::Delete, |state| {
                 state.digests = super::Digests::default();
                 std::mem::take(&mut state.head)
             });

@@ -23,10 +23,10 @@ const FIRST: i64 = 16;
 const LONGEST: i64 = 16 * 32;
 /// A cell is at most `1 / PARTS_OF_RETENTION` of the retention, because a block is deleted only when all of it expired.
 const PARTS_OF_RETENTION: i64 = 8;
-/// A block is rewritten when the smaller blocks in its cell total at least `1 / WORTH` of its size.
-const WORTH: u64 = 4;
+/// A block is rewritten when the smaller blocks in its cell total at least `1 / REWRITE_RATIO` of its size.
+const REWRITE_RATIO: u64 = 4;
 /// Number of blocks with the same time range from which they are merged without waiting for their cell.
-const CROWD: usize = 8;
+const SAME_RANGE_MAX: usize = 8;
 /// Minimum size counted for a block, which accounts for the fixed cost of each block.
 const SMALL_BYTES: u64 = 64 << 10;
 
@@ -61,7 +61,7 @@ pub(super) fn choose(
         };
         choose_group(blocks, cell, 2)
     };
-    cells.iter().find_map(of_cell).or_else(|| choose_group(blocks, Some, CROWD))
+    cells.iter().find_map(of_cell).or_else(|| choose_group(blocks, Some, SAME_RANGE_MAX))
 }
 
 /// Groups the blocks by the range that `group` maps their own to, and chooses within a group of at least `count_min`.
@@ -75,18 +75,18 @@ fn choose_group(
     // Newest group first, because it is read most.
     inside.sort_unstable_by_key(|&(range, number)| (Reverse((range.min, range.max)), number));
     let groups = inside.chunk_by(|a, b| a.0 == b.0);
-    groups.filter(|group| group.len() >= count_min).find_map(|group| worthwhile(blocks, group))
+    groups.filter(|group| group.len() >= count_min).find_map(|group| choose_by_size(blocks, group))
 }
 
 /// Returns the largest block of a cell that is worth rewriting, together with all smaller ones.
-fn worthwhile(blocks: &[Candidate], cell: &[(TimeRange, usize)]) -> Option<Vec<usize>> {
+fn choose_by_size(blocks: &[Candidate], cell: &[(TimeRange, usize)]) -> Option<Vec<usize>> {
     let bytes = |number: usize| blocks.get(number).map_or(0, |block| block.bytes.max(SMALL_BYTES));
     let mut cell: Vec<usize> = cell.iter().map(|&(_, number)| number).collect();
     cell.sort_by_key(|&number| Reverse(bytes(number)));
     let mut smaller: u64 = cell.iter().map(|&number| bytes(number)).sum();
     let first = cell.iter().position(|&number| {
         smaller -= bytes(number);
-        smaller.saturating_mul(WORTH) >= bytes(number)
+        smaller.saturating_mul(REWRITE_RATIO) >= bytes(number)
     })?;
     let chosen = cell.split_off(first);
     (chosen.len() > 1).then_some(chosen)
@@ -104,7 +104,7 @@ mod tests {
     }
 
     /// Merges until no merge is due, and returns the number of bytes written.
-    fn settle(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64) -> u64 {
+    fn sum_stored(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64) -> u64 {
         let mut written = 0;
         while let Some(chosen) = choose(blocks, cells, |cell| cell.max.0 >= until) {
             assert!(chosen.len() > 1);
@@ -131,7 +131,7 @@ mod tests {
         let (mut blocks, mut written, mut most) = (Vec::new(), 0, 0);
         for number in 0..windows {
             blocks.push(window(number, 1_000_000));
-            written += 1_000_000 + settle(&mut blocks, &cells, (number + 1) * WINDOW);
+            written += 1_000_000 + sum_stored(&mut blocks, &cells, (number + 1) * WINDOW);
             most = most.max(blocks.len());
         }
         assert!(most <= 93, "{most} blocks of one shard");
@@ -154,10 +154,10 @@ mod tests {
         let all = Candidate { range: TimeRange::new(0, 512 * WINDOW - 1), bytes: 1 << 30 };
         let late = |count: i64, bytes| (0..count).map(move |number| window(17 * number, bytes));
         let mut blocks: Vec<Candidate> = [all].into_iter().chain(late(20, 1 << 20)).collect();
-        assert_eq!(settle(&mut blocks, &cells, i64::MAX), 20 << 20);
+        assert_eq!(sum_stored(&mut blocks, &cells, i64::MAX), 20 << 20);
         assert_eq!(blocks.len(), 2);
         blocks.extend(late(20, 1 << 24));
-        settle(&mut blocks, &cells, i64::MAX);
+        sum_stored(&mut blocks, &cells, i64::MAX);
         assert_eq!(blocks.len(), 1);
     }
 
@@ -174,7 +174,7 @@ mod tests {
                 bytes,
             });
             let mut blocks: Vec<Candidate> = far.chain(near.iter().map(|&(n, bytes)| window(n, bytes))).collect();
-            settle(&mut blocks, &cells, until);
+            sum_stored(&mut blocks, &cells, until);
             for length in cells {
                 let mut by_cell = std::collections::BTreeMap::<i64, u32>::new();
                 for block in &blocks {

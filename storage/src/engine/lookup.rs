@@ -4,7 +4,7 @@
 //! block. A *text* is a label name or value in the result.
 //!
 //! ```text
-//! query ─▶ Found { texts, numbered
+//! query ─▶ CachedTexts { texts, numbered
 //!                | heads:  the text number of each label in a head's index
 //!                | blocks: the text numbers of each block; with time spans once a query covered only part of it }
 //! ```
@@ -17,7 +17,7 @@
 //! * Cache entries of blocks that the shard no longer has never contribute to a result.
 
 use super::Engine;
-use super::recent::Answer;
+use super::lru::Cached;
 use crate::head::Head;
 use crate::postings::{self, union};
 use crate::{Result, block};
@@ -33,7 +33,7 @@ const FEW: usize = 64;
 
 /// Cache key: a label query without its time range.
 #[derive(PartialEq, Eq)]
-pub(super) struct Question {
+pub(super) struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
@@ -49,7 +49,7 @@ fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> 
 }
 
 /// Like [`matching_series`] for a block, but excludes fully deleted series.
-fn asked_of(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<Vec<u32>>> {
+fn matching_visible_series(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<Vec<u32>>> {
     let asked = matching_series(selectors, block)?;
     if block.deletions().is_empty() {
         return Ok(asked);
@@ -118,7 +118,7 @@ impl Texts {
 
 /// The cached texts of a head.
 #[derive(Default)]
-struct OfHead {
+struct HeadTexts {
     /// Id of the head index that `texts` refers to.
     index: u64,
     /// Text number of each label name, or of each value of the queried name, in index order.
@@ -126,7 +126,7 @@ struct OfHead {
 }
 
 /// The cached texts of a block.
-struct OfBlock {
+struct CachedBlock {
     block: Weak<block::Reader>,
     texts: BlockTexts,
 }
@@ -141,39 +141,39 @@ enum BlockTexts {
 
 /// The cache entry of one query.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct CachedTexts {
     texts: Texts,
     /// Indexed by shard.
-    heads: Vec<OfHead>,
+    heads: Vec<HeadTexts>,
     /// Keyed by block reader number.
-    blocks: HashMap<u64, OfBlock>,
-    /// Whether anything was added since the last call to `tidy`.
+    blocks: HashMap<u64, CachedBlock>,
+    /// Whether anything was added since the last call to `prune`.
     has_grown: bool,
 }
 
-impl Found {
+impl CachedTexts {
     /// Marks the texts that a head has in the range.
     fn mark_head(
         &mut self,
-        question: &Question,
+        key: &LookupKey,
         shard: model::Shard,
         head: &Head,
         range: TimeRange,
         marks: &mut Vec<bool>,
     ) -> Result<()> {
-        if !head.may_touch(range) {
+        if !head.may_overlap(range) {
             return Ok(());
         }
         let index = &head.index;
-        let values = question.name.as_deref().map(|name| index.labels_of(name));
+        let values = key.name.as_deref().map(|name| index.labels_of(name));
         let count = values.map_or(index.name_count(), <[u32]>::len);
         let at = shard.0 as usize;
         if self.heads.len() <= at {
-            self.heads.resize_with(at + 1, OfHead::default);
+            self.heads.resize_with(at + 1, HeadTexts::default);
         }
         let known = &mut self.heads[at];
         if known.index != index.number() {
-            *known = OfHead { index: index.number(), texts: Vec::new() };
+            *known = HeadTexts { index: index.number(), texts: Vec::new() };
         }
         for new in known.texts.len()..count {
             let text = values.map_or_else(|| index.name(new).0, |labels| index.value(labels[new]));
@@ -184,7 +184,7 @@ impl Found {
         if known.texts.iter().all(|&text| marks[text as usize]) {
             return Ok(());
         }
-        let series = matching_series(&question.selectors, index)?;
+        let series = matching_series(&key.selectors, index)?;
         if series.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
@@ -200,7 +200,7 @@ impl Found {
     /// Marks the texts that a block has in the range.
     fn mark_block(
         &mut self,
-        question: &Question,
+        key: &LookupKey,
         block: &Arc<block::Reader>,
         range: TimeRange,
         marks: &mut Vec<bool>,
@@ -214,10 +214,10 @@ impl Found {
         };
         if !is_known {
             let texts = match is_cut {
-                true => BlockTexts::Timed(self.timed(question, block)?),
-                false => BlockTexts::Plain(self.plain(question, block)?),
+                true => BlockTexts::Timed(self.timed(key, block)?),
+                false => BlockTexts::Plain(self.plain(key, block)?),
             };
-            self.blocks.insert(block.number(), OfBlock { block: Arc::downgrade(block), texts });
+            self.blocks.insert(block.number(), CachedBlock { block: Arc::downgrade(block), texts });
             self.has_grown = true;
         }
         marks.resize(self.texts.ends.len(), false);
@@ -232,8 +232,8 @@ impl Found {
         Ok(())
     }
 
-    fn plain(&mut self, question: &Question, block: &block::Reader) -> Result<Box<[u32]>> {
-        let found = match (&question.name, asked_of(&question.selectors, block)?) {
+    fn plain(&mut self, key: &LookupKey, block: &block::Reader) -> Result<Box<[u32]>> {
+        let found = match (&key.name, matching_visible_series(&key.selectors, block)?) {
             (Some(name), None) => {
                 let mut texts = Vec::new();
                 block.visit_values(name, &mut |value| texts.push(self.texts.number(value)))?;
@@ -247,12 +247,12 @@ impl Found {
         Ok(found.iter().map(|text| self.texts.number(text)).collect())
     }
 
-    fn timed(&mut self, question: &Question, block: &block::Reader) -> Result<Box<[(u32, TimeRange)]>> {
-        let name = question.name.as_deref();
-        let series = asked_of(&question.selectors, block)?;
+    fn timed(&mut self, key: &LookupKey, block: &block::Reader) -> Result<Box<[(u32, TimeRange)]>> {
+        let name = key.name.as_deref();
+        let series = matching_visible_series(&key.selectors, block)?;
         let is_all = series.is_none();
         let series = series.unwrap_or_else(|| (0..block.series_count()).collect());
-        let mut reading = block::Reading::default();
+        let mut reading = block::SampleCursor::default();
         let spans = series.iter().map(|&n| reading.span(block, n)).collect::<Result<Vec<TimeRange>>>()?;
         let mut found: Vec<(u32, TimeRange)> = Vec::new();
         let mut add = |text: u32, span: TimeRange| match found.last_mut() {
@@ -298,8 +298,8 @@ impl Found {
     }
 }
 
-impl Answer for Found {
-    fn tidy(&mut self) -> Option<usize> {
+impl Cached for CachedTexts {
+    fn prune(&mut self) -> Option<usize> {
         if !std::mem::take(&mut self.has_grown) {
             return None;
         }
@@ -307,11 +307,11 @@ impl Answer for Found {
         let mut is_used = vec![false; self.texts.ends.len()];
         let mut bytes = self.texts.bytes();
         for head in &self.heads {
-            bytes += size_of::<OfHead>() + head.texts.capacity() * 4;
+            bytes += size_of::<HeadTexts>() + head.texts.capacity() * 4;
             head.texts.iter().for_each(|&text| is_used[text as usize] = true);
         }
         for known in self.blocks.values() {
-            bytes += size_of::<(u64, OfBlock)>() * 2;
+            bytes += size_of::<(u64, CachedBlock)>() * 2;
             match &known.texts {
                 BlockTexts::Plain(texts) => {
                     bytes += size_of_val(&**texts);
@@ -325,7 +325,7 @@ impl Answer for Found {
         }
         // Reset the entry when most of its texts belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
-            *self = Found::default();
+            *self = CachedTexts::default();
             return Some(0);
         }
         Some(bytes)
@@ -335,24 +335,24 @@ impl Answer for Found {
 impl Engine {
     /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
     pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>> {
-        let question = Question { name: name.map(str::to_owned), selectors: query.selectors.clone() };
-        self.caches.lookups.ask(question, |question, found| {
-            let marks = self.mark(question, query, found)?;
+        let key = LookupKey { name: name.map(str::to_owned), selectors: query.selectors.clone() };
+        self.caches.lookups.with_entry(key, |key, found| {
+            let marks = self.mark(key, query, found)?;
             Ok(found.texts.marked(&marks, query.limit))
         })
     }
 
     /// Returns, for each cached text, whether it currently occurs in the query's range.
-    fn mark(&self, question: &Question, query: &LabelQuery, found: &mut Found) -> Result<Vec<bool>> {
+    fn mark(&self, key: &LookupKey, query: &LabelQuery, found: &mut CachedTexts) -> Result<Vec<bool>> {
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {
             for shard in self.wanted(query.shards.as_ref()) {
                 let (head, blocks) = self.view_shard(shard, range, |head| {
-                    found.mark_head(question, shard.number, head, range, &mut marks)
+                    found.mark_head(key, shard.number, head, range, &mut marks)
                 });
                 head?;
                 for block in blocks {
-                    found.mark_block(question, &block, range, &mut marks)?;
+                    found.mark_block(key, &block, range, &mut marks)?;
                 }
             }
         }
@@ -370,7 +370,7 @@ impl Engine {
         let selectors = if query.selectors.is_empty() { &everything[..] } else { &query.selectors };
         let mut seen: HashMap<SeriesId, Labels> = HashMap::new();
         for matchers in selectors {
-            self.caches.selections.ask(matchers.clone(), |matchers, found| {
+            self.caches.selections.with_entry(matchers.clone(), |matchers, found| {
                 let mut matchers = matchers.iter().collect();
                 for shard in self.wanted(query.shards.as_ref()) {
                     let (head, blocks) = self.view_shard(shard, range, |head| {

@@ -33,11 +33,11 @@ mod flush;
 mod forget;
 mod levels;
 mod lookup;
+mod lru;
 mod metadata;
 mod options;
 mod quarantine;
 mod read;
-mod recent;
 mod recovery;
 mod replica;
 mod retention;
@@ -79,7 +79,7 @@ pub struct Engine {
     retention: retention::Retention,
     damage: damage::DamageLog,
     /// Appends, flushes and other operations that move rows hold the read lock; a deletion holds the write lock.
-    deleted: RwLock<deletion::Noted>,
+    deleted: RwLock<deletion::DeletionState>,
     metadata: metadata::MetadataStore,
     exemplars: exemplars::Exemplars,
     caches: Caches,
@@ -92,9 +92,9 @@ pub struct Engine {
 /// Caches of query results.
 struct Caches {
     /// Label names and label values.
-    lookups: recent::Recent<lookup::Question, lookup::Found>,
+    lookups: lru::Lru<lookup::LookupKey, lookup::CachedTexts>,
     /// The block series that match each selector.
-    selections: recent::Recent<Vec<Matcher>, selection::Found>,
+    selections: lru::Lru<Vec<Matcher>, selection::CachedSeries>,
 }
 
 /// The state of each background task. A task holds its lock while it runs. Lock order: compaction ▸ maintenance.

@@ -2,7 +2,7 @@
 //!
 //! See [`super::damage`] for the order of the steps.
 
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use super::flush::Maintenance;
 use super::{Engine, damage};
 use crate::directory::Directory;
@@ -73,7 +73,7 @@ impl Engine {
                 add: salvaged.iter().cloned().collect(),
                 differs: Some(block.meta().span),
             };
-            match self.blocks.change(shard, change, Fate::SetAside(shard.number), |_| ()) {
+            match self.blocks.change(shard, change, Disposal::Quarantine(shard.number), |_| ()) {
                 Some(()) => self.damage.renew(shard, &block),
                 None => self.blocks.discard(&salvaged),
             }
@@ -85,10 +85,10 @@ impl Engine {
     fn salvage(&self, shard: &ShardStore, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
         let meta = damaged.meta();
         let mut builder = self.blocks.builder(shard.number, meta.range, meta.level)?;
-        damaged.try_again();
+        damaged.clear_bad_pages();
         // Match deletions against each series' labels, because the index may be corrupt.
-        let (deletions, damaged) = (damaged.deletions().clone(), &damaged.hiding(Arc::default()));
-        let (mut cursor, mut reading) = (damaged.cursor(), block::Reading::default());
+        let (deletions, damaged) = (damaged.deletions().clone(), &damaged.with_deletions(Arc::default()));
+        let (mut cursor, mut reading) = (damaged.cursor(), block::SampleCursor::default());
         let (mut samples, mut last) = (Samples::default(), None::<Labels>);
         for series in 0..damaged.series_count() {
             samples.clear();

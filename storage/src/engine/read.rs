@@ -22,16 +22,16 @@ pub(super) struct Selected {
 
 impl Selected {
     /// Replaces the content of `into` with the samples in `range`.
-    pub fn read(&self, range: TimeRange, places: &mut Places, into: &mut Samples) -> crate::Result<()> {
+    pub fn read(&self, range: TimeRange, places: &mut Cursors, into: &mut Samples) -> crate::Result<()> {
         combine(range, self.head.as_ref(), &self.blocks, places, into)
     }
 }
 
 /// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
 #[derive(Default)]
-pub(super) struct Places(Vec<block::Reading>);
+pub(super) struct Cursors(Vec<block::SampleCursor>);
 
-impl Places {
+impl Cursors {
     /// Maximum number of cursors. Each pins a few pages, regardless of the cache size.
     const MAX: usize = 512;
 
@@ -42,8 +42,8 @@ impl Places {
         range: TimeRange,
         into: &mut Samples,
     ) -> crate::Result<()> {
-        if at >= self.0.len() && at < Places::MAX {
-            self.0.resize_with(at + 1, block::Reading::default);
+        if at >= self.0.len() && at < Cursors::MAX {
+            self.0.resize_with(at + 1, block::SampleCursor::default);
         }
         match self.0.get_mut(at) {
             Some(reading) => reading.read(block, *ordinal, range, into),
@@ -58,7 +58,7 @@ struct Set {
     visible: TimeRange,
     warnings: Vec<String>,
     /// Block cursors of each reading thread.
-    places: ThreadLocal<RefCell<Places>>,
+    places: ThreadLocal<RefCell<Cursors>>,
 }
 
 thread_local! {
@@ -71,7 +71,7 @@ pub(super) fn combine(
     range: TimeRange,
     head: Option<&Snapshot>,
     blocks: &[(Arc<block::Reader>, u32)],
-    places: &mut Places,
+    places: &mut Cursors,
     into: &mut Samples,
 ) -> crate::Result<()> {
     into.clear();
@@ -129,7 +129,7 @@ impl SeriesSet for Set {
 }
 
 /// Collects the selected series of one shard, joining head and block entries by id.
-pub(super) struct Gather<'a> {
+pub(super) struct Collector<'a> {
     key: model::SeriesKey,
     range: TimeRange,
     series: &'a mut Vec<Selected>,
@@ -139,7 +139,7 @@ pub(super) struct Gather<'a> {
     with_labels: bool,
 }
 
-impl Gather<'_> {
+impl Collector<'_> {
     /// Adds the series in `slots` that have head samples in the range.
     pub fn head(&mut self, head: &Head, slots: impl IntoIterator<Item = u32>) -> Result<(), Error> {
         for slot in slots {
@@ -167,7 +167,8 @@ impl Gather<'_> {
     ) -> Result<(), Error> {
         let span = block.meta().span;
         let inside = self.range.min <= span.min && span.max <= self.range.max;
-        let (mut cursor, mut reading, mut bytes) = (block.cursor(), block::Reading::default(), Vec::new());
+        let (mut cursor, mut reading, mut bytes) =
+            (block.cursor(), block::SampleCursor::default(), Vec::new());
         for number in 0..block.series_count() {
             if !inside && !reading.span(block, number)?.overlaps(&self.range) {
                 continue;
@@ -221,7 +222,7 @@ impl Engine {
         (head(&state.head), blocks)
     }
 
-    fn gather_all(
+    fn collect_all(
         &self,
         matchers: &[Matcher],
         range: TimeRange,
@@ -229,18 +230,18 @@ impl Engine {
         shards: Option<&ShardSet>,
     ) -> Result<Vec<Selected>, Error> {
         let mut series = Vec::new();
-        self.caches.selections.ask(matchers.to_vec(), |matchers, found| {
+        self.caches.selections.with_entry(matchers.to_vec(), |matchers, found| {
             let mut matchers = matchers.iter().collect();
             for shard in self.wanted(shards) {
-                let mut gather = self.gather(range, true, &mut series);
-                gather.series_max = series_max;
+                let mut collector = self.collector(range, true, &mut series);
+                collector.series_max = series_max;
                 let (head, blocks) = self.view_shard(shard, range, |head| {
-                    gather.head(head, postings::resolve_next(&head.index, &mut matchers)?)
+                    collector.head(head, postings::resolve_next(&head.index, &mut matchers)?)
                 });
                 head?;
                 for block in blocks {
                     for (number, id, labels) in found.in_block(self.key, &mut matchers, &block, range)? {
-                        gather.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
+                        collector.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
                     }
                 }
             }
@@ -250,13 +251,20 @@ impl Engine {
     }
 
     /// Creates a collector for one shard that appends to `series`.
-    pub(super) fn gather<'a>(
+    pub(super) fn collector<'a>(
         &self,
         range: TimeRange,
         with_labels: bool,
         series: &'a mut Vec<Selected>,
-    ) -> Gather<'a> {
-        Gather { key: self.key, range, series, by_id: Table::default(), series_max: usize::MAX, with_labels }
+    ) -> Collector<'a> {
+        Collector {
+            key: self.key,
+            range,
+            series,
+            by_id: Table::default(),
+            series_max: usize::MAX,
+            with_labels,
+        }
     }
 
     /// Returns the shards in `shards`, or all shards if `None`.
@@ -275,9 +283,9 @@ impl Engine {
         visit: &mut dyn FnMut(&Labels, &Samples),
     ) -> Result<(), Error> {
         let range = self.visible(range);
-        let mut all = self.gather_all(matchers, range, usize::MAX, None)?;
+        let mut all = self.collect_all(matchers, range, usize::MAX, None)?;
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
-        let (mut places, mut samples) = (Places::default(), Samples::default());
+        let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in &all {
             series.read(range, &mut places, &mut samples)?;
             if !samples.is_empty() {
@@ -292,7 +300,7 @@ impl Source for Engine {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         let visible = self.visible(selection.range);
         let series =
-            self.gather_all(&selection.matchers, visible, selection.series_max, selection.shards.as_ref())?;
+            self.collect_all(&selection.matchers, visible, selection.series_max, selection.shards.as_ref())?;
         let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };

@@ -5,11 +5,11 @@ mod replay;
 use super::blocks::BlockStore;
 use super::contents::{self, List};
 use super::damage::{self, DamageLog, Finding, Ledger};
-use super::deletion::Noted;
+use super::deletion::DeletionState;
 use super::digests::Digests;
 use super::exemplars::Exemplars;
+use super::lru::Lru;
 use super::metadata::MetadataStore;
-use super::recent::Recent;
 use super::retention::Retention;
 use super::scrub::Scrub;
 use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush, quarantine};
@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The mode in which a directory is opened, with its directory lock.
-enum Use {
+enum OpenFor {
     Serve(Box<dyn Send + Sync>),
     Inspect(Option<Box<dyn Send + Sync>>),
 }
@@ -55,7 +55,7 @@ impl Engine {
         let identity =
             Identity::open(&*dir.vfs, &dir.path, options.identity, options.shards, &*options.random)?;
         dir.vfs.create_dir_all(&dir.wal())?;
-        Engine::load(dir, options, clock.into(), progress, identity, Use::Serve(lock))
+        Engine::load(dir, options, clock.into(), progress, identity, OpenFor::Serve(lock))
     }
 
     /// Opens a data directory for offline inspection. The engine never modifies it: it creates no segment, truncates no
@@ -76,7 +76,7 @@ impl Engine {
             return Err(dir.refusal("a server has it open; ask that server (`--url`), or stop it first"));
         }
         let identity = Identity::existing(&*dir.vfs, &dir.path)?;
-        Engine::load(dir, options, clock.into(), progress, identity, Use::Inspect(lock.flatten()))
+        Engine::load(dir, options, clock.into(), progress, identity, OpenFor::Inspect(lock.flatten()))
     }
 
     fn load(
@@ -85,9 +85,9 @@ impl Engine {
         clock: Clock,
         progress: &(dyn Fn(Progress) + Sync),
         identity: Identity,
-        usage: Use,
+        usage: OpenFor,
     ) -> Result<Arc<Engine>> {
-        let (vfs, is_read_only) = (&dir.vfs, matches!(usage, Use::Inspect(_)));
+        let (vfs, is_read_only) = (&dir.vfs, matches!(usage, OpenFor::Inspect(_)));
         options.shards = identity.shards;
         options.wal.reach = true;
         let list = List::open(&dir)?;
@@ -108,13 +108,13 @@ impl Engine {
         }
 
         let mut lost: Vec<(String, String)> = Vec::new();
-        let deleted = Noted::open(&dir, &mut blocks, &mut lost)?;
+        let deleted = DeletionState::open(&dir, &mut blocks, &mut lost)?;
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
         let head = |blocks: &Vec<Arc<block::Reader>>| {
             let mut head = Head::default();
             if let Some(last) = blocks.iter().map(|block| block.meta().span.max.0).max() {
-                head.minutes.begin_behind(last);
+                head.minutes.start_after(last);
             }
             head
         };
@@ -131,8 +131,8 @@ impl Engine {
                 }
             };
             match usage {
-                Use::Serve(_) => Log::recover(vfs.clone(), &wal, options.wal.clone(), &mut visit),
-                Use::Inspect(_) => Log::read(vfs.clone(), &wal, &mut visit),
+                OpenFor::Serve(_) => Log::recover(vfs.clone(), &wal, options.wal.clone(), &mut visit),
+                OpenFor::Inspect(_) => Log::read(vfs.clone(), &wal, &mut visit),
             }
         });
         let (log, recovered) = outcome?;
@@ -150,8 +150,8 @@ impl Engine {
         };
         // If the start of the WAL is missing, the contents list has already reported it.
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
-        let is_told = missing.iter().any(|finding| finding.shard.is_none());
-        for range in recovered.corrupt.iter().filter(|range| !(is_told && range.segment < first)) {
+        let is_reported = missing.iter().any(|finding| finding.shard.is_none());
+        for range in recovered.corrupt.iter().filter(|range| !(is_reported && range.segment < first)) {
             // The key includes the end offset, so a repaired hole that has grown counts as new damage.
             let source = format!("log/{}/{}-{}", range.segment.0, range.from, range.to);
             match recovered.missing.iter().find(|gap| (gap.0, 0) == (range.segment, range.from)) {
@@ -159,7 +159,7 @@ impl Engine {
                 None => lost.push((
                     source,
                     format!(
-                        "log segment {}, bytes {} to {}: they had been durable and are damaged; samples in them are lost on this disk",
+                        "log segment {}, bytes {} to {}: corrupt; the acknowledged samples in this range are lost on this node",
                         range.segment.0, range.from, range.to
                     ),
                 )),
@@ -172,10 +172,10 @@ impl Engine {
         missing
             .iter()
             .filter(|finding| finding.shard.is_none())
-            .for_each(|gap| ledger.withdraw_outgrown(gap));
+            .for_each(|gap| ledger.remove_if_changed(gap));
         // Without a list, the operator has accepted the loss or an older version has already run with it.
         if options.alone && list.is_some() && !is_read_only {
-            let news = missing.iter().filter(|finding| !ledger.knows(&finding.source));
+            let news = missing.iter().filter(|finding| !ledger.has_entry(&finding.source));
             let news: Vec<&str> = news.map(|finding| &*finding.what).collect();
             if !news.is_empty() {
                 return Err(dir.refusal(contents::refusal(&news)));
@@ -184,13 +184,13 @@ impl Engine {
         lost.extend(replayed.malformed.iter().map(|(segment, offset)| {
             let place = format!("log segment {} at byte {offset}", segment.0);
             let source = format!("log/record/{}", place.replace(' ', "-"));
-            (source, format!("{place}: the record makes no sense and was left out"))
+            (source, format!("{place}: the record is malformed and was skipped"))
         }));
-        let exemplars = Exemplars::open(&dir, options.exemplars_max, deleted.made(), is_read_only)?;
+        let exemplars = Exemplars::open(&dir, options.exemplars_max, deleted.applied(), is_read_only)?;
         let orphans: u64 = replayed.orphans.values().sum();
         if let Some((newest, _)) = replayed.orphans.last_key_value().filter(|_| orphans > 0) {
             let what = format!(
-                "{orphans} samples in the log belong to series whose definition is missing, and were left out"
+                "{orphans} samples in the log belong to series whose labels are missing from it, and were skipped"
             );
             lost.push((format!("log/orphans/{newest}/{orphans}"), what));
         }
@@ -198,7 +198,7 @@ impl Engine {
         // For data lost from the WAL, the shard and time range are unknown.
         let found =
             lost.iter().map(|(source, _)| source).chain(missing.iter().map(|finding| &finding.source));
-        ledger.forget_gone(&found.cloned().collect::<Vec<_>>());
+        ledger.drop_repaired(&found.cloned().collect::<Vec<_>>());
         missing.into_iter().for_each(|finding| ledger.add(finding));
         for (source, what) in lost {
             ledger.add(Finding { shard: None, range: TimeRange::ALL, source, what });
@@ -233,8 +233,8 @@ impl Engine {
         let retention = Retention::open(&dir, &options, &clock, &shards)?;
         let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
         let (lock, health) = match usage {
-            Use::Serve(lock) => (Some(lock), Health::default()),
-            Use::Inspect(lock) => (lock, Health::read_only()),
+            OpenFor::Serve(lock) => (Some(lock), Health::default()),
+            OpenFor::Inspect(lock) => (lock, Health::read_only()),
         };
         let wal = Wal::new(log, options.wal.clone(), health);
         wal.set_durability(options.durability);
@@ -249,7 +249,7 @@ impl Engine {
             deleted: RwLock::new(deleted),
             metadata: MetadataStore::new(replayed.metadata, options.metadata_max),
             exemplars,
-            caches: Caches { lookups: Recent::new(eighth), selections: Recent::new(eighth) },
+            caches: Caches { lookups: Lru::new(eighth), selections: Lru::new(eighth) },
             tasks: Tasks { compaction: Mutex::new(()), maintenance, scrub: Mutex::new(scrub) },
             counters: Counters { series: series.into(), ..Counters::default() },
             options,
@@ -258,8 +258,8 @@ impl Engine {
             _lock: lock,
         });
         if !is_read_only {
-            engine.begin_list(replayed.is_listed)?;
-            engine.look_at_space(&mut engine.tasks.maintenance.lock())?;
+            engine.create_list(replayed.is_listed)?;
+            engine.check_free_space(&mut engine.tasks.maintenance.lock())?;
         }
         Ok(engine)
     }
@@ -287,8 +287,8 @@ fn open_blocks(
                 Ok(reader) => {
                     let source = damage::block_source(shard, &entry.name);
                     // A block in the ledger is either waiting for quarantine or was restored by the operator.
-                    if ledger.knows(&source) && reader.verify_bytes().is_ok() {
-                        ledger.withdraw(&source);
+                    if ledger.has_entry(&source) && reader.verify_bytes().is_ok() {
+                        ledger.remove(&source);
                     }
                     blocks.push(Arc::new(reader));
                 }

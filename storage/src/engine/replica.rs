@@ -2,7 +2,7 @@
 
 use super::Engine;
 use super::append::Origin;
-use super::read::Places;
+use super::read::Cursors;
 use model::{
     Appended, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels, Replica,
     Samples, SealedBlocks, SeriesId, Shard, TimeRange,
@@ -27,11 +27,11 @@ impl Replica for Engine {
     }
 
     fn deleted(&self) -> i64 {
-        self.deleted.read().made()
+        self.deleted.read().applied()
     }
 
     fn delete(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<(), Error> {
-        Ok(self.make_deletions(upto, deletions)?)
+        Ok(self.apply_deletions(upto, deletions)?)
     }
 
     fn commit(&self) -> Result<(), Error> {
@@ -67,16 +67,16 @@ impl Replica for Engine {
         debug_assert!(series.is_sorted(), "BUG: series must be sorted by id");
         let bytes_max = bytes_max.min(EXPORT_BYTES_MAX);
         let mut found = Vec::new();
-        let mut gather = self.gather(range, true, &mut found);
+        let mut collector = self.collector(range, true, &mut found);
         let (head, blocks) = self.view_shard(self.shard(shard)?, range, |head| {
-            gather.head(head, series.iter().filter_map(|&id| head.find(id)))
+            collector.head(head, series.iter().filter_map(|&id| head.find(id)))
         });
         head?;
         for block in &blocks {
-            gather.block(block, |id| series.binary_search(&id).is_ok())?;
+            collector.block(block, |id| series.binary_search(&id).is_ok())?;
         }
         found.sort_unstable_by_key(|series| series.id);
-        let (mut places, mut samples) = (Places::default(), Samples::default());
+        let (mut places, mut samples) = (Cursors::default(), Samples::default());
         let (mut bytes, mut exported) = (bytes_of(into), false);
         for series in &found {
             // Always export at least one series, to guarantee progress.
@@ -111,7 +111,7 @@ impl Replica for Engine {
     }
 
     fn mended(&self, number: u64) -> Result<(), Error> {
-        Ok(self.damage.mend(number)?)
+        Ok(self.damage.mark_repaired(number)?)
     }
 
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {

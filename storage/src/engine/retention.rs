@@ -37,7 +37,7 @@ const SAVE_MIN_MS: u64 = 5_000;
 
 /// The most conservative values observed during one interval of running time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reading {
+struct SampleCursor {
     /// Earliest retention cut-off.
     cut_off: i64,
     /// The highest limits.
@@ -63,7 +63,7 @@ impl Limits {
 /// The readings that cover the last grace period.
 #[derive(Debug, Default)]
 struct Expiry {
-    readings: VecDeque<Reading>,
+    readings: VecDeque<SampleCursor>,
     /// Running time of the last observation.
     counted_ms: u64,
     unsaved_ms: u64,
@@ -101,7 +101,7 @@ impl Expiry {
         if is_new_limit && in_blocks.max(in_heads) > limits.bytes {
             limits.bytes = u64::MAX;
         }
-        expiry.see(
+        expiry.record(
             expiry.counted_ms,
             clock.cut_off(options.retention_ms),
             limits,
@@ -111,9 +111,10 @@ impl Expiry {
     }
 
     fn render(&self, now: Timestamp) -> String {
-        let reading = |Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &Reading| {
-            format!("reading = {cut_off} {retention_ms} {ran_ms} {bytes}\n")
-        };
+        let reading =
+            |SampleCursor { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &SampleCursor| {
+                format!("reading = {cut_off} {retention_ms} {ran_ms} {bytes}\n")
+            };
         format!("time = {now}\n{}", self.readings.iter().map(reading).collect::<String>())
     }
 
@@ -125,14 +126,14 @@ impl Expiry {
             let (cut_off, retention_ms) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
             let (ran_ms, bytes) =
                 (numbers.next()?.parse().ok()?, numbers.next().unwrap_or("0").parse().ok()?);
-            Some(Reading { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
+            Some(SampleCursor { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
         };
         let readings = lines.map(reading).collect::<Option<_>>()?;
         Some((at, Expiry { readings, ..Expiry::default() }))
     }
 
     /// Records the current cut-off and limits. Without a cut-off the clock is doubted, and the elapsed time is ignored.
-    fn see(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
+    fn record(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
         let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
         let piece_ms = grace_ms.div_ceil(READINGS);
         let (cut_off, elapsed_ms) = match cut_off {
@@ -148,7 +149,7 @@ impl Expiry {
                 last.limits = last.limits.max(limits);
                 last.ran_ms += elapsed_ms;
             }
-            None => self.readings.push_back(Reading { cut_off, limits, ran_ms: elapsed_ms }),
+            None => self.readings.push_back(SampleCursor { cut_off, limits, ran_ms: elapsed_ms }),
         }
         while self.readings.front().is_some_and(|first| self.ran_ms() - first.ran_ms >= grace_ms) {
             self.readings.pop_front();
@@ -280,7 +281,7 @@ impl Retention {
     pub fn observe(&self) -> Result<()> {
         let (limits, cut_off, grace_ms) = (self.limits(), self.trusted_cut_off(), self.grace_ms);
         let mut expiry = self.expiry.lock();
-        expiry.see(self.clock.running_ms(), cut_off, limits, grace_ms);
+        expiry.record(self.clock.running_ms(), cut_off, limits, grace_ms);
         let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
         if expiry.unsaved_ms >= often || expiry.is_raised { self.write(&mut expiry) } else { Ok(()) }
     }
@@ -301,7 +302,7 @@ impl Retention {
     /// Treats `cut_off` and the current limits as if they had applied for the whole grace period.
     pub fn skip_grace(&self, cut_off: i64) {
         let mut expiry = self.expiry.lock();
-        expiry.readings = [Reading { cut_off, limits: self.limits(), ran_ms: self.grace_ms }].into();
+        expiry.readings = [SampleCursor { cut_off, limits: self.limits(), ran_ms: self.grace_ms }].into();
         expiry.unsaved_ms += 1;
     }
 
@@ -328,7 +329,7 @@ mod tests {
     fn run(expiry: &mut Expiry, hours: u64, cut_off: i64, retention_ms: i64) {
         for step in 0..hours * 12 {
             let running_ms = expiry.counted_ms + HOUR / 12;
-            expiry.see(running_ms, Some(cut_off + step as i64), limits(retention_ms), DAY);
+            expiry.record(running_ms, Some(cut_off + step as i64), limits(retention_ms), DAY);
         }
     }
 
@@ -351,10 +352,10 @@ mod tests {
     #[test]
     fn time_without_a_reading_does_not_count() {
         let mut expiry = Expiry::default();
-        expiry.see(10 * DAY, Some(1), limits(1), DAY);
+        expiry.record(10 * DAY, Some(1), limits(1), DAY);
         assert!(expiry.ran_ms() <= HOUR);
         for step in 1..1_000 {
-            expiry.see(10 * DAY + step * HOUR, None, limits(1), DAY);
+            expiry.record(10 * DAY + step * HOUR, None, limits(1), DAY);
         }
         assert!(expiry.ran_ms() <= HOUR);
     }
@@ -376,8 +377,8 @@ mod tests {
     #[test]
     fn the_format_page_shows_the_text_that_is_written_and_it_is_read_again() {
         let mut expiry = Expiry::default();
-        expiry.readings.push_back(Reading { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
-        expiry.readings.push_back(Reading {
+        expiry.readings.push_back(SampleCursor { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
+        expiry.readings.push_back(SampleCursor {
             cut_off: 1_697_408_000_000,
             limits: Limits { retention_ms: 2_592_000_000, bytes: 50 << 30 },
             ran_ms: 5_000,

@@ -7,7 +7,7 @@
 //! while an import's lock is held.
 
 use super::Engine;
-use super::blocks::Fate;
+use super::blocks::Disposal;
 use crate::block::{self, PART, Part};
 use crate::shard::Change;
 use disk::OpenMode;
@@ -51,7 +51,7 @@ impl Engine {
         if free < bytes.saturating_add(reserve) {
             return Err(Error::ReadOnly {
                 reason: format!(
-                    "a block of {bytes} bytes is to be copied here, {free} are free where {} lies and {reserve} are kept in reserve (`limits.disk_free_min`); free some space",
+                    "no room to copy a block of {bytes} bytes: the disk of {} has {free} bytes free, and {reserve} are kept in reserve (`limits.disk_free_min`); free some space",
                     self.dir.path.display()
                 ),
             });
@@ -84,7 +84,7 @@ impl Engine {
     }
 
     /// See [`SealedBlocks::abandon_imports`].
-    pub(super) fn give_up_imports(
+    pub(super) fn abandon_shard_imports(
         &self,
         shard: &crate::shard::ShardStore,
         only: Option<u128>,
@@ -134,15 +134,15 @@ impl SealedBlocks for Engine {
         tail: &[u8],
         deleted: i64,
     ) -> Result<Import, Error> {
-        let noted = self.deleted.read();
-        noted.admit(deleted)?;
+        let deletion_state = self.deleted.read();
+        deletion_state.admit(deleted)?;
         self.wal.health.check_writable()?;
         if self.find_block(shard, block.id)?.is_some() {
             return Ok(Import::Here);
         }
         if tail.len() > TAIL_MAX {
             return Err(Error::Limit {
-                what: "bytes of checksums of one block",
+                what: "size of a block's checksums in bytes",
                 key: model::error::FIXED,
                 max: TAIL_MAX as u64,
                 got: tail.len() as u64,
@@ -189,11 +189,11 @@ impl SealedBlocks for Engine {
         };
         let block = self.blocks.open(&meta.path)?;
         let change = Change { differs: Some(meta.span), add: vec![block], ..Change::default() };
-        self.blocks.change(self.shard(shard)?, change, Fate::Removed, |_| ());
+        self.blocks.change(self.shard(shard)?, change, Disposal::Delete, |_| ());
         Ok(())
     }
 
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error> {
-        Ok(self.give_up_imports(self.shard(shard)?, only)?)
+        Ok(self.abandon_shard_imports(self.shard(shard)?, only)?)
     }
 }

@@ -3,7 +3,7 @@
 //! Dashboards and rules repeat the same selectors and blocks are immutable, so the matching series are cached with
 //! their ids and labels. Head series are looked up on every call.
 
-use super::recent::Answer;
+use super::lru::Cached;
 use crate::head::Table;
 use crate::{Result, block, postings};
 use model::{Labels, Matcher, SeriesId, SeriesKey, TimeRange};
@@ -11,32 +11,32 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 /// A matching series in one block.
-struct Place {
+struct Match {
     /// Series number in the block.
     number: u32,
-    /// Index into [`Found::series`].
+    /// Index into [`CachedSeries::series`].
     at: u32,
 }
 
-struct OfBlock {
+struct CachedBlock {
     block: Weak<block::Reader>,
-    places: Box<[Place]>,
+    places: Box<[Match]>,
     /// Time span of each series. Loaded once a query covers only part of the block.
     spans: Option<Box<[TimeRange]>>,
 }
 
 /// The cache entry of one selector.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct CachedSeries {
     /// The matching series, deduplicated across blocks.
     series: Vec<(SeriesId, Labels)>,
     by_id: Table,
     /// Keyed by block reader number.
-    blocks: HashMap<u64, OfBlock>,
+    blocks: HashMap<u64, CachedBlock>,
     has_grown: bool,
 }
 
-impl Found {
+impl CachedSeries {
     /// Returns the number, id and labels of the block's series that match and may have samples in `range`.
     pub fn in_block<'a>(
         &'a mut self,
@@ -49,12 +49,13 @@ impl Found {
         let is_cut = span.min < range.min || range.max < span.max;
         if !self.blocks.contains_key(&block.number()) {
             let places = self.places(key, matchers, block)?;
-            self.blocks.insert(block.number(), OfBlock { block: Arc::downgrade(block), places, spans: None });
+            self.blocks
+                .insert(block.number(), CachedBlock { block: Arc::downgrade(block), places, spans: None });
             self.has_grown = true;
         }
-        let known = self.blocks.get_mut(&block.number()).expect("BUG: the block was added");
+        let known = self.blocks.get_mut(&block.number()).expect("BUG: the block was just inserted");
         if is_cut && known.spans.is_none() {
-            let mut reading = block::Reading::default();
+            let mut reading = block::SampleCursor::default();
             let spans = known.places.iter().map(|place| reading.span(block, place.number));
             known.spans = Some(spans.collect::<Result<_>>()?);
             self.has_grown = true;
@@ -73,7 +74,7 @@ impl Found {
         key: SeriesKey,
         matchers: &mut Vec<&Matcher>,
         block: &block::Reader,
-    ) -> Result<Box<[Place]>> {
+    ) -> Result<Box<[Match]>> {
         let mut numbers = postings::resolve_next(block, matchers)?;
         block.retain_visible(&mut numbers)?;
         let (mut cursor, mut bytes) = (block.cursor(), Vec::new());
@@ -88,14 +89,14 @@ impl Found {
                 self.series.push((id, Labels::from_canonical(&bytes)));
                 at
             });
-            places.push(Place { number, at });
+            places.push(Match { number, at });
         }
         Ok(places.into())
     }
 }
 
-impl Answer for Found {
-    fn tidy(&mut self) -> Option<usize> {
+impl Cached for CachedSeries {
+    fn prune(&mut self) -> Option<usize> {
         if !std::mem::take(&mut self.has_grown) {
             return None;
         }
@@ -104,12 +105,12 @@ impl Answer for Found {
         let mut bytes = self.by_id.bytes();
         for known in self.blocks.values() {
             let spans = known.spans.as_deref().map_or(0, size_of_val);
-            bytes += 2 * size_of::<(u64, OfBlock)>() + size_of_val(&*known.places) + spans;
+            bytes += 2 * size_of::<(u64, CachedBlock)>() + size_of_val(&*known.places) + spans;
             known.places.iter().for_each(|place| is_used[place.at as usize] = true);
         }
         // Reset the entry when most of its series belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
-            *self = Found::default();
+            *self = CachedSeries::default();
             return Some(0);
         }
         let series = self.series.iter().map(|(_, labels)| labels.as_bytes().len() + 64);

@@ -22,7 +22,7 @@ impl Engine {
     }
 
     /// Returns the timestamp before which blocks must be deleted to fit in `max` bytes, or `i64::MIN` if they fit.
-    pub(super) fn oversize(&self, max: u64) -> i64 {
+    pub(super) fn size_cut_off(&self, max: u64) -> i64 {
         if max == u64::MAX {
             return i64::MIN;
         }
@@ -31,7 +31,7 @@ impl Engine {
     }
 
     /// Returns the effective retention: the configured one, or the time span that fits in the size limit if shorter.
-    pub(super) fn kept_ms(&self) -> i64 {
+    pub(super) fn effective_retention_ms(&self) -> i64 {
         match self.retention.bytes_max() {
             u64::MAX => self.retention.ms(),
             max => self.retention.ms().min(fitting_ms(self.block_sizes(), max)),

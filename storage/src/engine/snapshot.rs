@@ -55,7 +55,7 @@ impl Engine {
         self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         self.damage.copy_to(&copy)?;
-        self.deletions_of_copy()?.write(&copy)?;
+        self.deletions_for_snapshot()?.write(&copy)?;
         contents::write(&copy, (log.id(), first), &all)?;
         identity::write(vfs, to, &self.identity)?;
         Ok(snapshot)

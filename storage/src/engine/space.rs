@@ -36,7 +36,7 @@ impl Engine {
     }
 
     /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
-    pub(super) fn look_at_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
+    pub(super) fn check_free_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
         let shortage = self.shortage()?;
         let has_space = shortage.is_none();
         // Reopen the WAL even below the reserve, because a deletion needs it.

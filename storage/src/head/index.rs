@@ -50,7 +50,7 @@ impl Strings {
 type Slots = SmallVec<[u32; 4]>;
 
 /// A small vector with one element per label of a series.
-type Few<T> = SmallVec<[T; 16]>;
+type PerLabel<T> = SmallVec<[T; 16]>;
 
 /// One label name and its values.
 struct Name {
@@ -69,7 +69,7 @@ pub struct Index {
     /// Label numbers of each series as varints, by slot.
     series: Strings,
     /// Label numbers of the most recently inserted series.
-    last: Few<u32>,
+    last: PerLabel<u32>,
     by_bytes: HashTable<u32>,
     names: Vec<Name>,
     by_name: HashTable<u32>,
@@ -107,7 +107,7 @@ impl Index {
     /// Adds a series and returns its slot.
     pub fn insert(&mut self, canonical: &[u8]) -> u32 {
         let slot = self.series.len();
-        let (mut numbers, mut others) = (Few::new(), Few::new());
+        let (mut numbers, mut others) = (PerLabel::new(), PerLabel::new());
         self.compare_with_last(canonical, &mut numbers, &mut others);
         // Prefetch: these loads are independent, so their cache misses overlap.
         let guesses = others.iter().filter_map(|&(_, hash, _)| self.by_bytes.find(hash, |_| true));
@@ -128,8 +128,8 @@ impl Index {
     fn compare_with_last<'a>(
         &self,
         canonical: &'a [u8],
-        numbers: &mut Few<u32>,
-        others: &mut Few<(usize, u64, &'a [u8])>,
+        numbers: &mut PerLabel<u32>,
+        others: &mut PerLabel<(usize, u64, &'a [u8])>,
     ) {
         let mut last = &self.last[..];
         for label in split(canonical) {
@@ -273,7 +273,7 @@ impl postings::Index for Index {
             let lists = words.iter().map(|value| Cow::from(self.slots_of(name, value)));
             return Ok(lists.filter(|list| !list.is_empty()).collect());
         }
-        let labels = labels.iter().filter(|&&n| values.contain(self.value(n)));
+        let labels = labels.iter().filter(|&&n| values.contains(self.value(n)));
         Ok(labels.map(|&n| Cow::from(self.slots(n))).collect())
     }
 }

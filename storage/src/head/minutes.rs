@@ -66,7 +66,7 @@ fn slot_of(minute: i64) -> usize {
 
 impl Minutes {
     /// Records that blocks contain uncounted rows up to timestamp `last`.
-    pub fn begin_behind(&mut self, last: i64) {
+    pub fn start_after(&mut self, last: i64) {
         self.floor = self.floor.max(minute_of(last) + 1);
         self.seal(last);
     }
@@ -105,7 +105,7 @@ impl Minutes {
     }
 
     /// Marks the minutes in `range` as mixed, after a change that was not counted.
-    pub fn mix(&mut self, now: i64, range: TimeRange) {
+    pub fn mark_mixed(&mut self, now: i64, range: TimeRange) {
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         if last > self.newest {
             self.advance(now, last);

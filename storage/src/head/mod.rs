@@ -72,7 +72,7 @@ impl Head {
         slots.extend(ids.map(|id| {
             let slot = match self.series.get(next as usize) {
                 Some(series) if series.id == id => {
-                    near ^= series.approach();
+                    near ^= series.prefetch();
                     Some(next)
                 }
                 _ => self.find(id),
@@ -120,7 +120,7 @@ impl Head {
     }
 
     /// Returns whether the head may have samples in `range`.
-    pub fn may_touch(&self, range: TimeRange) -> bool {
+    pub fn may_overlap(&self, range: TimeRange) -> bool {
         self.spans.overlaps(range)
     }
 
@@ -167,7 +167,7 @@ impl Head {
 
     /// Records that samples in `range` were appended.
     #[inline]
-    pub fn saw(&mut self, range: TimeRange) {
+    pub fn record_range(&mut self, range: TimeRange) {
         self.newest = self.newest.max(Some(range.max.0));
         self.spans.add(range);
     }
@@ -188,7 +188,7 @@ impl Head {
     /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Its labels stay
     /// in the index until [`Head::drop_empty`]. No samples may be frozen.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
-        let (is_touched, mut has_empty) = (self.may_touch(deletion.range), false);
+        let (is_touched, mut has_empty) = (self.may_overlap(deletion.range), false);
         for selector in &deletion.selectors {
             for slot in postings::resolve(&self.index, selector)? {
                 if is_touched && self.overlaps(slot, deletion.range) {
@@ -198,14 +198,14 @@ impl Head {
             }
         }
         if is_touched {
-            self.minutes.mix(now, deletion.range);
-            self.account();
+            self.minutes.mark_mixed(now, deletion.range);
+            self.recount();
         }
         Ok(has_empty)
     }
 
     /// Recomputes `sample_bytes` and `spans`.
-    fn account(&mut self) {
+    fn recount(&mut self) {
         self.sample_bytes = self.series.iter().map(Series::bytes).sum();
         self.spans = Spans::default();
         for (first, last) in self.series.iter().filter_map(Series::bounds) {
@@ -219,7 +219,7 @@ impl Head {
         for &(slot, frozen) in frozen {
             self.series[slot as usize].forget(frozen, &mut garbage);
         }
-        self.account();
+        self.recount();
         garbage
     }
 

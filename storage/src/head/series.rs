@@ -28,13 +28,13 @@ pub struct Series {
     pub generation: u32,
     /// WAL series number within `generation`.
     pub number: u32,
-    rest: Option<Box<Rest>>,
+    rest: Option<Box<Overflow>>,
     open: Open,
 }
 
 /// A series' samples other than its open rows. Allocated lazily, because new and ended series have none.
 #[derive(Default)]
-struct Rest {
+struct Overflow {
     /// Sorted by time and disjoint.
     sealed: Vec<Chunk>,
     /// Number of samples in `sealed`, cached because statistics read it often.
@@ -76,13 +76,13 @@ impl Series {
 
     /// Prefetches the series' second cache line by returning a value stored in it.
     #[inline]
-    pub fn approach(&self) -> usize {
+    pub fn prefetch(&self) -> usize {
         self.open.bytes()
     }
 
     /// Returns whether a float goes to the open rows: it is in order and has no start timestamp.
     #[inline]
-    pub fn is_straight(&self, t: i64, start: i64) -> bool {
+    pub fn is_in_order(&self, t: i64, start: i64) -> bool {
         self.open.is_next(t) && start == 0
     }
 
@@ -96,18 +96,18 @@ impl Series {
         scratch: &mut Scratch,
         bytes: &mut usize,
     ) -> Outcome {
-        if self.is_straight(t, start) {
+        if self.is_in_order(t, start) {
             if !self.open.has_room(t) {
                 self.seal(t, scratch, bytes);
             }
             self.open.push(t, v, bytes);
             return Outcome::Taken;
         }
-        self.append_aside(t, start, v, bytes)
+        self.append_to_side(t, start, v, bytes)
     }
 
     #[cold]
-    fn append_aside(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) -> Outcome {
+    fn append_to_side(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) -> Outcome {
         let is_known = |row: (i64, f64)| row.0 == t && value::cmp_floats(v, row.1).is_le();
         let is_among = start == 0 && self.open.bounds().is_some_and(|(first, _)| first <= t);
         if is_among && self.open.backwards().take(REPEATED_ROWS).any(is_known) {
@@ -136,7 +136,7 @@ impl Series {
         timestamps.drain(cut..).zip(values.drain(cut..)).for_each(|(t, v)| self.open.push(t, v, bytes));
         let chunk = Chunk::seal(timestamps, values, packed);
         *bytes += chunk.bytes();
-        let Rest { sealed, sealed_rows, .. } = &mut **self.rest.get_or_insert_default();
+        let Overflow { sealed, sealed_rows, .. } = &mut **self.rest.get_or_insert_default();
         *sealed_rows += chunk.len();
         // Doubling would waste up to half of the capacity in every series.
         sealed.reserve_exact(1);
@@ -182,7 +182,7 @@ impl Series {
     pub fn freeze(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) -> Frozen {
         self.seal(before, scratch, bytes);
         let Some(rest) = &mut self.rest else { return Frozen::default() };
-        let Rest { sealed, side, .. } = &mut **rest;
+        let Overflow { sealed, side, .. } = &mut **rest;
         let mut chunks = sealed.partition_point(|chunk| chunk.last() < before);
         if let Some(straddling) = sealed.get(chunks).filter(|chunk| chunk.first() < before) {
             let Scratch { timestamps, values, bytes: packed } = scratch;
@@ -255,7 +255,7 @@ impl Series {
     /// Returns the approximate heap memory usage in bytes.
     pub fn bytes(&self) -> usize {
         let Some(rest) = &self.rest else { return self.open.bytes() };
-        size_of::<Rest>()
+        size_of::<Overflow>()
             + self.open.bytes()
             + rest.sealed.capacity() * size_of::<Chunk>()
             + rest.sealed.iter().map(Chunk::bytes).sum::<usize>()

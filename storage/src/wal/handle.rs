@@ -77,12 +77,12 @@ impl Wal {
 
     /// Appends a record and wakes the commit loop.
     pub fn append(&self, log: &Log, record: &[u8]) -> Result<()> {
-        self.append_part(log, record).map(|_| log.call())
+        self.append_without_wake(log, record).map(|_| log.wake_committer())
     }
 
     /// Appends a record without waking the commit loop. The caller must wake it or commit.
-    pub fn append_part(&self, log: &Log, record: &[u8]) -> Result<Position> {
-        let position = self.health.observe(log.append_part(record))?;
+    pub fn append_without_wake(&self, log: &Log, record: &[u8]) -> Result<Position> {
+        let position = self.health.observe(log.append_without_wake(record))?;
         self.bytes.fetch_add(record.len() as u64, Relaxed);
         Ok(position)
     }

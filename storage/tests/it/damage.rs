@@ -226,7 +226,7 @@ fn a_block_of_a_later_version_is_refused_and_stays_in_its_place() {
     let change_version = || [8, meta.bytes - 20].map(|at| flip(&*world.vfs, &meta.path, at, 6));
     change_version();
     let error = world.try_open().err().expect("it is refused").to_string();
-    assert!(error.contains("has format version") && error.contains("start a newer one"), "{error}");
+    assert!(error.contains("has format version") && error.contains("use a newer release"), "{error}");
     change_version();
     assert_eq!(read_all(&world.open()), whole);
 }

@@ -88,8 +88,8 @@ fn a_directory_of_somebody_else_is_refused_and_stays_as_it_is() {
             "cluster 00000000000000000000000000000001",
             "an empty one to join",
         ),
-        (Identity { node: 9, ..given }, "node 00000000000000000000000000000002", "a copy is no node"),
-        (Identity { disk: 9, ..given }, "disk 00000000000000000000000000000003", "empty it"),
+        (Identity { node: 9, ..given }, "node 00000000000000000000000000000002", "cannot be shared"),
+        (Identity { disk: 9, ..given }, "disk 00000000000000000000000000000003", "empty this one"),
         (Identity { shards: 8, ..given }, "created with 4 shards", "join with an empty one"),
     ] {
         world.options.identity = Some(other);

@@ -88,7 +88,7 @@ fn looking_shows_what_a_restart_would_and_changes_nothing() {
 fn a_directory_that_is_served_or_has_no_data_is_refused_with_the_way_out() {
     let world = World::real();
     let refusal = |world: &World| inspect(world).err().unwrap().to_string();
-    assert!(refusal(&world).contains("name the directory"), "{}", refusal(&world));
+    assert!(refusal(&world).contains("give the directory"), "{}", refusal(&world));
     assert!(!world.vfs.exists(&world.options.dir).unwrap());
     let engine = world.open();
     assert!(refusal(&world).contains("a server has it open"), "{}", refusal(&world));

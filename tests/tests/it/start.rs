@@ -153,7 +153,7 @@ fn a_node_alone_does_not_start_without_a_part_of_its_data_until_its_owner_decide
     for part in ["wal", "blocks"] {
         RealVfs.rename(&data.join(part), &away).expect("a folder can be renamed");
         let said = refused(dir.path());
-        assert!(said.contains(&format!("{part}/")) && said.contains("Put back what is missing"), "{said}");
+        assert!(said.contains(&format!("{part}/")) && said.contains("Restore the missing files"), "{said}");
         copy(&away, &data.join(part));
         fs::remove_dir_all(&away).expect("a folder can be removed");
         let mut sarsen = Sarsen::start_silent(dir.path(), free_port());

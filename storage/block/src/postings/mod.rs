@@ -35,10 +35,10 @@ pub trait Index {
 }
 
 /// Cost of reading the labels of one series, in decoded posting list entries.
-const LOOK: usize = 512;
+const LABEL_READ_COST: usize = 512;
 
 /// Assumed cost of any matcher other than an exact lookup, in decoded posting list entries.
-const SEARCH: usize = 8 * LOOK;
+const SEARCH_COST: usize = 8 * LABEL_READ_COST;
 
 /// Returns the series that satisfy all matchers.
 pub fn resolve(index: &impl Index, matchers: &[Matcher]) -> Result<Vec<u32>> {
@@ -62,7 +62,7 @@ pub fn resolve_next(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<
                 count => (0, count),
             }
         } else {
-            (1 + u8::from(matcher.matches_missing()), SEARCH)
+            (1 + u8::from(matcher.matches_missing()), SEARCH_COST)
         };
         plan.push((cost, matcher));
     }
@@ -80,7 +80,7 @@ pub fn resolve_next(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<
             }
             // Checking labels directly handles all remaining matchers. But if the next posting list is much cheaper,
             // apply it first: it may leave fewer series to check.
-            let looking = found.len() * LOOK;
+            let looking = found.len() * LABEL_READ_COST;
             if looking <= ahead && looking <= 4 * cost {
                 let rest: Vec<&Matcher> = plan[at..].iter().map(|step| step.1).collect();
                 if index.retain(found, &rest)? {
@@ -231,7 +231,7 @@ mod tests {
         fn matching(&self, name: &str, values: &Values<'_>) -> Result<Vec<Cow<'_, [u32]>>> {
             let all: BTreeSet<&str> = self.0.iter().filter_map(|l| l.get(name)).collect();
             all.into_iter()
-                .filter(|value| values.contain(value))
+                .filter(|value| values.contains(value))
                 .map(|value| self.postings(name, value))
                 .collect()
         }

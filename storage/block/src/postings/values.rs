@@ -19,7 +19,7 @@ impl<'a> Values<'a> {
     }
 
     #[inline]
-    pub fn contain(&self, value: &str) -> bool {
+    pub fn contains(&self, value: &str) -> bool {
         self.regex.is_match(value) != self.negated
     }
 
@@ -35,11 +35,11 @@ impl<'a> Values<'a> {
         'a: 'p,
     {
         let (machine, start) = match self.regex.words() {
-            Some(words) => (Machine::Words(words), Reached::Words { from: 0, to: words.len(), read: 0 }),
+            Some(words) => (Machine::Words(words), WalkState::Words { from: 0, to: words.len(), read: 0 }),
             None => {
                 let table = self.regex.table()?;
                 let start = table.start_state_forward(&Input::new("").anchored(Anchor::Yes)).ok()?;
-                (Machine::Table(table), Reached::State(start))
+                (Machine::Table(table), WalkState::State(start))
             }
         };
         Some(Walk { machine, start, negated: self.negated, prefix })
@@ -50,7 +50,7 @@ impl<'a> Values<'a> {
 pub(crate) struct Walk<'a, 'p> {
     machine: Machine<'a>,
     /// State after the prefix, at the start of the value.
-    start: Reached,
+    start: WalkState,
     negated: bool,
     prefix: &'p [u8],
 }
@@ -63,7 +63,7 @@ enum Machine<'a> {
 
 /// Automaton state after reading part of a key.
 #[derive(Clone, Copy)]
-pub(crate) enum Reached {
+pub(crate) enum WalkState {
     Prefix(usize),
     State(StateID),
     /// The range of literals that start with the `read` bytes of the value consumed so far.
@@ -72,56 +72,54 @@ pub(crate) enum Reached {
         to: usize,
         read: usize,
     },
-    Nowhere,
+    Dead,
 }
 
 impl Automaton for Walk<'_, '_> {
-    type State = Reached;
+    type State = WalkState;
 
-    fn start(&self) -> Reached {
-        if self.prefix.is_empty() { self.start } else { Reached::Prefix(0) }
+    fn start(&self) -> WalkState {
+        if self.prefix.is_empty() { self.start } else { WalkState::Prefix(0) }
     }
 
-    fn is_match(&self, reached: &Reached) -> bool {
+    fn is_match(&self, reached: &WalkState) -> bool {
         match (*reached, self.machine) {
-            (Reached::State(state), Machine::Table(table)) => {
+            (WalkState::State(state), Machine::Table(table)) => {
                 table.is_match_state(table.next_eoi_state(state)) != self.negated
             }
             // The words are sorted, so an exact match is first in the range.
-            (Reached::Words { from, to, read }, Machine::Words(words)) => {
+            (WalkState::Words { from, to, read }, Machine::Words(words)) => {
                 words[from..to].first().is_some_and(|word| word.len() == read) != self.negated
             }
             _ => false,
         }
     }
 
-    fn can_match(&self, reached: &Reached) -> bool {
+    fn can_match(&self, reached: &WalkState) -> bool {
         match (*reached, self.machine) {
-            (Reached::Prefix(_), _) => true,
-            (Reached::State(state), Machine::Table(table)) => self.negated || !table.is_dead_state(state),
-            (Reached::Words { from, to, .. }, _) => self.negated || from < to,
+            (WalkState::Prefix(_), _) => true,
+            (WalkState::State(state), Machine::Table(table)) => self.negated || !table.is_dead_state(state),
+            (WalkState::Words { from, to, .. }, _) => self.negated || from < to,
             _ => false,
         }
     }
 
-    fn accept(&self, reached: &Reached, byte: u8) -> Reached {
+    fn accept(&self, reached: &WalkState, byte: u8) -> WalkState {
         match (*reached, self.machine) {
-            (Reached::Prefix(at), _) if self.prefix.get(at) == Some(&byte) => {
-                if at + 1 == self.prefix.len() {
-                    self.start
-                } else {
-                    Reached::Prefix(at + 1)
-                }
+            (WalkState::Prefix(at), _) if self.prefix.get(at) == Some(&byte) => {
+                if at + 1 == self.prefix.len() { self.start } else { WalkState::Prefix(at + 1) }
             }
-            (Reached::State(state), Machine::Table(table)) => Reached::State(table.next_state(state, byte)),
-            (Reached::Words { from, to, read }, Machine::Words(words)) => {
+            (WalkState::State(state), Machine::Table(table)) => {
+                WalkState::State(table.next_state(state, byte))
+            }
+            (WalkState::Words { from, to, read }, Machine::Words(words)) => {
                 let words = &words[from..to];
                 let next = |word: &String| word.as_bytes().get(read).copied();
                 let before = words.partition_point(|word| next(word) < Some(byte));
                 let len = words[before..].partition_point(|word| next(word) == Some(byte));
-                Reached::Words { from: from + before, to: from + before + len, read: read + 1 }
+                WalkState::Words { from: from + before, to: from + before + len, read: read + 1 }
             }
-            _ => Reached::Nowhere,
+            _ => WalkState::Dead,
         }
     }
 }

@@ -20,7 +20,7 @@ fn families_of(name: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether a selector of `deletion` can match series of `family`.
-fn may_concern(deletion: &Deletion, family: &str) -> bool {
+fn may_match(deletion: &Deletion, family: &str) -> bool {
     SUFFIXES.into_iter().map(|suffix| format!("{family}{suffix}")).any(|name| {
         let admits = |matcher: &Matcher| matcher.name != METRIC_NAME || matcher.matches(&name);
         deletion.selectors.iter().any(|selector| selector.iter().all(admits))
@@ -45,7 +45,7 @@ impl Engine {
     /// Durably removes the metadata that `new` has left without series. The caller holds the write lock on
     /// [`Engine::deleted`], and has applied `new` to all shards.
     pub(super) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
-        let mut families = self.metadata.families(|family| new.iter().any(|one| may_concern(one, family)));
+        let mut families = self.metadata.families(|family| new.iter().any(|one| may_match(one, family)));
         let mut blocks = Vec::new();
         for shard in &self.shards {
             let state = shard.state.lock();

@@ -25,24 +25,24 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 /// Maximum number of worker threads. More would only wait for the reading thread.
-const PARTS_MAX: usize = 8;
+const WORKERS_MAX: usize = 8;
 
 /// Maximum total size of the buffered records of all shards.
-const GATHERED_BYTES_MAX: usize = 8 << 20;
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 /// The segment and offset of a record.
-type Place = (SegmentNumber, u64);
+type RecordPosition = (SegmentNumber, u64);
 
 /// A batch of records.
 #[derive(Default)]
-struct Piece {
+struct RecordBatch {
     bytes: Vec<u8>,
     /// Each record's WAL position and its end offset in `bytes`.
-    records: Vec<(Place, usize)>,
+    records: Vec<(RecordPosition, usize)>,
 }
 
-impl Piece {
-    fn push(&mut self, record: &[u8], place: Place) {
+impl RecordBatch {
+    fn push(&mut self, record: &[u8], place: RecordPosition) {
         self.bytes.extend_from_slice(record);
         self.records.push((place, self.bytes.len()));
     }
@@ -61,7 +61,7 @@ pub(super) struct Replayed {
     /// Whether the last flush is recorded in the contents list.
     pub is_listed: bool,
     /// Positions of malformed records.
-    pub malformed: BTreeSet<Place>,
+    pub malformed: BTreeSet<RecordPosition>,
 }
 
 /// Dispatches WAL records to the workers that own their shards.
@@ -70,18 +70,18 @@ pub(super) struct Replay {
     /// missing, the deletion is applied after that segment.
     deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
     /// Buffered records, indexed by shard.
-    pieces: Vec<Piece>,
+    pieces: Vec<RecordBatch>,
     /// Size in bytes at which a shard's batch is dispatched.
     piece_bytes: usize,
-    parts: Vec<Filler>,
+    parts: Vec<Worker>,
 }
 
 /// The worker that replays a group of shards.
-enum Filler {
+enum Worker {
     /// Runs on the caller's thread.
-    Here(Box<ShardGroup>),
+    Inline(Box<ShardGroup>),
     /// Runs on its own thread.
-    Beside(SyncSender<Piece>),
+    Thread(SyncSender<RecordBatch>),
 }
 
 impl Replay {
@@ -95,8 +95,8 @@ impl Replay {
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
         let threads = threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
-        let piece_bytes = GATHERED_BYTES_MAX / heads.len();
-        Replay::run_on((threads.clamp(1, PARTS_MAX), piece_bytes), key, now, heads, deletions, read)
+        let piece_bytes = BUFFERED_BYTES_MAX / heads.len();
+        Replay::run_on((threads.clamp(1, WORKERS_MAX), piece_bytes), key, now, heads, deletions, read)
     }
 
     fn run_on<T>(
@@ -114,14 +114,14 @@ impl Replay {
             parts[shard % count].shards.push(ReplayShard { head, ..ReplayShard::default() });
         }
         thread::scope(|scope| {
-            let pieces = (0..shards).map(|_| Piece::default()).collect();
+            let pieces = (0..shards).map(|_| RecordBatch::default()).collect();
             let mut replay = Replay { deletions, pieces, piece_bytes, parts: Vec::new() };
             if count == 1 {
-                replay.parts.extend(parts.pop().map(Box::new).map(Filler::Here));
+                replay.parts.extend(parts.pop().map(Box::new).map(Worker::Inline));
             }
             let start = |mut part: ShardGroup| {
                 let (sender, receiver) = sync_channel(1);
-                replay.parts.push(Filler::Beside(sender));
+                replay.parts.push(Worker::Thread(sender));
                 scope.spawn(|| {
                     receiver.into_iter().for_each(|piece| part.take(piece));
                     part
@@ -129,12 +129,12 @@ impl Replay {
             };
             let threads: Vec<_> = parts.into_iter().map(start).collect();
             let outcome = read(&mut replay);
-            replay.make_up(None);
-            replay.hand_over_all();
+            replay.apply_missing_deletions(None);
+            replay.dispatch_all();
             // This drops the senders, which ends the threads. It must come before the joins.
             let here = replay.parts.into_iter().filter_map(|part| match part {
-                Filler::Here(group) => Some(*group),
-                Filler::Beside(_) => None,
+                Worker::Inline(group) => Some(*group),
+                Worker::Thread(_) => None,
             });
             let mut groups: Vec<ShardGroup> = here.collect();
             for thread in threads {
@@ -147,60 +147,60 @@ impl Replay {
     /// Processes the next WAL record.
     pub fn record(&mut self, record: disk::log::Record<'_>) {
         let place = (record.segment, record.offset);
-        self.make_up(Some(record.segment));
+        self.apply_missing_deletions(Some(record.segment));
         let shard = wal::shard_of(record.payload).map(|shard| usize::from(shard.0));
         match shard.filter(|&shard| shard < self.pieces.len()) {
             Some(shard) => {
                 let piece = &mut self.pieces[shard];
                 piece.push(record.payload, place);
                 if piece.bytes.len() >= self.piece_bytes {
-                    self.hand_over(shard);
+                    self.dispatch(shard);
                 }
             }
             None => {
                 if let Ok(Record::Deletion(deletion)) = Record::decode(record.payload) {
                     self.deletions.retain(|(_, known)| known.number != deletion.number);
                 }
-                self.tell_all(record.payload, place);
+                self.broadcast(record.payload, place);
             }
         }
     }
 
     /// Applies the expected deletions whose records were not found before `segment`, or all of them if `None`.
-    fn make_up(&mut self, segment: Option<SegmentNumber>) {
+    fn apply_missing_deletions(&mut self, segment: Option<SegmentNumber>) {
         let is_due = |(last, _): &mut (SegmentNumber, _)| segment.is_none_or(|segment| *last < segment);
         while let Some((last, deletion)) = self.deletions.pop_front_if(is_due) {
             let mut record = Vec::new();
             wal::encode_deletion(&deletion, &mut record);
-            self.tell_all(&record, (last, 0));
+            self.broadcast(&record, (last, 0));
         }
     }
 
-    fn tell_all(&mut self, record: &[u8], place: Place) {
-        self.hand_over_all();
+    fn broadcast(&mut self, record: &[u8], place: RecordPosition) {
+        self.dispatch_all();
         for part in 0..self.parts.len() {
-            let mut piece = Piece::default();
+            let mut piece = RecordBatch::default();
             piece.push(record, place);
             self.send(part, piece);
         }
     }
 
-    fn hand_over(&mut self, shard: usize) {
+    fn dispatch(&mut self, shard: usize) {
         let piece = std::mem::take(&mut self.pieces[shard]);
         if !piece.records.is_empty() {
             self.send(shard % self.parts.len(), piece);
         }
     }
 
-    fn hand_over_all(&mut self) {
-        (0..self.pieces.len()).for_each(|shard| self.hand_over(shard));
+    fn dispatch_all(&mut self) {
+        (0..self.pieces.len()).for_each(|shard| self.dispatch(shard));
     }
 
-    fn send(&mut self, part: usize, piece: Piece) {
+    fn send(&mut self, part: usize, piece: RecordBatch) {
         match &mut self.parts[part] {
-            Filler::Here(group) => group.take(piece),
+            Worker::Inline(group) => group.take(piece),
             // Fails only if the thread has panicked, which the join reports.
-            Filler::Beside(sender) => drop(sender.send(piece)),
+            Worker::Thread(sender) => drop(sender.send(piece)),
         }
     }
 }
@@ -298,7 +298,7 @@ struct ShardGroup {
     generation: u32,
     orphans: BTreeMap<u32, u64>,
     is_listed: bool,
-    malformed: BTreeSet<Place>,
+    malformed: BTreeSet<RecordPosition>,
 }
 
 impl ShardGroup {
@@ -317,7 +317,7 @@ impl ShardGroup {
         }
     }
 
-    fn take(&mut self, piece: Piece) {
+    fn take(&mut self, piece: RecordBatch) {
         let mut from = 0;
         for (place, to) in piece.records {
             self.record(&piece.bytes[from..to], place);
@@ -325,7 +325,7 @@ impl ShardGroup {
         }
     }
 
-    fn record(&mut self, payload: &[u8], place: Place) {
+    fn record(&mut self, payload: &[u8], place: RecordPosition) {
         match Record::decode(payload) {
             Ok(Record::Rows(rows)) if usize::from(rows.shard.0) < self.shards_count => {
                 self.rows(&rows);
@@ -375,14 +375,14 @@ impl ShardGroup {
         for (number, t, v) in rows.floats() {
             let Some(slot) = slot(number) else { continue };
             let series = &mut head.series[slot as usize];
-            let straight = series.is_straight(t, 0);
+            let straight = series.is_in_order(t, 0);
             if series.append_float(t, 0, v, &mut head.scratch, &mut head.sample_bytes) == Outcome::Taken {
                 match straight {
                     true => head.minutes.count(*now, DigestKey::new(series.id), t, v),
-                    false => head.minutes.mix(*now, TimeRange::new(t, t)),
+                    false => head.minutes.mark_mixed(*now, TimeRange::new(t, t)),
                 }
             }
-            head.saw(TimeRange::new(t, t));
+            head.record_range(TimeRange::new(t, t));
         }
         for (number, t, start, other) in rows.others() {
             let Some(slot) = slot(number) else { continue };
@@ -395,8 +395,8 @@ impl ShardGroup {
                     series.append_histogram(t, start, Arc::new(h), &mut head.sample_bytes);
                 }
             }
-            head.minutes.mix(*now, TimeRange::new(t, t));
-            head.saw(TimeRange::new(t, t));
+            head.minutes.mark_mixed(*now, TimeRange::new(t, t));
+            head.record_range(TimeRange::new(t, t));
         }
         if lost > 0 {
             *orphans.entry(rows.generation).or_default() += lost;

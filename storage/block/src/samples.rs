@@ -6,7 +6,7 @@
 use super::column::{self, Column};
 use super::format::Section;
 use super::reader::Reader;
-use super::series::{Entries, GROUP, Places};
+use super::series::{Entries, GROUP, Offsets};
 use crate::Result;
 use crate::codec::{floats, ints};
 use bytes::Bytes;
@@ -15,17 +15,17 @@ use std::ops::Range;
 
 /// The verified pages most recently used for one section.
 #[derive(Default)]
-pub(super) struct Near {
+pub(super) struct LoadedPages {
     /// File offset of `bytes`.
     pub at: usize,
     pub bytes: Bytes,
 }
 
-impl Near {
+impl LoadedPages {
     /// Copies the pages of `other` if this is empty, because the sections of a small block share pages.
-    pub fn or(&mut self, other: &Near) -> &mut Near {
+    pub fn or(&mut self, other: &LoadedPages) -> &mut LoadedPages {
         if self.bytes.is_empty() {
-            *self = Near { at: other.at, bytes: other.bytes.clone() };
+            *self = LoadedPages { at: other.at, bytes: other.bytes.clone() };
         }
         self
     }
@@ -43,14 +43,14 @@ impl Near {
 #[derive(Default)]
 pub(super) struct Table {
     keeps_labels: bool,
-    shapes: Near,
-    pub groups: Near,
-    series: Near,
+    shapes: LoadedPages,
+    pub groups: LoadedPages,
+    series: LoadedPages,
     group: Range<usize>,
     pub entries: Entries,
     /// Series number of the next entry, or 0 if no group is loaded.
     next: u32,
-    places: Places,
+    places: Offsets,
 }
 
 impl Table {
@@ -60,10 +60,11 @@ impl Table {
     }
 
     /// Returns the sample offsets of a series. With ascending series numbers, no entry is decoded twice.
-    pub fn entry(&mut self, reader: &Reader, series: u32) -> Result<&Places> {
+    pub fn entry(&mut self, reader: &Reader, series: u32) -> Result<&Offsets> {
         assert!(series < reader.series_count(), "BUG: series {series} of {}", reader.series_count());
-        let malformed =
-            || reader.malformed(Section::Series, 0, &format!("the labels or places of series {series}"));
+        let malformed = || {
+            reader.malformed(Section::Series, 0, &format!("the labels or sample offsets of series {series}"))
+        };
         let group = series as usize / GROUP;
         let is_ahead = series + 1 >= self.next && (self.next as usize).div_ceil(GROUP) == group + 1;
         if !is_ahead {
@@ -91,19 +92,19 @@ impl Table {
 
 /// Reads samples from blocks, and is fastest for adjacent series. Keeps a few pages of the current block in memory.
 #[derive(Default)]
-pub struct Reading {
+pub struct SampleCursor {
     /// [`Reader::number`] of the current block, or 0 for none.
     block: u64,
     table: Table,
-    times: Near,
-    values: Near,
-    extras: Near,
+    times: LoadedPages,
+    values: LoadedPages,
+    extras: LoadedPages,
 }
 
-impl Reading {
-    fn turn_to(&mut self, block: &Reader) {
+impl SampleCursor {
+    fn switch_to(&mut self, block: &Reader) {
         if self.block != block.number() {
-            *self = Reading { block: block.number(), ..Reading::default() };
+            *self = SampleCursor { block: block.number(), ..SampleCursor::default() };
         }
     }
 
@@ -111,9 +112,9 @@ impl Reading {
     pub fn read(&mut self, block: &Reader, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
         let (floats, histograms) = (out.timestamps.len(), out.histograms.len());
         let starts = out.starts.len();
-        self.turn_to(block);
+        self.switch_to(block);
         let result = self.read_into(block, series, range, out).and_then(|()| {
-            block.hidden_of(series)?.iter().for_each(|hidden| out.cut_out(floats, histograms, *hidden));
+            block.hidden_ranges(series)?.iter().for_each(|hidden| out.cut_out(floats, histograms, *hidden));
             Ok(())
         });
         if result.is_err() {
@@ -129,7 +130,7 @@ impl Reading {
         if !block.meta().span.overlaps(&range) {
             return Ok(());
         }
-        let Reading { table, times, values, extras: near, .. } = self;
+        let SampleCursor { table, times, values, extras: extras_pages, .. } = self;
         let places = table.entry(block, series)?.clone();
         let index = &table.groups;
         let column = match places.column {
@@ -138,7 +139,7 @@ impl Reading {
         };
         let chunk_count = column.as_ref().map_or(0, |(_, column)| column.chunks.len());
         let extras = match &places.extras {
-            Some(place) => Some(block.extras(near.or(index), place.clone(), chunk_count)?),
+            Some(place) => Some(block.extras(extras_pages.or(index), place.clone(), chunk_count)?),
             None => None,
         };
         if let Some((at, column)) = column {
@@ -156,7 +157,7 @@ impl Reading {
 
     /// Returns the range from the first to the last sample of a series.
     pub fn span(&mut self, block: &Reader, series: u32) -> Result<TimeRange> {
-        self.turn_to(block);
+        self.switch_to(block);
         let places = self.table.entry(block, series)?;
         let column = places.column.map(|at| block.column(&mut self.times, at)).transpose()?;
         let chunk_count = column.as_ref().map_or(0, |column| column.chunks.len());
@@ -183,7 +184,13 @@ struct Floats<'a> {
 }
 
 impl Floats<'_> {
-    fn read(self, times: &mut Near, values: &mut Near, range: TimeRange, out: &mut Samples) -> Result<()> {
+    fn read(
+        self,
+        times: &mut LoadedPages,
+        values: &mut LoadedPages,
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<()> {
         let Floats { block, column_at, column, values_at, starts } = self;
         let bad_values = || block.malformed(Section::Values, values_at.start, "values");
         let count = column.chunks.len();

@@ -1,9 +1,9 @@
 //! Seeded random numbers for the simulated file systems.
 
 /// A deterministic random number generator (splitmix64, Steele, Lea and Flood 2014).
-pub(crate) struct Lots(pub u64);
+pub(crate) struct Rng(pub u64);
 
-impl Lots {
+impl Rng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

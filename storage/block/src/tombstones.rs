@@ -1,7 +1,7 @@
 //! Tombstones of a block. Deleted samples stay in the file until the block is rewritten, and reads filter them out.
 
 use super::reader::Reader;
-use super::reading::Reading;
+use super::samples::SampleCursor;
 use crate::Result;
 use crate::postings::resolve;
 use model::{Deletion, Samples, TimeRange};
@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The deletions that have not been applied to a block's file.
 #[derive(Default)]
-pub(super) struct Hidden {
+pub(super) struct Tombstones {
     deletions: Arc<[Arc<Deletion>]>,
     /// Deleted time ranges by series number, resolved on first use.
     series: OnceLock<BTreeMap<u32, Vec<TimeRange>>>,
@@ -19,7 +19,7 @@ pub(super) struct Hidden {
 
 impl Reader {
     /// Returns a new reader for the same file with exactly these deletions. Queries on the old reader are unaffected.
-    pub fn hiding(&self, deletions: Arc<[Arc<Deletion>]>) -> Reader {
+    pub fn with_deletions(&self, deletions: Arc<[Arc<Deletion>]>) -> Reader {
         Reader {
             meta: self.meta.clone(),
             footer: self.footer.clone(),
@@ -27,10 +27,10 @@ impl Reader {
             files: self.files.clone(),
             number: self.files.number(),
             pages: self.pages,
-            hidden: Hidden { deletions, series: OnceLock::new() },
+            hidden: Tombstones { deletions, series: OnceLock::new() },
             detached: OnceLock::new(),
             bad: Mutex::new(self.bad.lock().clone()),
-            walkable: self.walkable.clone(),
+            fst_verified: self.fst_verified.clone(),
             damaged: self.damaged.clone(),
         }
     }
@@ -61,7 +61,7 @@ impl Reader {
     }
 
     /// Returns the deleted time ranges of a series.
-    pub(super) fn hidden_of(&self, series: u32) -> Result<&[TimeRange]> {
+    pub(super) fn hidden_ranges(&self, series: u32) -> Result<&[TimeRange]> {
         match self.hidden.deletions.is_empty() {
             true => Ok(&[]),
             false => Ok(self.hidden()?.get(&series).map_or(&[], Vec::as_slice)),
@@ -69,7 +69,7 @@ impl Reader {
     }
 
     /// Returns whether samples in `range` may be deleted, without reading the file.
-    pub(super) fn may_hide_of(&self, range: TimeRange) -> bool {
+    pub(super) fn may_hide(&self, range: TimeRange) -> bool {
         let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
         !is_known && self.hidden.deletions.iter().any(|deletion| deletion.range.overlaps(&range))
     }
@@ -79,10 +79,10 @@ impl Reader {
         if self.hidden.deletions.is_empty() || self.hidden()?.is_empty() {
             return Ok(());
         }
-        let (mut reading, mut visible) = (Reading::default(), Vec::with_capacity(series.len()));
+        let (mut reading, mut visible) = (SampleCursor::default(), Vec::with_capacity(series.len()));
         let mut left = Samples::default();
         for &number in series.iter() {
-            let hidden = self.hidden_of(number)?;
+            let hidden = self.hidden_ranges(number)?;
             let is_gone = !hidden.is_empty() && {
                 let span = reading.span(self, number)?;
                 let is_covered = hidden.iter().any(|range| range.min <= span.min && span.max <= range.max);

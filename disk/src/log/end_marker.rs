@@ -13,8 +13,8 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::SegmentNumber;
-use super::frame::{Place, checked, take, with_checksum};
-use super::writer::Home;
+use super::frame::{SegmentId, checked, take, with_checksum};
+use super::writer::LogDir;
 use crate::Error;
 use crate::vfs::{File, OpenMode, Vfs, if_exists};
 use std::path::{Path, PathBuf};
@@ -23,17 +23,17 @@ const MAGIC: [u8; 8] = *b"SarsnEnd";
 const VERSION: u32 = 1;
 const BYTES: usize = 48;
 /// Distance between the two slots in bytes, chosen so that they never share a sector or page.
-const APART: u64 = 4096;
+const SLOT_DISTANCE: u64 = 4096;
 
 /// The point up to which a log is known to have been durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reach {
+pub(super) struct EndMarker {
     /// The log id and the last segment.
-    pub place: Place,
+    pub place: SegmentId,
     pub position: u64,
 }
 
-impl Reach {
+impl EndMarker {
     fn encode(&self, count: u64) -> [u8; BYTES] {
         with_checksum(&[
             &MAGIC,
@@ -45,13 +45,13 @@ impl Reach {
         ])
     }
 
-    fn decode(bytes: &[u8; BYTES]) -> Option<(u64, Reach)> {
+    fn decode(bytes: &[u8; BYTES]) -> Option<(u64, EndMarker)> {
         let mut rest = checked(bytes)?.strip_prefix(&MAGIC)?.strip_prefix(&VERSION.to_le_bytes())?;
         let count = u64::from_le_bytes(take(&mut rest)?);
         let log = u64::from_le_bytes(take(&mut rest)?);
         let segment = SegmentNumber(u64::from_le_bytes(take(&mut rest)?));
         let position = u64::from_le_bytes(take(&mut rest)?);
-        Some((count, Reach { place: Place { log, segment }, position }))
+        Some((count, EndMarker { place: SegmentId { log, segment }, position }))
     }
 }
 
@@ -59,38 +59,38 @@ fn path(dir: &Path) -> PathBuf {
     dir.with_extension("end")
 }
 
-fn read_from(file: &dyn File) -> Result<Option<(u64, Reach)>, Error> {
-    let mut newest: Option<(u64, Reach)> = None;
-    for at in [0, APART] {
+fn read_from(file: &dyn File) -> Result<Option<(u64, EndMarker)>, Error> {
+    let mut newest: Option<(u64, EndMarker)> = None;
+    for at in [0, SLOT_DISTANCE] {
         let mut bytes = [0; BYTES];
         if file.read_exact_at(&mut bytes, at)? {
-            newest = newest.into_iter().chain(Reach::decode(&bytes)).max_by_key(|(count, _)| *count);
+            newest = newest.into_iter().chain(EndMarker::decode(&bytes)).max_by_key(|(count, _)| *count);
         }
     }
     Ok(newest)
 }
 
 /// Reads the end marker of the log in `dir`. Returns `None` if the file is missing or neither slot is valid.
-pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Reach>, Error> {
+pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<EndMarker>, Error> {
     let Some(file) = if_exists(vfs.open(&path(dir), OpenMode::Read))? else { return Ok(None) };
     Ok(read_from(&*file)?.map(|(_, reach)| reach))
 }
 
 /// The end marker file, open for writing.
-pub(super) struct ReachFile {
+pub(super) struct EndMarkerFile {
     file: Box<dyn File>,
     count: u64,
-    last: Option<Reach>,
+    last: Option<EndMarker>,
 }
 
-impl ReachFile {
+impl EndMarkerFile {
     /// Opens or creates the log's end marker file and records `reach` in it.
-    pub fn open(home: &Home, reach: Reach) -> Result<ReachFile, Error> {
+    pub fn open(home: &LogDir, reach: EndMarker) -> Result<EndMarkerFile, Error> {
         let (vfs, path) = (&*home.vfs, path(&home.dir));
         let file = match vfs.open(&path, OpenMode::Write) {
             Err(error) if error.is_not_found() => {
                 let file = vfs.open(&path, OpenMode::Create)?;
-                file.allocate(APART + BYTES as u64)?;
+                file.allocate(SLOT_DISTANCE + BYTES as u64)?;
                 vfs.sync_dir(path.parent().unwrap_or(&home.dir))?;
                 file
             }
@@ -98,20 +98,20 @@ impl ReachFile {
         };
         let newest = read_from(&*file)?;
         let (count, last) = newest.map_or((0, None), |(count, reach)| (count, Some(reach)));
-        let mut file = ReachFile { file, count, last };
+        let mut file = EndMarkerFile { file, count, last };
         file.write(reach)?;
         Ok(file)
     }
 
     /// Durably records `reach`, unless the same or a later point of the same log is already recorded.
-    pub fn write(&mut self, reach: Reach) -> Result<(), Error> {
-        let is_news = self.last.is_none_or(|last| {
+    pub fn write(&mut self, reach: EndMarker) -> Result<(), Error> {
+        let is_newer = self.last.is_none_or(|last| {
             last.place.log != reach.place.log
                 || (last.place.segment, last.position) < (reach.place.segment, reach.position)
         });
-        if is_news {
+        if is_newer {
             self.count += 1;
-            self.file.write_all_at(&reach.encode(self.count), self.count % 2 * APART)?;
+            self.file.write_all_at(&reach.encode(self.count), self.count % 2 * SLOT_DISTANCE)?;
             self.file.sync_data()?;
             self.last = Some(reach);
         }
@@ -127,8 +127,11 @@ mod tests {
     use crate::log::Options;
     use std::sync::Arc;
 
-    fn reach(segment: u64, position: u64) -> Reach {
-        Reach { place: Place { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(segment) }, position }
+    fn reach(segment: u64, position: u64) -> EndMarker {
+        EndMarker {
+            place: SegmentId { log: 0x0123_4567_89ab_cdef, segment: SegmentNumber(segment) },
+            position,
+        }
     }
 
     #[test]
@@ -136,8 +139,8 @@ mod tests {
         let (vfs, dir) = (CrashVfs::new(), Path::new("/log"));
         vfs.create_dir_all(dir).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), None);
-        let home = Home::new(Arc::new(vfs.clone()), dir, Options::default());
-        let mut file = ReachFile::open(&home, reach(1, 100)).unwrap();
+        let home = LogDir::new(Arc::new(vfs.clone()), dir, Options::default());
+        let mut file = EndMarkerFile::open(&home, reach(1, 100)).unwrap();
         for segment in 1..6 {
             file.write(reach(segment, segment * 100)).unwrap();
             assert_eq!(read(&vfs, dir).unwrap(), Some(reach(segment, segment * 100)));
@@ -145,10 +148,10 @@ mod tests {
         file.write(reach(4, 400)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(5, 500)));
         // The fifth write went to the second slot.
-        vfs.open(&path(dir), OpenMode::Write).unwrap().write_all_at(b"torn", APART + 20).unwrap();
+        vfs.open(&path(dir), OpenMode::Write).unwrap().write_all_at(b"torn", SLOT_DISTANCE + 20).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(4, 400)));
         // The file is still usable after the torn write.
-        ReachFile::open(&home, reach(7, 700)).unwrap();
+        EndMarkerFile::open(&home, reach(7, 700)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(7, 700)));
     }
 

@@ -21,9 +21,9 @@ const FILE: &str = "deletions";
 
 /// The contents of the `deletions` note.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::engine) struct Noted {
+pub(in crate::engine) struct DeletionState {
     /// Number of the last applied deletion.
-    made: i64,
+    applied: i64,
     /// Deletions that are still pending for a block or may affect rows in the WAL, in order.
     deletions: Vec<Arc<Deletion>>,
     /// By deletion number, the last WAL segment that can contain its record.
@@ -32,9 +32,9 @@ pub(in crate::engine) struct Noted {
     blocks: BTreeMap<u128, i64>,
 }
 
-impl Noted {
+impl DeletionState {
     fn render(&self) -> String {
-        let mut text = format!("made = {}\n", self.made);
+        let mut text = format!("made = {}\n", self.applied);
         for deletion in &self.deletions {
             let hex: String = deletion.encode().iter().map(|byte| format!("{byte:02x}")).collect();
             let _ = writeln!(text, "deletion = {} {hex}", deletion.number);
@@ -48,32 +48,32 @@ impl Noted {
         text
     }
 
-    fn parse(body: &str) -> Option<Noted> {
-        let mut noted = Noted::default();
+    fn parse(body: &str) -> Option<DeletionState> {
+        let mut state = DeletionState::default();
         for line in body.lines() {
             let (what, rest) = line.split_once(" = ")?;
             match what {
-                "made" => noted.made = rest.parse().ok()?,
+                "made" => state.applied = rest.parse().ok()?,
                 "deletion" => {
                     let (number, hex) = rest.split_once(' ')?;
                     let pairs = hex.as_bytes().chunks(2);
                     let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
                     let bytes = pairs.map(byte).collect::<Option<Vec<u8>>>()?;
-                    noted.deletions.push(Arc::new(Deletion::decode(number.parse().ok()?, &bytes)?));
+                    state.deletions.push(Arc::new(Deletion::decode(number.parse().ok()?, &bytes)?));
                 }
                 "logged" => {
                     let (number, segment) = rest.split_once(' ')?;
-                    noted.logged.insert(number.parse().ok()?, SegmentNumber(segment.parse().ok()?));
+                    state.logged.insert(number.parse().ok()?, SegmentNumber(segment.parse().ok()?));
                 }
                 "block" => {
                     let (block, free) = rest.split_once(' ')?;
-                    noted.blocks.insert(u128::from_str_radix(block, 16).ok()?, free.parse().ok()?);
+                    state.blocks.insert(u128::from_str_radix(block, 16).ok()?, free.parse().ok()?);
                 }
                 // Ignore keys added by later releases.
                 _ => {}
             }
         }
-        Some(noted)
+        Some(state)
     }
 
     /// Loads the note of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt note in `lost`.
@@ -81,30 +81,30 @@ impl Noted {
         dir: &Directory,
         blocks: &mut [Vec<Arc<block::Reader>>],
         lost: &mut Vec<(String, String)>,
-    ) -> Result<Noted> {
-        let read = match dir.read_note(FILE, Noted::parse)? {
-            Note::Missing => Some(Noted::default()),
+    ) -> Result<DeletionState> {
+        let read = match dir.read_note(FILE, DeletionState::parse)? {
+            Note::Missing => Some(DeletionState::default()),
             note => note.valid(),
         };
-        let mut noted = read.unwrap_or_else(|| {
+        let mut state = read.unwrap_or_else(|| {
             // The cluster reapplies the deletions that it still knows about.
-            let what = "the file `deletions` is damaged: samples that were deleted of late may be there again; delete them once more";
+            let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again";
             lost.push((FILE.to_owned(), what.to_owned()));
-            Noted::default()
+            DeletionState::default()
         });
         // A snapshot of an older release names WAL segments of its original, which say nothing about its own WAL.
-        noted.logged.retain(|number, _| *number > 0);
+        state.logged.retain(|number, _| *number > 0);
         for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
-            if noted.blocks.contains_key(&block.meta().id) {
-                *block = Arc::new(block.hiding(noted.pending(block.meta().id).into()));
+            if state.blocks.contains_key(&block.meta().id) {
+                *block = Arc::new(block.with_deletions(state.pending(block.meta().id).into()));
             }
         }
-        Ok(noted)
+        Ok(state)
     }
 
     /// Returns the deletions that the file of block `id` does not reflect yet.
     pub fn pending(&self, id: u128) -> Vec<Arc<Deletion>> {
-        let free = self.blocks.get(&id).copied().unwrap_or(self.made);
+        let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
         self.deletions.iter().filter(|deletion| deletion.number > free).cloned().collect()
     }
 
@@ -115,7 +115,7 @@ impl Noted {
 
     /// See [`Engine::cleaned`].
     pub fn cleaned(&self) -> i64 {
-        self.deletions.first().map_or(self.made, |first| first.number - 1)
+        self.deletions.first().map_or(self.applied, |first| first.number - 1)
     }
 
     /// Returns whether the WAL contains a deletion.
@@ -124,8 +124,8 @@ impl Noted {
     }
 
     /// Returns the number of the last applied deletion.
-    pub fn made(&self) -> i64 {
-        self.made
+    pub fn applied(&self) -> i64 {
+        self.applied
     }
 
     /// Returns the deletions that should be in the WAL, each with the last segment that can contain its record.
@@ -135,7 +135,7 @@ impl Noted {
     }
 
     /// Returns the state after the deletions `new`, based on the engine's current blocks and WAL segments.
-    pub fn after(&self, made: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<Noted> {
+    pub fn after(&self, applied: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<DeletionState> {
         let mut blocks = BTreeMap::new();
         for shard in &engine.shards {
             let state = shard.state.lock();
@@ -147,7 +147,7 @@ impl Noted {
         let obsolete = engine.blocks.obsolete_ids();
         let quarantined = quarantine::list(&engine.dir)?;
         for id in obsolete.into_iter().chain(quarantined.iter().map(|file| file.id)) {
-            let free = self.blocks.get(&id).copied().unwrap_or(self.made);
+            let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
             let known = blocks.entry(id).or_insert(free);
             *known = free.min(*known);
         }
@@ -157,11 +157,11 @@ impl Noted {
             logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));
             logged.retain(|_, segment| *segment >= first.segment);
         }
-        let wanted = blocks.values().min().copied().unwrap_or(made);
+        let wanted = blocks.values().min().copied().unwrap_or(applied);
         let is_wanted =
             |deletion: &&Arc<Deletion>| deletion.number > wanted || logged.contains_key(&deletion.number);
         let deletions = self.deletions.iter().chain(new).filter(is_wanted).cloned().collect();
-        Ok(Noted { made, deletions, logged, blocks })
+        Ok(DeletionState { applied, deletions, logged, blocks })
     }
 
     /// Returns whether no block or WAL segment contains deleted samples.
@@ -171,7 +171,7 @@ impl Noted {
 
     /// Rejects data from a sender whose last applied deletion, `deleted`, is older than this node's.
     pub fn admit(&self, deleted: i64) -> std::result::Result<(), Error> {
-        if deleted < self.made {
+        if deleted < self.applied {
             return Err(Error::Busy { reason: "series were deleted meanwhile", retry_after_s: 1 });
         }
         Ok(())
@@ -179,17 +179,17 @@ impl Noted {
 
     /// Returns the state for a snapshot, whose WAL has no samples. Renumbers the deletions to end at 0, because a
     /// cluster restored from the snapshot counts its own from 1.
-    pub fn of_copy(self) -> Noted {
-        let Noted { made, mut deletions, blocks, .. } = self;
+    pub fn for_snapshot(self) -> DeletionState {
+        let DeletionState { applied, mut deletions, blocks, .. } = self;
         deletions.retain(|deletion| blocks.values().any(|free| deletion.number > *free));
         let earlier = |deletion: Arc<Deletion>| {
-            Arc::new(Deletion { number: deletion.number - made, ..Deletion::clone(&deletion) })
+            Arc::new(Deletion { number: deletion.number - applied, ..Deletion::clone(&deletion) })
         };
-        Noted {
-            made: 0,
+        DeletionState {
+            applied: 0,
             deletions: deletions.into_iter().map(earlier).collect(),
             logged: BTreeMap::new(),
-            blocks: blocks.into_iter().map(|(id, free)| (id, free - made)).collect(),
+            blocks: blocks.into_iter().map(|(id, free)| (id, free - applied)).collect(),
         }
     }
 
@@ -209,12 +209,12 @@ mod tests {
             let selectors = vec![vec![Matcher::equal("job", "a b")]];
             Arc::new(Deletion { number, selectors, range: TimeRange::new(-5, 10) })
         };
-        let noted = Noted {
-            made: 9,
+        let state = DeletionState {
+            applied: 9,
             deletions: vec![deletion(7), deletion(9)],
             logged: BTreeMap::from([(9, SegmentNumber(12))]),
             blocks: BTreeMap::from([(5, 6), (6, 8)]),
         };
-        assert_eq!(Noted::parse(&noted.render()), Some(noted));
+        assert_eq!(DeletionState::parse(&state.render()), Some(state));
     }
 }
