@@ -19,7 +19,7 @@
 //!   dropped the dirty pages and would then report success.
 //! * After a crash, recovery delivers a prefix of the appended records that includes every successful commit.
 //!
-//! Lock order: `writer` before the [`end_marker`] file or `state`; `removal` before `state`. No I/O is done under `state`.
+//! Lock order: `writer` before the [`end_marker`] or `state`; `removal` before `state`. No I/O is done under `state`.
 
 mod end_marker;
 mod frame;

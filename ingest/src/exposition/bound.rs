@@ -11,7 +11,7 @@ pub(super) fn normalize(text: &[u8]) -> Option<String> {
     Some(format_bound(bound)).filter(|spelled| spelled.as_bytes() != text)
 }
 
-/// Returns true if `text` is a decimal of moderate size without redundant digits, which [`format_bound`] leaves unchanged.
+/// Returns whether `text` is a moderate decimal without redundant digits, which [`format_bound`] leaves unchanged.
 fn is_plain(text: &[u8]) -> bool {
     let Some(dot) = text.iter().position(|b| *b == b'.') else { return false };
     let (whole, part) = (text.get(..dot).unwrap_or_default(), text.get(dot + 1..).unwrap_or_default());

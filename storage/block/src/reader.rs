@@ -149,8 +149,8 @@ impl Reader {
         self.cursor().bytes(series, out)
     }
 
-    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged. Use a [`SampleCursor`] for
-    /// several series.
+    /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged. Use a
+    /// [`SampleCursor`] for several series.
     pub fn read(&self, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
         SampleCursor::default().read(self, series, range, out)
     }

@@ -88,9 +88,12 @@ impl BlockStore {
         self.obsolete.lock().remove(path);
     }
 
-    pub fn obsolete_ids(&self) -> Vec<u128> {
-        let all = self.obsolete.lock();
-        all.keys().filter_map(|path| block::Header::id_of_file_name(path.file_name()?.to_str()?)).collect()
+    /// Returns the ids of the obsolete files, and then of those in quarantine.
+    pub fn unlisted_ids(&self) -> Result<Vec<u128>> {
+        let id = |path: &PathBuf| block::Header::id_of_file_name(path.file_name()?.to_str()?);
+        let mut ids: Vec<u128> = self.obsolete.lock().keys().filter_map(id).collect();
+        ids.extend(quarantine::list(&self.dir)?.iter().map(|file| file.id));
+        Ok(ids)
     }
 
     /// Applies `change` and runs `also` under one shard lock, so that reads see both or neither. Returns `None` and

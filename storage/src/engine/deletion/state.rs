@@ -7,9 +7,11 @@
 //! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
-use crate::engine::{Engine, quarantine};
+use crate::engine::blocks::BlockStore;
 use crate::faults::{Mistake, planted};
 use crate::note::Note;
+use crate::shard::ShardStore;
+use crate::wal::Wal;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Deletion, Error};
@@ -113,7 +115,7 @@ impl DeletionState {
         self.blocks.remove(&id);
     }
 
-    /// See [`Engine::cleaned`].
+    /// See [`crate::Engine::cleaned`].
     pub fn cleaned(&self) -> i64 {
         self.deletions.first().map_or(self.applied, |first| first.number - 1)
     }
@@ -134,24 +136,29 @@ impl DeletionState {
         self.deletions.iter().filter_map(|deletion| Some((segment(deletion)?, deletion.clone()))).collect()
     }
 
-    /// Returns the state after the deletions `new`, based on the engine's current blocks and WAL segments.
-    pub fn after(&self, applied: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<DeletionState> {
+    /// Returns the state after the deletions `new`, based on the current blocks and WAL segments.
+    pub fn after(
+        &self,
+        applied: i64,
+        new: &[Arc<Deletion>],
+        shards: &[ShardStore],
+        store: &BlockStore,
+        wal: &Wal,
+    ) -> Result<DeletionState> {
         let mut blocks = BTreeMap::new();
-        for shard in &engine.shards {
+        for shard in shards {
             let state = shard.state.lock();
             let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
         // Obsolete files are loaded again after a crash and quarantined files may be put back, so they need entries
         // too. A block moves from its shard to the obsolete files to quarantine, so this order cannot miss it.
-        let obsolete = engine.blocks.obsolete_ids();
-        let quarantined = quarantine::list(&engine.dir)?;
-        for id in obsolete.into_iter().chain(quarantined.iter().map(|file| file.id)) {
+        for id in store.unlisted_ids()? {
             let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
             let known = blocks.entry(id).or_insert(free);
             *known = free.min(*known);
         }
-        let segments = engine.wal.log().segments();
+        let segments = wal.log().segments();
         let mut logged = self.logged.clone();
         if let (Some(first), Some(last)) = (segments.first(), segments.last()) {
             logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));
