@@ -34,15 +34,10 @@ pub enum Operation {
     Open,
     /// `open` with [`OpenMode::Create`], and `link`.
     Create,
-    /// `read_at`.
     Read,
-    /// `write_all_at`.
     Write,
-    /// `sync_data`.
     Sync,
-    /// `set_len`.
     SetLen,
-    /// `allocate`.
     Allocate,
     /// `rename`. Rules match the old path.
     Rename,
@@ -50,13 +45,11 @@ pub enum Operation {
     Remove,
     /// `create_dir_all`.
     CreateFolder,
-    /// `list`.
     List,
     /// `sync_dir`.
     SyncFolder,
 }
 
-/// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A device error. The operation has no effect.

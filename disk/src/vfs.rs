@@ -24,7 +24,6 @@ pub enum OpenMode {
     Create,
 }
 
-/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The file name, without the directory.

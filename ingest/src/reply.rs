@@ -8,7 +8,6 @@ use model::Error;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
-    /// HTTP status.
     pub status: u16,
     /// A description of the problem and how to fix it.
     pub message: String,
@@ -30,7 +29,6 @@ impl Refusal {
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// HTTP status.
     pub status: u16,
     /// Protocol-specific headers. The server adds the content type and length.
     pub headers: Vec<(&'static str, String)>,

@@ -9,7 +9,6 @@ const PAGE_BYTES: usize = 4096;
 /// Identifies a file or directory independently of its name, like an inode number.
 pub(super) type NodeId = u64;
 
-/// The root directory.
 pub(super) const ROOT: NodeId = 0;
 
 /// The bytes of a file. Missing pages read as zeros.

@@ -16,7 +16,6 @@ use model::{Histogram, MetricType, varint};
 pub const CONTENT_TYPE: &str =
     "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
 
-/// The value of a sample.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'a> {
     /// A float with the type of its metric. Types other than counter and gauge are written as untyped.

@@ -170,7 +170,6 @@ pub(crate) fn resume(
     Ok(Decoded { problems: parser.problems, exemplars: parser.exemplars })
 }
 
-/// A parsed line.
 enum Line {
     Nothing,
     Sample {

@@ -36,7 +36,6 @@ enum Source {
 const HEAD: usize = 4;
 
 impl Pieces {
-    /// Returns the current piece.
     pub fn piece(&self) -> &[u8] {
         self.text.get(self.piece.clone()).unwrap_or_default()
     }

@@ -4,7 +4,6 @@ use crate::exposition::{NORMAL_NAN, time};
 use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
 use std::fmt;
 
-/// A sample's value.
 pub(super) struct Number(pub f64);
 
 /// A timestamp in milliseconds. Seconds are detected as in the text format, and whole floats such as `5.0` are allowed.

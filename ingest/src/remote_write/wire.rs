@@ -135,7 +135,6 @@ impl<'a> Cursor<'a> {
         Malformed { what, at: self.at as u32 }
     }
 
-    /// Reads a varint.
     #[inline(always)]
     pub fn varint(&mut self) -> Result<u64, Malformed> {
         match self.buf.get(self.at) {
@@ -185,7 +184,6 @@ impl<'a> Cursor<'a> {
         Err(self.fault(if rest.len() < 10 { Defect::Truncated } else { Defect::Overlong }))
     }
 
-    /// Reads a field key.
     #[inline(always)]
     pub fn key(&mut self) -> Result<u32, Malformed> {
         let key = self.varint()?;

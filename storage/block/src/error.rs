@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A storage engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Data on disk failed its checksum or is malformed, and is not returned. The file must be repaired from a replica

@@ -51,7 +51,6 @@ pub enum Section {
     Groups,
     /// The FST from label to postings.
     Labels,
-    /// Posting lists.
     Postings,
 }
 
@@ -222,7 +221,6 @@ impl Footer {
         Ok(footer)
     }
 
-    /// Returns the encoded length in bytes.
     pub fn len(&self) -> usize {
         footer_len(self.version)
     }

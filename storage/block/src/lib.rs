@@ -107,17 +107,14 @@ pub struct Meta {
     pub shard: Shard,
     /// Time range that the block covers.
     pub range: TimeRange,
-    /// Compaction level.
     pub level: u8,
     /// Unique among all blocks of the node.
     pub id: u128,
     /// Range from the first to the last sample.
     pub span: TimeRange,
-    /// Number of series.
     pub series: u64,
     /// Number of samples, including histograms.
     pub samples: u64,
-    /// Number of native histogram samples.
     pub histograms: u64,
     /// Number of float chunks.
     pub chunks: u64,

@@ -180,7 +180,6 @@ impl Part {
         self.failed.load(Relaxed)
     }
 
-    /// Returns the block's final file name.
     pub fn file_name(&self) -> String {
         self.footer.header.file_name()
     }

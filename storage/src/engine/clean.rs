@@ -99,7 +99,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        if self.clear_unaffecting_deletions(shard, &block)? {
+        if self.clear_unused_deletions(shard, &block)? {
             return Ok(Merge::Finished);
         }
         let bytes = block.meta().bytes;

@@ -30,7 +30,6 @@ use std::sync::{Arc, Weak};
 
 pub(super) const FILE: &str = "contents";
 
-/// The block list of one shard.
 pub(super) type Blocks = [Arc<block::Reader>];
 
 /// The state last written to the contents file, used to skip redundant writes.

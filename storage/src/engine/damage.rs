@@ -315,7 +315,6 @@ pub(super) struct DamageLog {
     scanned: AtomicU64,
 }
 
-/// A damaged block and its shard.
 type Damaged<'a> = (&'a ShardStore, Arc<block::Reader>);
 
 impl DamageLog {

@@ -76,7 +76,7 @@ impl Engine {
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
         // An import may contain deleted series, and its series are unknown until it is complete.
-        self.abandon_shard_imports(shard, None)?;
+        self.discard_imports(shard, None)?;
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
         let mut has_empty = false;
@@ -108,7 +108,7 @@ impl Engine {
     }
 
     /// Clears a block's pending deletions if none of them affects it, and returns whether that was the case.
-    pub(super) fn clear_unaffecting_deletions(
+    pub(super) fn clear_unused_deletions(
         &self,
         shard: &ShardStore,
         block: &Arc<block::Reader>,

@@ -40,7 +40,6 @@ pub(crate) struct Digests {
     asked: u64,
 }
 
-/// A cache entry.
 struct Window {
     /// Identifies the scan that may store its result here.
     ticket: u64,

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Engine configuration.
 #[derive(Clone)]
 pub struct Options {
     pub dir: PathBuf,
@@ -127,7 +126,6 @@ pub struct Stats {
     pub series_created: u64,
     /// Idle or deleted series dropped from memory.
     pub series_dropped: u64,
-    /// Current number of WAL segments.
     pub wal_segments: u64,
     /// Total bytes appended to the WAL.
     pub wal_bytes: u64,
@@ -135,7 +133,6 @@ pub struct Stats {
     pub wal_pending_bytes: u64,
     /// WAL commits, each with one fsync.
     pub wal_commits: u64,
-    /// Current number of blocks.
     pub blocks: u64,
     pub block_bytes: u64,
     pub block_samples: u64,

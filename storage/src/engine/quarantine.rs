@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 pub(super) const FOLDER: &str = "quarantine";
 
-/// A block file in quarantine.
 pub(super) struct Quarantined {
     pub path: PathBuf,
     pub id: u128,

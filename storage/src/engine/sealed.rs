@@ -84,7 +84,7 @@ impl Engine {
     }
 
     /// See [`SealedBlocks::abandon_imports`].
-    pub(super) fn abandon_shard_imports(
+    pub(super) fn discard_imports(
         &self,
         shard: &crate::shard::ShardStore,
         only: Option<u128>,
@@ -194,6 +194,6 @@ impl SealedBlocks for Engine {
     }
 
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error> {
-        Ok(self.abandon_shard_imports(self.shard(shard)?, only)?)
+        Ok(self.discard_imports(self.shard(shard)?, only)?)
     }
 }

@@ -17,7 +17,6 @@ use std::path::Path;
 /// The size of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Number of blocks.
     pub blocks: u64,
     /// Total size of the blocks.
     pub bytes: u64,

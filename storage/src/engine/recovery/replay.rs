@@ -33,7 +33,6 @@ const BUFFERED_BYTES_MAX: usize = 8 << 20;
 /// The segment and offset of a record.
 type RecordPosition = (SegmentNumber, u64);
 
-/// A batch of records.
 #[derive(Default)]
 struct RecordBatch {
     bytes: Vec<u8>,
