@@ -9,11 +9,11 @@ pub mod crash;
 pub mod error;
 pub mod fault;
 pub mod log;
-mod lots;
 pub mod read_only;
 pub mod real;
 mod replace;
 mod reserve;
+mod rng;
 pub mod vfs;
 
 pub use crash::CrashVfs;
@@ -23,4 +23,4 @@ pub use read_only::ReadOnlyVfs;
 pub use real::RealVfs;
 pub use replace::replace_file;
 pub use reserve::ReserveVfs;
-pub use vfs::{Entry, File, OpenMode, Space, Vfs};
+pub use vfs::{Entry, File, OpenMode, Space, Vfs, if_exists};

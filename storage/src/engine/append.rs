@@ -5,8 +5,8 @@ use crate::critical::Critical;
 use crate::faults::{Mistake, planted};
 use crate::head::{Outcome, Series};
 use crate::shard::State;
-use crate::wal::{RowsWriter, encode_metadata};
-use disk::log::{Log, Position};
+use crate::wal::RowsWriter;
+use disk::log::Position;
 use model::{
     Appended, Batch, BatchSeries, DigestKey, Durable, Error, Exemplar, Metadata, RejectReason, Rejection,
     SeriesKey, Shard, Sink, TimeRange, Written,
@@ -49,7 +49,7 @@ pub(super) enum Origin {
 }
 
 /// The results of an append, accumulated while the batch is processed.
-struct Outcomes {
+struct AppendResults {
     now: i64,
     accept: std::ops::RangeInclusive<i64>,
     origin: Origin,
@@ -72,28 +72,14 @@ impl Sink for Engine {
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
         let _critical = Critical::begin("an append");
-        let mut known = self.metadata.lock();
-        let fresh: Vec<&Metadata> =
-            metadata.iter().filter(|m| known.get(&m.family).is_none_or(|old| old != *m)).collect();
-        if fresh.is_empty() {
-            return Ok(());
-        }
-        let log = self.admit()?;
-        let mut taken = Vec::new();
-        for m in fresh {
-            if known.len() < self.options.metadata_max || known.contains_key(&m.family) {
-                known.insert(m.family.clone(), m.clone());
-                taken.push(m);
-            }
-        }
-        let mut record = Vec::new();
-        encode_metadata(taken.into_iter(), &mut record);
-        self.log_record(&log, &record)?;
-        Ok(())
+        self.metadata.update(&self.wal, metadata)
     }
 
     fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
-        self.keep_exemplars(exemplars)
+        self.wal.health.check_writable()?;
+        let deleted = self.deleted.read();
+        let (oldest, newest) = self.retention.accepted();
+        Ok(self.exemplars.append(deleted.applied(), TimeRange::new(oldest, newest), exemplars))
     }
 }
 
@@ -105,20 +91,20 @@ impl Engine {
         only: Option<&[u32]>,
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
-        let log = self.admit()?;
-        let noted = self.deleted.read();
+        let log = self.wal.admit()?;
+        let deletion_state = self.deleted.read();
         if let Origin::Replica { deleted } = origin {
-            noted.admit(deleted)?;
+            deletion_state.admit(deleted)?;
         }
-        let now = (self.clock)().0;
+        let now = self.clock.now().0;
         let (oldest, newest) = match origin {
-            Origin::Writer => self.accepted(),
+            Origin::Writer => self.retention.accepted(),
             Origin::Replica { .. } if planted(Mistake::DropByOwnClock) => {
-                (now.saturating_sub(self.retention_ms()), i64::MAX)
+                (now.saturating_sub(self.retention.ms()), i64::MAX)
             }
             Origin::Replica { .. } => (i64::MIN, i64::MAX),
         };
-        let mut outcomes = Outcomes {
+        let mut outcomes = AppendResults {
             now,
             // A full flush covers timestamps before `i64::MAX`, so a sample at `i64::MAX` could never be flushed.
             accept: oldest..=newest.min(i64::MAX - 1),
@@ -133,47 +119,21 @@ impl Engine {
         let appended =
             SCRATCH.with_borrow_mut(|scratch| self.append_all(batch, only, scratch, &mut outcomes));
         // Wake the commit thread once, so that all shards share an fsync. Records may be pending even after an error.
-        log.call();
+        log.wake_committer();
         appended?;
         self.count(&outcomes);
         if planted(Mistake::DropByOwnClock) {
             outcomes.rejected.clear();
         }
-        let durable: Durable = match (outcomes.upto, self.durability()) {
+        let durable: Durable = match (outcomes.upto, self.wal.durability()) {
             (Some(upto), Durability::Fsync) => {
                 let ticket = log.ticket(upto);
                 Box::pin(async move { ticket.await.map_err(|e| crate::Error::from(e).into()) })
             }
             _ => Box::pin(std::future::ready(Ok(()))),
         };
-        let Outcomes { written, unknown, rejected, .. } = outcomes;
+        let AppendResults { written, unknown, rejected, .. } = outcomes;
         Ok(Appended { durable, written, unknown, rejected })
-    }
-
-    /// Returns the WAL, or an error if the engine is read-only or too many bytes are waiting for an fsync.
-    fn admit(&self) -> Result<Arc<Log>, Error> {
-        self.check_writable()?;
-        let log = self.log();
-        if log.pending_bytes() > self.options.wal.pending_bytes_max {
-            return Err(Error::Busy {
-                reason: "the disk is behind with the write-ahead log",
-                retry_after_s: 1,
-            });
-        }
-        Ok(log)
-    }
-
-    pub(super) fn log_record(&self, log: &Log, record: &[u8]) -> crate::Result<Position> {
-        let position = self.log_part(log, record)?;
-        log.call();
-        Ok(position)
-    }
-
-    /// Appends a record without waking the commit thread. The caller must wake it or call [`Engine::commit`].
-    fn log_part(&self, log: &Log, record: &[u8]) -> crate::Result<Position> {
-        let position = self.noted(log.append_part(record))?;
-        self.counters.wal_bytes.fetch_add(record.len() as u64, Relaxed);
-        Ok(position)
     }
 
     fn append_all(
@@ -181,7 +141,7 @@ impl Engine {
         batch: &Batch,
         only: Option<&[u32]>,
         scratch: &mut Scratch,
-        outcomes: &mut Outcomes,
+        outcomes: &mut AppendResults,
     ) -> Result<(), Error> {
         let Scratch { starts, order, slots, writer, record } = scratch;
         group(batch, only, self.options.shards, starts, order);
@@ -193,7 +153,7 @@ impl Engine {
                 continue;
             }
             let mut state = shard.state.lock();
-            self.check_writable()?;
+            self.wal.health.check_writable()?;
             state.head.locate(rows.iter().map(|&index| batch.series[index as usize].id), slots);
             let new = rows.iter().zip(&*slots).filter(|(_, slot)| slot.is_none());
             load_labels(batch, new.map(|(&index, _)| &batch.series[index as usize]));
@@ -221,7 +181,7 @@ impl Engine {
     ) -> crate::Result<()> {
         if !writer.is_empty() {
             writer.finish(shard, state.generation, record);
-            state.logged = Some(self.log_part(&state.log, record)?);
+            state.logged = Some(self.wal.append_without_wake(&state.log, record)?);
         }
         Ok(())
     }
@@ -233,7 +193,7 @@ impl Engine {
         index: u32,
         located: Option<u32>,
         writer: &mut RowsWriter,
-        outcomes: &mut Outcomes,
+        outcomes: &mut AppendResults,
     ) {
         let series = &batch.series[index as usize];
         let refused = outcomes.reject_out_of_bounds(batch, series, index);
@@ -252,7 +212,7 @@ impl Engine {
                 outcomes.unknown.push(index);
                 return;
             }
-            None if outcomes.origin != Origin::Writer && !self.is_named_rightly(batch, series) => {
+            None if outcomes.origin != Origin::Writer && !self.has_valid_id(batch, series) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
             }
             None => {
@@ -283,7 +243,7 @@ impl Engine {
                 continue;
             }
             outcomes.written.floats += 1;
-            let straight = known.is_straight(t, start);
+            let straight = known.is_in_order(t, start);
             outcomes.out_of_order += u64::from(!straight);
             if known.append_float(t, start, v, &mut head.scratch, &mut head.sample_bytes) == Outcome::Known {
                 continue;
@@ -291,7 +251,7 @@ impl Engine {
             (first, last) = (first.min(t), last.max(t));
             match straight {
                 true => minutes.count(outcomes.now, key, t, v),
-                false => minutes.mix(outcomes.now, TimeRange::new(t, t)),
+                false => minutes.mark_mixed(outcomes.now, TimeRange::new(t, t)),
             }
             if start == 0 {
                 writer.float(number, t, v);
@@ -308,22 +268,22 @@ impl Engine {
             let shared = Arc::new(row.histogram.clone());
             known.append_histogram(row.timestamp, row.start, shared, &mut head.sample_bytes);
             (first, last) = (first.min(row.timestamp), last.max(row.timestamp));
-            minutes.mix(outcomes.now, TimeRange::new(row.timestamp, row.timestamp));
+            minutes.mark_mixed(outcomes.now, TimeRange::new(row.timestamp, row.timestamp));
             writer.histogram(number, row.timestamp, row.start, &row.histogram);
         }
         if first <= last {
-            head.saw(TimeRange::new(first, last));
+            head.record_range(TimeRange::new(first, last));
             digests.changed(TimeRange::new(first, last));
         }
     }
 
     /// Returns whether labels received from another node are canonical and hash to the claimed id.
-    fn is_named_rightly(&self, batch: &Batch, series: &BatchSeries) -> bool {
+    fn has_valid_id(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let labels = batch.labels(series);
         model::labels::is_canonical(labels) && self.key.id(labels) == series.id
     }
 
-    fn count(&self, outcomes: &Outcomes) {
+    fn count(&self, outcomes: &AppendResults) {
         let c = &self.counters;
         let add = |counter: &AtomicU64, n: u64| {
             if n > 0 {
@@ -403,7 +363,7 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
     }
 }
 
-impl Outcomes {
+impl AppendResults {
     /// Rejects the rows outside the accepted time range and returns their number.
     #[inline]
     fn reject_out_of_bounds(&mut self, batch: &Batch, series: &BatchSeries, index: u32) -> u32 {

@@ -13,7 +13,7 @@
 
 use super::compact::{Compacted, Merge};
 use super::flush::{Maintained, Maintenance};
-use super::{Engine, damage};
+use super::{Engine, quarantine};
 use crate::shard::ShardStore;
 use crate::{Error, Result, block};
 use std::sync::Arc;
@@ -34,12 +34,12 @@ impl Engine {
     /// # Errors
     /// Fails on a disk error, and with [`Error::Refused`] if there is too little space. Finished work is kept.
     pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
-        let _one_at_a_time = self.compacting.lock();
-        let (made, mut done) = (self.deleted.read().made(), Compacted::default());
-        if self.cleaned() >= made {
+        let _one_at_a_time = self.tasks.compaction.lock();
+        let (applied, mut done) = (self.deleted.read().applied(), Compacted::default());
+        if self.cleaned() >= applied {
             return Ok(done);
         }
-        let refused = |why| Err(Error::Refused { dir: self.options.dir.clone(), why });
+        let refused = |why: String| Err(self.dir.refusal(why));
         if let Some(why) = self.failed() {
             return refused(why);
         }
@@ -52,11 +52,11 @@ impl Engine {
                 }
             }
         }
-        self.clean_other_files(&mut self.maintenance.lock())?;
-        if self.cleaned() >= made {
+        self.clean_other_files(&mut self.tasks.maintenance.lock())?;
+        if self.cleaned() >= applied {
             return Ok(done);
         }
-        let free = self.vfs.space(&self.options.dir)?.free;
+        let free = self.dir.free_bytes()?;
         refused(format!(
             "some files still contain deleted samples, because {free} free bytes are too few to rewrite them; free some space and clean again"
         ))
@@ -75,7 +75,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        let mut blocks = shard.state.lock().blocks.to_vec();
+        let mut blocks = shard.blocks();
         blocks.retain(|block| !block.deletions().is_empty() && block.damaged().is_none());
         blocks.sort_by_key(|block| block.meta().bytes);
         // Drop each reader after its turn, because it keeps the old file's space in use.
@@ -99,13 +99,13 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        if self.settle_deletions(shard, &block)? {
+        if self.clear_unused_deletions(shard, &block)? {
             return Ok(Merge::Finished);
         }
         let bytes = block.meta().bytes;
-        if !self.has_room(bytes, self.options.disk_reserve_bytes)? {
-            self.sweep(&self.maintenance.lock())?;
-            if effort == Effort::Background && !self.has_room(bytes, self.free_floor())? {
+        if !self.dir.has_room(bytes, self.options.disk_reserve_bytes)? {
+            self.sweep(&self.tasks.maintenance.lock())?;
+            if effort == Effort::Background && !self.dir.has_room(bytes, self.free_floor())? {
                 return Ok(Merge::Finished);
             }
         }
@@ -114,7 +114,7 @@ impl Engine {
 
     fn clean_other_files(&self, maintenance: &mut Maintenance) -> Result<()> {
         self.sweep(maintenance)?;
-        self.look_at_space(maintenance)?;
+        self.check_free_space(maintenance)?;
         self.quarantine(maintenance)?;
         let is_logged = self.deleted.read().is_logged();
         if is_logged && self.has_room_to_flush()? {
@@ -122,28 +122,28 @@ impl Engine {
         }
         self.clean_quarantine()?;
         self.forget_deletions()?;
-        self.look_at_space(maintenance)
+        self.check_free_space(maintenance)
     }
 
     /// Removes the quarantined files that may contain deleted samples. A damaged file cannot be rewritten, so it stays
     /// only if its time range or its intact index shows that no deletion affects it.
     fn clean_quarantine(&self) -> Result<()> {
-        let mut noted = self.deleted.write();
-        for file in damage::quarantined(&*self.vfs, &self.options.dir)? {
-            let mut pending = noted.pending(file.id);
+        let mut deletion_state = self.deleted.write();
+        for file in quarantine::list(&self.dir)? {
+            let mut pending = deletion_state.pending(file.id);
             pending.retain(|deletion| deletion.range.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
-                let opened = block::Reader::open(&self.files, &file.path);
-                match opened.and_then(|block| block.hiding(pending.into()).hides_any()) {
+                let opened = self.blocks.open(&file.path);
+                match opened.and_then(|block| block.with_deletions(pending.into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
                     Err(error) => return Err(error),
                 }
             };
             if !is_unaffected {
-                damage::remove_quarantined(&*self.vfs, &file.path)?;
+                quarantine::remove(&self.dir, &file.path)?;
             }
-            noted.release(file.id);
+            deletion_state.release(file.id);
         }
         Ok(())
     }

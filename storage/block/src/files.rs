@@ -1,0 +1,140 @@
+//! The page cache and file handle cache shared by all blocks of an engine.
+//!
+//! Block files are never memory-mapped: a bit flip after a page was verified would change query results, an unreadable
+//! sector would raise a signal, and the number of mappings per process is limited. Pages are read into private buffers,
+//! and verified and used there. Only recently used files stay open.
+
+use bytes::Bytes;
+use disk::{File, OpenMode, Vfs};
+use memmap2::MmapMut;
+use parking_lot::Mutex;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Maximum number of cached file handles. A node must work with 1,024 file descriptors, including connections.
+const OPEN_MAX: usize = 64;
+/// Minimum capacity of a cache shard in bytes, so that the index of a large block fits.
+const PART_BYTES_MIN: u64 = 16 << 20;
+/// Overhead of a cache entry in bytes.
+const ENTRY_BYTES: u64 = 128;
+/// Minimum size in bytes of a buffer allocated as an anonymous mapping, which is returned to the OS when dropped.
+const MAPPED_BYTES_MIN: usize = 1 << 20;
+
+/// Cache key: the block's number and a byte range in its file.
+type Place = (u64, Range<usize>);
+
+#[derive(Clone)]
+struct Length;
+
+impl Weighter<Place, Bytes> for Length {
+    fn weight(&self, _: &Place, bytes: &Bytes) -> u64 {
+        bytes.len() as u64 + ENTRY_BYTES
+    }
+}
+
+/// Cached access to an engine's block files.
+pub struct Files {
+    vfs: Arc<dyn Vfs>,
+    checked: Cache<Place, Bytes, Length>,
+    /// Open files by block number, most recently used last.
+    open: Mutex<Vec<(u64, Arc<dyn File>)>>,
+    numbers: AtomicU64,
+}
+
+impl Files {
+    /// Creates a page cache with a capacity of `cache_bytes`.
+    pub fn new(vfs: Arc<dyn Vfs>, cache_bytes: u64) -> Arc<Files> {
+        let parts = (cache_bytes / PART_BYTES_MIN).clamp(1, 64);
+        let options = OptionsBuilder::new()
+            // The cache would round the count up to a power of two. Round down to keep the shards large enough.
+            .shards(1 << parts.ilog2())
+            .weight_capacity(cache_bytes)
+            .build()
+            .expect("BUG: the capacity is set");
+        let checked =
+            Cache::with_options(options, Length, DefaultHashBuilder::default(), DefaultLifecycle::default());
+        Arc::new(Files { vfs, checked, open: Mutex::default(), numbers: AtomicU64::new(1) })
+    }
+
+    pub(super) fn vfs(&self) -> &dyn Vfs {
+        &*self.vfs
+    }
+
+    pub fn cached_bytes(&self) -> u64 {
+        self.checked.weight()
+    }
+
+    /// Allocates a unique block number. Reopening a file gets a new number, so stale cache entries are never used.
+    pub(super) fn number(&self) -> u64 {
+        self.numbers.fetch_add(1, Relaxed)
+    }
+
+    pub(super) fn cached(&self, block: u64, place: &Range<usize>) -> Option<Bytes> {
+        self.checked.get(&(block, place.clone()))
+    }
+
+    pub(super) fn keep(&self, block: u64, place: Range<usize>, bytes: &Bytes) {
+        self.checked.insert((block, place), bytes.clone());
+    }
+
+    /// Returns the block's cached file handle, opening the file if necessary.
+    pub(super) fn open(&self, block: u64, path: &Path) -> disk::vfs::Result<Arc<dyn File>> {
+        if let Some(file) = self.cached_file(block) {
+            return Ok(file);
+        }
+        let file: Arc<dyn File> = self.open_uncached(path)?.into();
+        let mut open = self.open.lock();
+        open.push((block, file.clone()));
+        let oldest = (open.len() > OPEN_MAX).then(|| open.remove(0));
+        drop(open);
+        drop(oldest);
+        Ok(file)
+    }
+
+    fn cached_file(&self, block: u64) -> Option<Arc<dyn File>> {
+        let mut open = self.open.lock();
+        let at = open.iter().rposition(|(number, _)| *number == block)?;
+        let found = open.remove(at);
+        let file = found.1.clone();
+        open.push(found);
+        Some(file)
+    }
+
+    /// Opens the file currently at `path`, bypassing the handle cache.
+    pub(super) fn open_uncached(&self, path: &Path) -> disk::vfs::Result<Box<dyn File>> {
+        match self.vfs.open(path, OpenMode::Read) {
+            Err(e) if e.is_out_of_files() => {
+                // Out of file descriptors: close the cached handles and retry.
+                self.open.lock().clear();
+                self.vfs.open(path, OpenMode::Read)
+            }
+            opened => opened,
+        }
+    }
+
+    /// Closes a block's cached handle. A deleted file occupies disk space for as long as it is open.
+    pub(super) fn close(&self, block: u64) {
+        let mut open = self.open.lock();
+        let at = open.iter().position(|(number, _)| *number == block);
+        let file = at.map(|at| open.remove(at));
+        drop(open);
+        drop(file);
+    }
+}
+
+/// Allocates a buffer of `len` bytes, fills it with `fill`, and returns it without copying.
+pub(super) fn filled<E>(len: usize, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Bytes, E> {
+    if len >= MAPPED_BYTES_MIN
+        && let Ok(mut map) = MmapMut::map_anon(len)
+    {
+        fill(&mut map)?;
+        return Ok(Bytes::from_owner(map));
+    }
+    let mut bytes = vec![0; len];
+    fill(&mut bytes)?;
+    Ok(bytes.into())
+}

@@ -1,0 +1,102 @@
+//! Tombstones of a block. Deleted samples stay in the file until the block is rewritten, and reads filter them out.
+
+use super::reader::Reader;
+use super::samples::SampleCursor;
+use crate::Result;
+use crate::postings::resolve;
+use model::{Deletion, Samples, TimeRange};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+/// The deletions that have not been applied to a block's file.
+#[derive(Default)]
+pub(super) struct Tombstones {
+    deletions: Arc<[Arc<Deletion>]>,
+    /// Deleted time ranges by series number, resolved on first use.
+    series: OnceLock<BTreeMap<u32, Vec<TimeRange>>>,
+}
+
+impl Reader {
+    /// Returns a new reader for the same file with exactly these deletions. Queries on the old reader are unaffected.
+    pub fn with_deletions(&self, deletions: Arc<[Arc<Deletion>]>) -> Reader {
+        Reader {
+            meta: self.meta.clone(),
+            footer: self.footer.clone(),
+            checksums: self.checksums.clone(),
+            files: self.files.clone(),
+            number: self.files.number(),
+            pages: self.pages,
+            hidden: Tombstones { deletions, series: OnceLock::new() },
+            detached: OnceLock::new(),
+            bad: Mutex::new(self.bad.lock().clone()),
+            fst_verified: self.fst_verified.clone(),
+            damaged: self.damaged.clone(),
+        }
+    }
+
+    /// Returns the deletions made since the block was written that may affect it, in order.
+    pub fn deletions(&self) -> &Arc<[Arc<Deletion>]> {
+        &self.hidden.deletions
+    }
+
+    /// Returns whether a deletion overlaps the block's time span and matches any of its series.
+    pub fn hides_any(&self) -> Result<bool> {
+        Ok(!self.hidden()?.is_empty())
+    }
+
+    fn hidden(&self) -> Result<&BTreeMap<u32, Vec<TimeRange>>> {
+        if let Some(known) = self.hidden.series.get() {
+            return Ok(known);
+        }
+        let mut found: BTreeMap<u32, Vec<TimeRange>> = BTreeMap::new();
+        for deletion in self.hidden.deletions.iter().filter(|one| one.range.overlaps(&self.meta.span)) {
+            for selector in &deletion.selectors {
+                for series in resolve(self, selector)? {
+                    found.entry(series).or_default().push(deletion.range);
+                }
+            }
+        }
+        Ok(self.hidden.series.get_or_init(|| found))
+    }
+
+    /// Returns the deleted time ranges of a series.
+    pub(super) fn hidden_ranges(&self, series: u32) -> Result<&[TimeRange]> {
+        match self.hidden.deletions.is_empty() {
+            true => Ok(&[]),
+            false => Ok(self.hidden()?.get(&series).map_or(&[], Vec::as_slice)),
+        }
+    }
+
+    /// Returns whether samples in `range` may be deleted, without reading the file.
+    pub(super) fn may_hide(&self, range: TimeRange) -> bool {
+        let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
+        !is_known && self.hidden.deletions.iter().any(|deletion| deletion.range.overlaps(&range))
+    }
+
+    /// Removes the series whose samples are all deleted from `series`.
+    pub fn retain_visible(&self, series: &mut Vec<u32>) -> Result<()> {
+        if self.hidden.deletions.is_empty() || self.hidden()?.is_empty() {
+            return Ok(());
+        }
+        let (mut reading, mut visible) = (SampleCursor::default(), Vec::with_capacity(series.len()));
+        let mut left = Samples::default();
+        for &number in series.iter() {
+            let hidden = self.hidden_ranges(number)?;
+            let is_gone = !hidden.is_empty() && {
+                let span = reading.span(self, number)?;
+                let is_covered = hidden.iter().any(|range| range.min <= span.min && span.max <= range.max);
+                if !is_covered && hidden.len() > 1 {
+                    left.clear();
+                    reading.read(self, number, TimeRange::ALL, &mut left)?;
+                }
+                is_covered || (hidden.len() > 1 && left.is_empty())
+            };
+            if !is_gone {
+                visible.push(number);
+            }
+        }
+        *series = visible;
+        Ok(())
+    }
+}
