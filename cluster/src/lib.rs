@@ -1,29 +1,14 @@
 //! Clustering: shard placement, the Raft control plane, replicated reads and writes, and repair.
 //!
-//! Only [`runtime`] and [`transport`] use threads, sockets and clocks. The simulator runs all other code unchanged.
+//! This crate runs a [`node`] on tokio and the [`transport`], and re-exports the crates in its folder. The simulator
+//! runs the same node without this crate and the transport.
 
-pub mod bootstrap;
-pub mod control;
-pub mod faults;
-pub mod hints;
-pub mod jobs;
-pub mod machine;
-pub mod node;
-pub mod placement;
-pub mod probe;
-pub mod quorum;
-pub mod raft;
-pub mod read;
-pub mod repair;
-pub mod rows;
 pub mod runtime;
-pub mod safety;
-pub mod state;
-pub mod stop;
-pub mod transport;
-pub mod view;
-pub mod wire;
-pub mod write;
 
-#[cfg(test)]
-pub mod testing;
+pub use cluster_control::{self as control, raft};
+pub use cluster_core::{
+    faults, jobs, machine, peer, placement, probe, quorum, safety, state, stop, view, wire,
+};
+pub use cluster_node as node;
+pub use cluster_replication::{bootstrap, hints, read, repair, rows, write};
+pub use cluster_transport as transport;

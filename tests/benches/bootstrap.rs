@@ -119,7 +119,8 @@ fn main() {
 }
 
 async fn boot(options: Options) -> Boot {
-    let starting = cluster::runtime::start(options, Arc::new(RealVfs), None).await.expect("a node starts");
+    let starting =
+        cluster::runtime::start(options, None, Arc::new(RealVfs), None).await.expect("a node starts");
     starting.joined().await.expect("a node joins")
 }
 

@@ -2,14 +2,18 @@
 
 mod handler;
 mod places;
+#[cfg(test)]
+mod tests;
 
 use crate::node::performer::{Ask, EachChunk, Pending, Performer, Thread, Work};
 use crate::node::{self, Directory, Options, Port, Starting};
+use crate::peer::ProcessId;
 use crate::placement::NodeId;
 use crate::stop::Stop;
+use crate::transport::tls::Tls;
 use crate::transport::{
-    self, Bounds, Error, Identity, Kind, Listener, PeerAddress, Queues, Snapshot, Stranger, Transport,
-    Waiting,
+    self, Bounds, Error, Identity, JoinIdentity, Kind, Listener, PeerAddress, Queues, Snapshot, Token,
+    Transport, Waiting,
 };
 use bytes::Bytes;
 use handler::Calls;
@@ -20,29 +24,17 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
-/// Starts a node on the current tokio runtime. See [`node::start`].
+/// Starts a node on the current tokio runtime. See [`node::start`]. Without `tls`, connections are not encrypted.
 ///
 /// # Errors
-/// Fails like [`node::start`], and also if the listen address cannot be bound.
+/// Fails like [`node::start`], and also if the token is invalid or the listen address cannot be bound.
 pub async fn start(
     options: Options,
+    tls: Option<Arc<Tls>>,
     vfs: Arc<dyn disk::Vfs>,
     existing: Option<Directory>,
 ) -> Result<Starting, node::Error> {
-    let listener = Listener::bind(&options.listen)
-        .await
-        .map_err(|error| node::Error::Listen { address: options.listen.clone(), why: error.to_string() })?;
-    let runtime = Runtime {
-        tokio: Handle::current(),
-        began: Instant::now(),
-        raft_log: start_thread("raft-log")?,
-        hints: start_thread("hints")?,
-        bounds: options.bounds,
-        address: listener.address().to_string(),
-        listener: Mutex::new(Some(listener)),
-        waiting: Mutex::default(),
-        transport: OnceLock::new(),
-    };
+    let runtime = Runtime::bind(&options, tls).await?;
     node::start(options, vfs, existing, Arc::new(runtime)).await
 }
 
@@ -62,6 +54,8 @@ struct Runtime {
     raft_log: mpsc::Sender<Work>,
     hints: mpsc::Sender<Work>,
     bounds: Bounds,
+    token: Option<Token>,
+    tls: Option<Arc<Tls>>,
     address: String,
     /// `None` once the transport has taken it.
     listener: Mutex<Option<Listener>>,
@@ -70,6 +64,32 @@ struct Runtime {
 }
 
 impl Runtime {
+    async fn bind(options: &Options, tls: Option<Arc<Tls>>) -> Result<Runtime, node::Error> {
+        let listener = Listener::bind(&options.listen).await.map_err(|error| node::Error::Listen {
+            address: options.listen.clone(),
+            why: error.to_string(),
+        })?;
+        let invalid =
+            || Stop::other("the join token must be 1 to 1024 visible ASCII characters without spaces");
+        Ok(Runtime {
+            tokio: Handle::current(),
+            began: Instant::now(),
+            raft_log: start_thread("raft-log")?,
+            hints: start_thread("hints")?,
+            bounds: options.bounds,
+            token: options.token.as_ref().map(|text| Token::new(text).ok_or_else(invalid)).transpose()?,
+            tls,
+            address: listener.address().to_string(),
+            listener: Mutex::new(Some(listener)),
+            waiting: Mutex::default(),
+            transport: OnceLock::new(),
+        })
+    }
+
+    fn join_identity(&self, ProcessId { node, run }: ProcessId) -> JoinIdentity {
+        JoinIdentity { node, run, token: self.token.clone(), tls: self.tls.clone() }
+    }
+
     fn transport(&self, node: NodeId) -> Result<&Arc<Transport>, Error> {
         self.transport
             .get()
@@ -108,14 +128,17 @@ impl Performer for Runtime {
         self.address.clone()
     }
 
-    fn wait(&self, stranger: Stranger) {
+    fn wait(&self, me: ProcessId) {
         let listener = self.listener.lock().clone();
-        *self.waiting.lock() = listener.map(|listener| Waiting::start(listener, stranger, self.bounds));
+        *self.waiting.lock() =
+            listener.map(|listener| Waiting::start(listener, self.join_identity(me), self.bounds));
     }
 
-    fn open(&self, identity: Identity, join: Vec<String>, port: Port) {
+    fn open(&self, me: ProcessId, cluster: u128, address: String, join: Vec<String>, port: Port) {
         let listener = self.listener.lock().take().expect("BUG: the port is opened twice");
         self.waiting.lock().take();
+        let JoinIdentity { node, run, token, tls } = self.join_identity(me);
+        let identity = Identity { cluster, node, run, token, tls, address };
         let (seed, calls) = (identity.run.boot as u64, Arc::new(Calls::new(port.clone())));
         let (transport, mut noticed) = Transport::start(listener, identity, join, self.bounds, seed, calls);
         self.transport.get_or_init(|| transport);
@@ -160,11 +183,11 @@ impl Performer for Runtime {
     fn ask_address(
         &self,
         address: String,
-        me: Stranger,
+        me: ProcessId,
         body: Bytes,
         timeout_ms: u64,
     ) -> Pending<Result<Bytes, Error>> {
-        let (bounds, within) = (self.bounds, Duration::from_millis(timeout_ms));
+        let (me, bounds, within) = (self.join_identity(me), self.bounds, Duration::from_millis(timeout_ms));
         Box::pin(async move { transport::join(&address, &me, body, &bounds, within).await })
     }
 

@@ -1,7 +1,7 @@
 //! Control plane requests and responses. Accepted input must re-encode to the same bytes.
 
-use cluster::bootstrap::CopyProgress;
 use cluster::control::{Answer, Beat, Call, Copies, Heard, NodeReport, Sighting, Tidings};
+use cluster::jobs::CopyProgress;
 use cluster::jobs::{Filling, Outlook, Progress};
 use cluster::placement::NodeId;
 use cluster::state::{Command, Fault, Outcome, Refusal, Request};

@@ -60,7 +60,8 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: id.disk,
         shards: id.shards,
     });
-    let starting = cluster::runtime::start(options, vfs.clone(), existing).await.map_err(explained)?;
+    let tls = app.security.between_nodes(config, token.secret(), &app.clock);
+    let starting = cluster::runtime::start(options, tls, vfs.clone(), existing).await.map_err(explained)?;
     let handle = starting.handle();
     app.identified(handle.clone());
     let boot = starting.joined().await.map_err(explained)?;
@@ -178,7 +179,6 @@ fn cluster_options(
     options.http_address = http_address(address, host);
     options.join = config.join.0.clone();
     options.token = Some(token.reveal().to_string());
-    options.tls = app.security.between_nodes(config, token, &app.clock);
     options.zone = config.zone.0.clone();
     options.capacity = config.capacity.get();
     options.standby = config.standby;

@@ -1,6 +1,6 @@
 //! A file system wrapper that implements the planted bugs `SkipFolderSync` and `RetrySync`.
 
-use cluster::faults::{Mistake, planted};
+use cluster_core::faults::{Mistake, planted};
 use disk::{CrashVfs, Entry, FaultVfs, File, OpenMode, Space, Vfs, vfs::Result};
 use std::path::Path;
 

@@ -10,9 +10,9 @@ use super::operator::Order;
 use super::swarm::Work;
 use super::values::{Row, VERSIONS, Values};
 use crate::random::Random;
-use cluster::quorum::Consistency;
-use cluster::read::What;
-use cluster::view::NamespacePatch;
+use cluster_core::quorum::Consistency;
+use cluster_core::view::NamespacePatch;
+use cluster_replication::read::What;
 
 /// Timeout for a client's request.
 pub const PATIENCE_MS: u64 = 15_000;

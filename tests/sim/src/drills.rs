@@ -8,10 +8,10 @@ use super::program::{DATA, SHORT_WINDOW_MS};
 use super::safe::KNOWN_MS;
 use super::values::Row;
 use super::world::World;
-use cluster::control::NodeFile;
-use cluster::quorum::Consistency;
-use cluster::safety::{Safety, assess};
-use cluster::view::NamespacePatch;
+use cluster_control::NodeFile;
+use cluster_core::quorum::Consistency;
+use cluster_core::safety::{Safety, assess};
+use cluster_core::view::NamespacePatch;
 use std::collections::BTreeSet;
 use std::path::Path;
 

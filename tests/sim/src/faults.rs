@@ -4,7 +4,7 @@ use super::drills::ROUND_TRIP_MS_MAX;
 use super::network::{Machine, partition};
 use super::swarm::{FaultKind, Swarm};
 use crate::random::Random;
-use cluster::placement::NodeId;
+use cluster_core::placement::NodeId;
 
 /// A fault, a recovery or an administrative action.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use super::clients::Request;
 use super::values::{Row, VERSIONS, Values};
-use cluster::placement::NodeId;
-use cluster::view::View;
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
 use model::value::Value;
 use model::{Deletion, TimeRange};
 use std::collections::BTreeMap;

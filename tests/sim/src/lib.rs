@@ -4,7 +4,7 @@
 //!                 Swarm::of(seed): how many nodes, what fails, how badly
 //!                                   │
 //!   Schedule ── the next event ──► World ──┬─► Process at a machine ── Out ──► messages, timers, answers ──► Schedule
-//!    (time, order of planning)             │     `cluster::node` and the engine, as they ship
+//!    (time, order of planning)             │     `cluster_node` and the engine, as they ship
 //!                                          ├─► Clients: writes and reads whose answers the Ledger checks
 //!                                          └─► Faults: kill, power loss, partition, pause, clocks, disks, bit rot
 //! ```

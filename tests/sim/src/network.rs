@@ -3,7 +3,7 @@
 use super::swarm::NetworkWeather;
 use crate::random::Random;
 use bytes::Bytes;
-use cluster::transport::Kind;
+use cluster_core::peer::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The index of a machine.

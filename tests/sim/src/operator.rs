@@ -12,10 +12,10 @@ use super::swarm::How;
 use super::world::{Env, Event, Role, World};
 use crate::checks::Check;
 use crate::random::{Random, mix};
-use cluster::jobs::{Job, Kind, Stage};
-use cluster::placement::{NodeId, NodeState, Replica, ReplicaState};
-use cluster::state::Command;
-use cluster::view::{Health, View};
+use cluster_core::jobs::{Job, Kind, Stage};
+use cluster_core::placement::{NodeId, NodeState, Replica, ReplicaState};
+use cluster_core::state::Command;
+use cluster_core::view::{Health, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

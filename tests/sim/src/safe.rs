@@ -7,9 +7,9 @@
 
 use super::network::Machine;
 use super::world::Out;
-use cluster::placement::{NodeId, ReplicaState};
-use cluster::safety::{Safety, assess};
-use cluster::view::View;
+use cluster_core::placement::{NodeId, ReplicaState};
+use cluster_core::safety::{Safety, assess};
+use cluster_core::view::View;
 use model::Shard;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

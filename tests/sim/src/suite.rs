@@ -118,7 +118,7 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mistake {
-    Cluster(cluster::faults::Mistake),
+    Cluster(cluster_core::faults::Mistake),
     Storage(storage::faults::Mistake),
 }
 
@@ -135,7 +135,7 @@ impl std::fmt::Debug for Mistake {
 #[cfg(feature = "planted-bugs")]
 impl Mistake {
     pub fn all() -> impl Iterator<Item = Mistake> {
-        let cluster = cluster::faults::Mistake::ALL.into_iter().map(Mistake::Cluster);
+        let cluster = cluster_core::faults::Mistake::ALL.into_iter().map(Mistake::Cluster);
         cluster.chain(storage::faults::Mistake::ALL.into_iter().map(Mistake::Storage))
     }
 
@@ -147,7 +147,7 @@ impl Mistake {
             Some(Mistake::Storage(mistake)) => storage = Some(mistake),
             None => {}
         }
-        cluster::faults::plant(cluster);
+        cluster_core::faults::plant(cluster);
         storage::faults::plant(storage);
     }
 }

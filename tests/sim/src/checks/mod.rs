@@ -12,10 +12,10 @@ pub use violation::{Check, Violation};
 use super::operator;
 use super::values::rows;
 use super::world::{Env, Out, World};
-use cluster::jobs::Kind;
-use cluster::placement::{Domain, Node, NodeId, NodeState, Phase, Placement, Policy, compute};
-use cluster::quorum::{Consistency, blocking, readers};
-use cluster::view::{Peer, View};
+use cluster_core::jobs::Kind;
+use cluster_core::placement::{Domain, Node, NodeId, NodeState, Phase, Placement, Policy, compute};
+use cluster_core::quorum::{Consistency, blocking, readers};
+use cluster_core::view::{Peer, View};
 use model::value::Value;
 use model::{Digest, Replica, Samples, Selection, SeriesId, Shard, ShardSet, Source, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,7 @@ pub fn unequal(world: &World) -> Option<String> {
 
 /// Returns the replicas that must exist at the end of a run. Excludes lost nodes while there are too few other nodes:
 /// the placement then keeps them listed because they may return.
-fn copies_of(view: &View, shard: Shard) -> Vec<&cluster::placement::Replica> {
+fn copies_of(view: &View, shard: Shard) -> Vec<&cluster_core::placement::Replica> {
     let is_lost = |peer: &Peer| peer.state == NodeState::Lost;
     let is_short = view.nodes.values().filter(|peer| !is_lost(peer)).count() < view.replication_factor.into();
     let is_awaited = |node: &NodeId| is_short && view.nodes.get(node).is_some_and(is_lost);

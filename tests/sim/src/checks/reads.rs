@@ -4,9 +4,9 @@ use crate::checks::Check;
 use crate::clients::Answer;
 use crate::values::rows;
 use crate::world::Out;
-use cluster::quorum::Consistency;
-use cluster::read::What;
-use cluster::view::View;
+use cluster_core::quorum::Consistency;
+use cluster_core::view::View;
+use cluster_replication::read::What;
 use model::{Error, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 

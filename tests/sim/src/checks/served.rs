@@ -4,12 +4,12 @@ use crate::checks::Check;
 use crate::node::Process;
 use crate::world::Out;
 use bytes::Bytes;
-use cluster::node::Declined;
-use cluster::placement::NodeId;
-use cluster::read::{Body, Question, serve};
-use cluster::transport::Kind;
-use cluster::view::View;
-use cluster::{repair, write};
+use cluster_core::peer::Kind;
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
+use cluster_node::Declined;
+use cluster_replication::read::{Body, Question, serve};
+use cluster_replication::{repair, write};
 use model::{Replica, ShardSet};
 use std::sync::Arc;
 

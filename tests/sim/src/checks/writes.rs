@@ -5,9 +5,9 @@ use crate::clients::Answer;
 use crate::program::FUTURE_MS;
 use crate::values::Row;
 use crate::world::Out;
-use cluster::placement::{self, ReplicaState};
-use cluster::quorum::Consistency;
-use cluster::view::View;
+use cluster_core::placement::{self, ReplicaState};
+use cluster_core::quorum::Consistency;
+use cluster_core::view::View;
 use model::{Batch, Rejection, TimeRange};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! A deterministic executor for the tasks of one process.
 
-use cluster::node::performer::Pending;
+use cluster_node::performer::Pending;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};

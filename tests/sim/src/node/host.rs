@@ -6,10 +6,10 @@ use crate::checks::control::Observed;
 use crate::network::Machine;
 use crate::world::Out;
 use bytes::Bytes;
-use cluster::node::Port;
-use cluster::node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};
-use cluster::placement::NodeId;
-use cluster::transport::{Error, Identity, Kind, PeerAddress, Stranger};
+use cluster_core::peer::{Error, Kind, PeerAddress, ProcessId};
+use cluster_core::placement::NodeId;
+use cluster_node::Port;
+use cluster_node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -89,9 +89,9 @@ impl Performer for Host {
     }
 
     /// Does nothing, since a process without a port already refuses all calls.
-    fn wait(&self, _: Stranger) {}
+    fn wait(&self, _: ProcessId) {}
 
-    fn open(&self, _: Identity, _: Vec<String>, port: Port) {
+    fn open(&self, _: ProcessId, _: u128, _: String, _: Vec<String>, port: Port) {
         self.later(|process, _| process.calls.port = Some(port));
     }
 
@@ -124,7 +124,7 @@ impl Performer for Host {
     fn ask_address(
         &self,
         address: String,
-        _: Stranger,
+        _: ProcessId,
         body: Bytes,
         timeout_ms: u64,
     ) -> Pending<Result<Bytes, Error>> {

@@ -1,11 +1,11 @@
 //! Drives a read in an async task, as `ClusterSource` does on a blocking thread.
 
-use cluster::machine::{Machine, Now};
-use cluster::node::Node;
-use cluster::node::performer::{Ask, EachChunk, Performer, Thread};
-use cluster::read::request::{Effect, Event, Reader};
-use cluster::read::{Request, Stop};
-use cluster::transport::Kind;
+use cluster_core::machine::{Machine, Now};
+use cluster_core::peer::Kind;
+use cluster_node::Node;
+use cluster_node::performer::{Ask, EachChunk, Performer, Thread};
+use cluster_replication::read::request::{Effect, Event, Reader};
+use cluster_replication::read::{Request, Stop};
 use model::Replica;
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::random::mix;
 use crate::swarm::FaultKind;
 use crate::values::rows;
 use crate::world::Out;
-use cluster::node::Directory;
+use cluster_node::Directory;
 use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
 use std::sync::Arc;

@@ -4,12 +4,12 @@ use crate::clients::Answer;
 use crate::node::{Host, Process};
 use crate::operator::{self, Order};
 use crate::world::Out;
-use cluster::control::ControlError;
-use cluster::jobs::Kind;
-use cluster::node::performer::Performer;
-use cluster::node::{Error, Node};
-use cluster::state::{Command, Outcome};
-use cluster::view::Health;
+use cluster_control::ControlError;
+use cluster_core::jobs::Kind;
+use cluster_core::state::{Command, Outcome};
+use cluster_core::view::Health;
+use cluster_node::performer::Performer;
+use cluster_node::{Error, Node};
 
 impl Process {
     /// Proposes a command and ignores the result. The administrator watches the views instead.

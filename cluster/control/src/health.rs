@@ -1,0 +1,358 @@
+//! The failure detector, which combines heartbeats to the leader with each node's own observations.
+
+use super::event::{NodeReport, Options};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::jobs::CopyProgress;
+use cluster_core::placement::NodeId;
+use cluster_core::probe::Evidence;
+use cluster_core::view::Health;
+use model::Shard;
+use std::collections::BTreeMap;
+
+/// The heartbeat that a node sends to the leader every second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Beat {
+    /// Start count of the node's data directory.
+    pub starts: u64,
+    /// Random id of the process.
+    pub boot: u128,
+    /// Last applied log index.
+    pub applied: u64,
+    /// The placement epoch that the node has accepted. It never returns to an earlier one.
+    pub epoch: u64,
+    /// Whether the node is shutting down, so that peers should prefer other replicas.
+    pub leaving: bool,
+    pub report: NodeReport,
+}
+
+/// Extra heartbeat data for the leader only. Unlike [`Beat`], it is not passed on to other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tidings {
+    pub copies: Copies,
+    /// Peers that the node has heard from recently.
+    pub sees: Vec<NodeId>,
+}
+
+/// A node's entry in the health table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sighting {
+    pub health: Health,
+    /// Time since the node's last heartbeat.
+    pub age_ms: u64,
+    /// The node's last heartbeat.
+    pub beat: Beat,
+    pub heard: Heard,
+}
+
+/// The number of peers that have recently heard from a node. Only the leader and nodes that are up count as peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Heard {
+    /// Number of peers that have heard from the node.
+    pub by: u32,
+    /// Total number of peers.
+    pub of: u32,
+}
+
+/// The status of the shard copies that a node is receiving.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Copies {
+    /// Completed copies, each with the epoch of the shard's last change.
+    pub complete: Vec<(Shard, u64)>,
+    /// Progress of each copy. At most [`COPIES_MAX`] entries are sent.
+    pub progress: Vec<CopyProgress>,
+}
+
+/// Maximum number of copy progress entries in a heartbeat.
+pub const COPIES_MAX: usize = 1024;
+
+/// Interval between measurements of the round trip to each voter, in ticks.
+const MEASURE_TICKS: u64 = 20;
+
+/// This node's liveness information about all nodes.
+#[derive(Default)]
+pub(super) struct Watch {
+    nodes: BTreeMap<NodeId, Liveness>,
+    /// Time at which this node last became leader.
+    since_ms: u64,
+    /// Ticks of this process. Counting silence in ticks avoids suspecting peers while this process is paused.
+    ticks: u64,
+}
+
+/// Liveness information about one node.
+#[derive(Default)]
+struct Liveness {
+    /// Arrival time and content of the last heartbeat that this node received as leader.
+    beat: Option<(u64, Beat)>,
+    /// Extra data of the last heartbeat.
+    tidings: Tidings,
+    /// Result of the last [`Watch::count`].
+    heard: Heard,
+    /// The node's entry in the leader's latest health table.
+    told: Option<Sighting>,
+    /// Time of the last direct contact, and whether the connection has been lost since.
+    seen: Option<(u64, bool)>,
+    /// Tick of the last direct contact.
+    heard_at: Option<u64>,
+    /// The result of the last probe over the current connection.
+    evidence: Option<Evidence>,
+    /// The last two round trips of pings, in milliseconds.
+    round_trips_ms: [Option<u64>; 2],
+    /// The boot id of another process that claims to be this node, and the time of its first claim.
+    claim: Option<(u128, u64)>,
+}
+
+/// The default for a node with no information.
+static NO_SIGNS: Liveness = Liveness {
+    beat: None,
+    tidings: Tidings { copies: Copies { complete: Vec::new(), progress: Vec::new() }, sees: Vec::new() },
+    heard: Heard { by: 0, of: 0 },
+    told: None,
+    seen: None,
+    heard_at: None,
+    evidence: None,
+    round_trips_ms: [None; 2],
+    claim: None,
+};
+
+impl Watch {
+    fn of(&self, node: NodeId) -> &Liveness {
+        self.nodes.get(&node).unwrap_or(&NO_SIGNS)
+    }
+
+    fn of_mut(&mut self, node: NodeId) -> &mut Liveness {
+        self.nodes.entry(node).or_default()
+    }
+
+    /// Resets the heartbeat state on becoming leader, so that every peer gets the full timeout.
+    pub fn lead(&mut self, now_ms: u64) {
+        self.since_ms = now_ms;
+        for signs in self.nodes.values_mut() {
+            (signs.beat, signs.tidings, signs.heard) = Default::default();
+        }
+    }
+
+    pub fn beat(&mut self, now_ms: u64, from: NodeId, beat: Beat, tidings: Tidings) {
+        let signs = self.of_mut(from);
+        (signs.beat, signs.tidings) = (Some((now_ms, beat)), tidings);
+        self.seen(now_ms, from);
+    }
+
+    pub fn last_beat(&self, node: NodeId) -> Option<&Beat> {
+        self.of(node).beat.as_ref().map(|(_, beat)| beat)
+    }
+
+    /// Returns whether a node has reported its copy of a shard as complete, for the phase that began at epoch `since`.
+    pub fn has_copied(&self, node: NodeId, shard: Shard, since: u64) -> bool {
+        self.of(node).tidings.copies.complete.contains(&(shard, since))
+    }
+
+    /// Returns the progress that a node has reported for its copy of a shard.
+    pub fn copy_of(&self, node: NodeId, shard: Shard) -> Option<CopyProgress> {
+        self.of(node).tidings.copies.progress.iter().find(|copy| copy.shard == shard).copied()
+    }
+
+    /// Returns the peers that this node has heard from recently.
+    pub fn sees(&self, now_ms: u64, options: &Options) -> Vec<NodeId> {
+        let lately = |(at, lost): (u64, bool)| !lost && now_ms.saturating_sub(at) < options.down_ms;
+        self.nodes.iter().filter(|(_, signs)| signs.seen.is_some_and(lately)).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns a peer that is up by its heartbeats and has recently heard from `node`, if any.
+    pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
+        let sees = |signs: &Liveness| {
+            signs.tidings.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
+        };
+        self.nodes.iter().find(|(_, signs)| sees(signs)).map(|(from, _)| *from)
+    }
+
+    pub fn adopt_table(&mut self, table: Vec<(NodeId, Sighting)>) {
+        self.nodes.values_mut().for_each(|signs| signs.told = None);
+        table.into_iter().for_each(|(node, sighting)| self.of_mut(node).told = Some(sighting));
+    }
+
+    pub fn seen(&mut self, now_ms: u64, node: NodeId) {
+        let ticks = self.ticks;
+        let signs = self.of_mut(node);
+        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(ticks));
+    }
+
+    pub fn tick(&mut self) {
+        self.ticks += 1;
+    }
+
+    /// Returns whether a node should be pinged on this tick: if it is silent, or to measure a voter's round trip.
+    pub fn is_to_be_asked(&self, node: NodeId, is_voter: bool, options: &Options) -> bool {
+        let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
+        (silence > 0 && silence.is_multiple_of(options.ask_after_ticks))
+            || (is_voter && self.ticks.is_multiple_of(MEASURE_TICKS))
+    }
+
+    /// Returns whether a node has been silent for long enough to be shown as suspect.
+    pub fn is_silent(&self, node: NodeId, options: &Options) -> bool {
+        self.of(node).heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks)
+    }
+
+    /// Records the reply to a ping that was sent at `sent_ms`.
+    pub fn pinged(&mut self, now_ms: u64, node: NodeId, sent_ms: u64) {
+        let samples = &mut self.of_mut(node).round_trips_ms;
+        *samples = [Some(now_ms - sent_ms), samples[0]];
+        self.seen(now_ms, node);
+    }
+
+    /// Returns the shorter of the last two round trips to a node, so that a single pause has no effect.
+    pub fn round_trip_ms(&self, node: NodeId) -> Option<u64> {
+        self.of(node).round_trips_ms.into_iter().flatten().min()
+    }
+
+    /// Records the result of a probe, and returns whether it differs from the previous one.
+    pub fn probed(&mut self, node: NodeId, evidence: Evidence) -> bool {
+        let known = &mut self.of_mut(node).evidence;
+        let differs = known.as_ref() != Some(&evidence);
+        *known = Some(evidence);
+        differs
+    }
+
+    pub fn evidence(&self, node: NodeId) -> Option<&Evidence> {
+        self.of(node).evidence.as_ref()
+    }
+
+    /// Records that the process `boot` claims to be `node`, and returns the time of its first claim.
+    pub fn claimed(&mut self, now_ms: u64, node: NodeId, boot: u128) -> u64 {
+        let claim = &mut self.of_mut(node).claim;
+        claim.take_if(|(known, _)| *known != boot);
+        claim.get_or_insert((boot, now_ms)).1
+    }
+
+    pub fn lost(&mut self, now_ms: u64, node: NodeId) {
+        let signs = self.of_mut(node);
+        signs.seen.get_or_insert((now_ms, true)).1 = true;
+        // The next connection may lead to a new process.
+        signs.evidence = None;
+    }
+
+    /// Drops the information about nodes for which `there` returns false.
+    pub fn retain(&mut self, there: impl Fn(NodeId) -> bool) {
+        self.nodes.retain(|node, _| there(*node));
+    }
+
+    /// Builds a node's entry for the leader's health table.
+    pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> Sighting {
+        let signs = self.of(node);
+        Sighting {
+            health: self.by_beat(now_ms, signs, options),
+            age_ms: self.age_ms(now_ms, signs),
+            beat: signs.beat.map(|(_, beat)| beat).unwrap_or_default(),
+            heard: signs.heard,
+        }
+    }
+
+    /// Returns the age of a node's last heartbeat, or of this node's leadership if none has arrived since.
+    fn age_ms(&self, now_ms: u64, signs: &Liveness) -> u64 {
+        now_ms.saturating_sub(signs.beat.map_or(0, |(at, _)| at).max(self.since_ms))
+    }
+
+    /// Returns a node's health based only on its heartbeats.
+    fn by_beat(&self, now_ms: u64, signs: &Liveness, options: &Options) -> Health {
+        let is_leaving = signs.beat.is_some_and(|(_, beat)| beat.leaving);
+        by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
+    }
+
+    /// Returns the result of the last [`Watch::count`] for a node.
+    pub fn heard_of(&self, node: NodeId) -> Heard {
+        self.of(node).heard
+    }
+
+    /// Recounts the peers that hear from each node. The result is cached, because this examines every pair of nodes.
+    pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId], options: &Options) {
+        let own = self.sees(now_ms, options);
+        let is_up =
+            |node: &NodeId| *node == me || self.by_beat(now_ms, self.of(*node), options) == Health::Up;
+        let listeners: Vec<NodeId> = nodes.iter().copied().filter(is_up).collect();
+        let mut by: BTreeMap<NodeId, u32> = BTreeMap::new();
+        for listener in &listeners {
+            let seen = if *listener == me { &own } else { &self.of(*listener).tidings.sees };
+            seen.iter().filter(|seen| *seen != listener).for_each(|seen| *by.entry(*seen).or_default() += 1);
+        }
+        self.nodes.values_mut().for_each(|signs| signs.heard = Heard::default());
+        for node in nodes {
+            let of = listeners.iter().filter(|listener| *listener != node).count() as u32;
+            self.of_mut(*node).heard = Heard { by: by.get(node).copied().unwrap_or(0).min(of), of };
+        }
+    }
+
+    /// Returns a node's entry in the leader's latest health table.
+    pub fn told_of(&self, node: NodeId) -> Option<&Sighting> {
+        self.of(node).told.as_ref()
+    }
+
+    /// Returns a node's health for the view, and its last report. Unlike [`Watch::health`], this shows a node as
+    /// suspect after only `silent_ticks`.
+    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
+        let signs = self.of(node);
+        let least = if self.is_silent(node, options) { Health::Suspect } else { Health::Up };
+        let shown = self.judge(now_ms, signs, leads, options).max(least);
+        let shown =
+            if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown };
+        (shown, signs.said(leads).map(|beat| beat.report).unwrap_or_default())
+    }
+
+    /// Returns a node's health. Direct observation overrides the leader's table, because it reflects this node's link.
+    pub fn health(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
+        self.judge(now_ms, self.of(node), leads, options)
+    }
+
+    fn judge(&self, now_ms: u64, signs: &Liveness, leads: bool, options: &Options) -> Health {
+        match signs.seen.map(|(at, lost)| (now_ms.saturating_sub(at), lost)) {
+            // A working connection does not reveal that the peer is shutting down, so check its heartbeat.
+            Some((age, false)) if age < options.suspect_ms => match signs.said(leads) {
+                Some(beat) if beat.leaving => Health::Suspect,
+                _ => Health::Up,
+            },
+            Some((age, true)) if age < options.down_ms => Health::Suspect,
+            Some((_, true)) => Health::Down,
+            _ if leads => self.by_beat(now_ms, signs, options),
+            _ => signs.told.map_or(Health::Up, |told| told.health),
+        }
+    }
+}
+
+impl Liveness {
+    /// Returns the node's last heartbeat, received directly on the leader or from the health table on a follower.
+    fn said(&self, leads: bool) -> Option<&Beat> {
+        if leads {
+            self.beat.as_ref().map(|(_, beat)| beat)
+        } else {
+            self.told.as_ref().map(|told| &told.beat)
+        }
+    }
+}
+
+fn by_age(age_ms: u64, options: &Options) -> Health {
+    match age_ms {
+        age if age < options.suspect_ms => Health::Up,
+        age if age < options.down_ms => Health::Suspect,
+        _ => Health::Down,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_heard_by_how_many_counts_those_only_that_are_heard_themselves() {
+        let options = Options::default();
+        let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
+        let mut watch = Watch::default();
+        watch.lead(0);
+        let sees = |sees: &[NodeId]| Tidings { sees: sees.to_vec(), ..Tidings::default() };
+        // Node 4's heartbeat is stale, so its list of peers does not count.
+        watch.beat(1_000, four, Beat::default(), sees(&[one, two, three]));
+        watch.beat(20_000, two, Beat::default(), sees(&[one, three, four]));
+        watch.beat(20_000, three, Beat::default(), sees(&[one, two, three]));
+        watch.count(20_000, one, &[one, two, three, four], &options);
+        let heard = |node| (watch.heard_of(node).by, watch.heard_of(node).of);
+        assert_eq!([one, two, three, four].map(heard), [(2, 2), (2, 2), (2, 2), (1, 3)]);
+        assert_eq!(watch.sighting(20_000, four, &options).heard, Heard { by: 1, of: 3 });
+    }
+}

@@ -1,0 +1,431 @@
+//! Submits proposals to the leader, retries them, and tracks the calls between controllers.
+
+use super::controller::Controller;
+use super::event::*;
+use super::message::{Answer, Call};
+use crate::raft::{Dropped, Member};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::probe::Evidence;
+use cluster_core::quorum::Consistency;
+use cluster_core::state::{Command, Fault, Outcome, Refusal, Request};
+use cluster_core::view::Health;
+
+/// Maximum number of pending proposals from this node.
+const PROPOSALS_MAX: usize = 256;
+/// Delay before repeating a join that was accepted but not followed by a snapshot, or was temporarily rejected.
+const JOIN_AGAIN_MS: u64 = 5_000;
+/// Delay before following a redirect to the leader.
+const HINT_MS: u64 = 50;
+
+/// The origin of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// An [`Event::Local`], with its token.
+    Local(u64),
+    /// The registration of this process's start.
+    Register,
+    /// This node's request to join.
+    Join,
+    /// The autopilot.
+    Own,
+}
+
+/// A pending proposal from this node.
+pub(super) struct Proposal {
+    pub request: Request,
+    pub owner: Owner,
+    /// Time at which the proposal fails, or `None` to retry indefinitely.
+    deadline_ms: Option<u64>,
+    /// Earliest time of the next attempt.
+    pub next_ms: u64,
+    way: Way,
+    /// The leader, as reported by a peer. The next attempt goes there.
+    hint: Option<Target>,
+    tries: usize,
+    /// The command's log index and result. A success is reported once this node has applied that index, or at the
+    /// deadline.
+    pub answer: Option<(u64, Result<Outcome, Refusal>)>,
+    why: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Idle,
+    Raft,
+    Call,
+}
+
+impl Proposal {
+    /// Returns whether the proposal is waiting for its next attempt.
+    pub fn idle(&self) -> bool {
+        self.way == Way::Idle && self.answer.is_none()
+    }
+
+    /// Returns whether a local caller waits for the result of the request with this token.
+    pub fn awaits(&self, token: u128) -> bool {
+        matches!(self.owner, Owner::Local(_)) && self.request.token == token
+    }
+}
+
+/// The purpose of a pending call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Proposal(u64),
+    Heartbeat,
+    /// Checks whether a peer responds.
+    Greeting(NodeId),
+    /// Checks that a `--join` address does not belong to another cluster.
+    Probe(String),
+    /// Looks for a cluster at a `--join` address.
+    Search(String),
+}
+
+/// An operation that is pending in the Raft member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Waiting {
+    Proposal(u64),
+    Request { id: u64, joins: bool },
+    Read { token: u64 },
+    Change,
+}
+
+impl Controller {
+    pub(super) fn propose_local(&mut self, token: u64, id: Option<u128>, command: Command) {
+        if self.proposals.len() >= PROPOSALS_MAX {
+            return self.out.push(Effect::Done { token, result: Err(ControlError::Busy) });
+        }
+        let noted = command == Command::NoteData && self.state.as_ref().is_some_and(|state| state.has_data());
+        if noted {
+            return self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
+        }
+        self.propose(command, Owner::Local(token), Some(self.now_ms + self.options.propose_timeout_ms));
+        if let (Some(id), Some(proposal)) = (id, self.proposals.get_mut(&self.count))
+            && !planted(Mistake::IgnoreCommandId)
+        {
+            proposal.request.token = id;
+        }
+    }
+
+    pub(super) fn propose_join(&mut self) {
+        let command = Command::AddNode {
+            id: self.file.node,
+            disk: self.file.disk,
+            incarnation: self.file.incarnation,
+            cluster: self.file.cluster,
+            profile: self.profile.clone(),
+        };
+        self.say(format!("asking to be taken in by {}", self.join.join(", ")));
+        self.propose(command, Owner::Join, None);
+    }
+
+    /// Directs the next attempt of the proposal just created to `target`.
+    pub(super) fn ask_first(&mut self, target: Target) {
+        if let Some(proposal) = self.proposals.get_mut(&self.count) {
+            proposal.hint = Some(target);
+        }
+    }
+
+    pub(super) fn propose_start(&mut self) {
+        let (node, disk) = (self.file.node, self.file.disk);
+        let command = Command::RegisterStart { node, disk, profile: self.profile.clone() };
+        self.propose(command, Owner::Register, None);
+    }
+
+    pub(super) fn propose(&mut self, command: Command, owner: Owner, deadline_ms: Option<u64>) {
+        self.count += 1;
+        // The token is unique, because the boot id is random and the counter only increases.
+        let token = self.profile.boot.wrapping_add(u128::from(self.count));
+        let proposal = Proposal {
+            request: Request { token, command },
+            owner,
+            deadline_ms,
+            next_ms: self.now_ms,
+            way: Way::Idle,
+            hint: None,
+            tries: 0,
+            answer: None,
+            why: "no leader is known".into(),
+        };
+        self.proposals.insert(self.count, proposal);
+    }
+
+    /// Sends the proposals that are due, and completes those that are finished or have timed out.
+    pub(super) fn drive_proposals(&mut self) {
+        let keys: Vec<u64> = self.proposals.keys().copied().collect();
+        for key in keys {
+            let Some(proposal) = self.proposals.get(&key) else { continue };
+            let applied = self.state.as_ref().map_or(0, |state| state.applied());
+            let late = proposal.deadline_ms.is_some_and(|deadline| self.now_ms >= deadline);
+            // A rejected command changed nothing, so there is no need to wait until it is applied locally.
+            let seen = proposal.answer.as_ref().is_some_and(|(at, result)| applied >= *at || result.is_err());
+            if seen || late {
+                self.end(key);
+            } else if proposal.idle() && self.now_ms >= proposal.next_ms {
+                self.send_proposal(key);
+            }
+        }
+    }
+
+    fn end(&mut self, key: u64) {
+        let Some(proposal) = self.proposals.remove(&key) else { return };
+        let result = match proposal.answer {
+            Some((_, answer)) => answer.map_err(ControlError::Refused),
+            None => Err(self.no_leader(proposal.why)),
+        };
+        match (proposal.owner, result) {
+            (Owner::Local(token), result) => self.out.push(Effect::Done { token, result }),
+            // A node that cannot register or join must stop.
+            (Owner::Register | Owner::Join, Err(why)) => self.stop(why),
+            (Owner::Own | Owner::Register | Owner::Join, _) => {}
+        }
+    }
+
+    /// Returns `NoMajority` if too few voters are reachable to elect a leader, and `NoLeader` otherwise.
+    fn no_leader(&self, why: String) -> ControlError {
+        let voters = &self.membership().voters;
+        let state = self.state.as_ref();
+        let is_away = |id: &NodeId| {
+            let (shown, _) = self.watch.shown(self.now_ms, *id, self.leads(), &self.options);
+            *id != self.file.node && shown != Health::Up
+        };
+        let nodes = voters.iter().filter_map(|voter| state?.node_of_member(*voter)).filter(is_away);
+        let address = |id: NodeId| state?.nodes().get(&id).map(|node| node.profile.address.clone());
+        let away: Vec<String> = nodes.filter_map(address).collect();
+        match Consistency::Majority.need(voters.len()).saturating_sub(voters.len() - away.len()) {
+            0 => ControlError::NoLeader(why),
+            need => ControlError::NoMajority { away, voters: voters.len(), need },
+        }
+    }
+
+    fn send_proposal(&mut self, key: u64) {
+        let leads = self.leads();
+        let target = if leads { None } else { self.target(key) };
+        let retry_ms = self.options.retry_ms;
+        let Some(proposal) = self.proposals.get_mut(&key) else { return };
+        proposal.next_ms = self.now_ms + retry_ms;
+        if proposal.owner == Owner::Own && matches!(proposal.request.command, Command::MoveShards { .. }) {
+            // Moves must apply to the exact state they were computed from. A node removal does not change the epoch, so
+            // a move committed after it could assign a shard to that node. Drop the proposal; the autopilot replans.
+            proposal.tries += 1;
+            if proposal.tries > 1 || !self.member.as_ref().is_some_and(Member::is_settled) {
+                return drop(self.proposals.remove(&key));
+            }
+        }
+        if leads {
+            proposal.way = Way::Raft;
+            let request = proposal.request.clone();
+            self.submit(request, Waiting::Proposal(key));
+        } else if let Some(target) = target {
+            proposal.way = Way::Call;
+            proposal.tries += 1;
+            let mut request = proposal.request.clone();
+            // An older release cannot resolve patches. Under such a leader, concurrent changes may overwrite each other.
+            if let (Target::Node(node), Some(state)) = (&target, &self.state)
+                && self.watch.evidence(*node) == Some(&Evidence::Reached)
+            {
+                request.command = state.resolve(request.command);
+            }
+            let body = Call::Propose(request).encode(self.file.cluster);
+            self.call(target, body, Purpose::Proposal(key));
+        }
+    }
+
+    /// Chooses the recipient of the next attempt: the hinted leader, the known leader, or each node in turn.
+    fn target(&mut self, key: u64) -> Option<Target> {
+        let own = self.file.node;
+        let leader = self.leader().1.filter(|leader| *leader != own);
+        let mut all: Vec<Target> = match &self.state {
+            Some(state) => {
+                let others = state.nodes().iter();
+                let others = others.filter(|(id, node)| **id != own && node.state != NodeState::Gone);
+                others.map(|(id, _)| Target::Node(*id)).collect()
+            }
+            None => Vec::new(),
+        };
+        let proposal = self.proposals.get_mut(&key)?;
+        if matches!(proposal.owner, Owner::Join | Owner::Register) {
+            all.extend(self.join.iter().cloned().map(Target::Address));
+        }
+        let hint = proposal.hint.take();
+        // Try the known leader only on every other attempt, because it may be long gone.
+        let next = match (hint, leader) {
+            (Some(hint), _) => return Some(hint),
+            (None, Some(leader)) if proposal.tries.is_multiple_of(2) => return Some(Target::Node(leader)),
+            _ => proposal.tries,
+        };
+        (!all.is_empty()).then(|| all.swap_remove(next % all.len()))
+    }
+
+    pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
+        self.count += 1;
+        let (id, timeout_ms) = (self.count, self.options.call_timeout_ms);
+        self.calls.insert(id, (purpose, self.now_ms));
+        self.out.push(Effect::Call { to, id, body, timeout_ms });
+    }
+
+    /// Fails the calls whose completion was never reported. A call to an address also needs time to connect.
+    pub(super) fn expire_calls(&mut self) {
+        let is_late = |(purpose, sent_ms): &(Purpose, u64)| {
+            let timeouts = if matches!(purpose, Purpose::Heartbeat | Purpose::Greeting(_)) { 2 } else { 5 };
+            sent_ms + timeouts * self.options.call_timeout_ms <= self.now_ms
+        };
+        let late = self.calls.iter().filter(|(_, call)| is_late(call));
+        let late: Vec<u64> = late.map(|(id, _)| *id).collect();
+        for id in late {
+            self.failed(id, "no answer in time".into());
+        }
+    }
+
+    pub(super) fn failed(&mut self, id: u64, why: String) {
+        match self.calls.remove(&id) {
+            Some((Purpose::Proposal(key), _)) => self.again(key, self.options.retry_ms, why),
+            Some((Purpose::Search(address), _)) => self.found_none(address, why),
+            Some((Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_), _)) | None => {}
+        }
+    }
+
+    fn again(&mut self, key: u64, after_ms: u64, why: String) {
+        let Some(proposal) = self.proposals.get_mut(&key) else { return };
+        proposal.way = Way::Idle;
+        proposal.next_ms = self.now_ms + after_ms;
+        proposal.why.clone_from(&why);
+        if proposal.owner == Owner::Join {
+            self.say(format!(
+                "waiting to be taken in by {}: {why}; trying again every {} ms",
+                self.join.join(", "),
+                self.options.retry_ms
+            ));
+        }
+    }
+
+    pub(super) fn replied(&mut self, id: u64, body: &[u8]) {
+        let Some((purpose, sent_ms)) = self.calls.remove(&id) else { return };
+        if let Purpose::Greeting(node) = purpose {
+            return self.watch.pinged(self.now_ms, node, sent_ms);
+        }
+        let answer = match Answer::decode(body) {
+            Ok(answer) => answer,
+            Err(why) => {
+                match purpose {
+                    Purpose::Proposal(key) => self.again(key, self.options.retry_ms, why.to_string()),
+                    Purpose::Search(address) => self.found_none(address, why.to_string()),
+                    Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) => {}
+                }
+                return;
+            }
+        };
+        match (purpose, answer) {
+            (Purpose::Search(address), Answer::Cluster(cluster)) => self.found(address, cluster),
+            (Purpose::Search(address), _) => self.found_none(address, "it has no cluster yet".into()),
+            (Purpose::Heartbeat, Answer::Health(table, outlook)) => self.tell(table, outlook),
+            (Purpose::Probe(address), Answer::Foreign(cluster)) => self.foreign(&address, cluster),
+            (Purpose::Proposal(key), Answer::Foreign(cluster)) => self.refused_as_foreign(key, cluster),
+            (Purpose::Heartbeat | Purpose::Probe(_), Answer::Stop(refusal)) => self.stop(refusal),
+            (Purpose::Proposal(key), Answer::Taken { index, result, state }) => {
+                self.taken(key, index, result, state);
+            }
+            (Purpose::Proposal(key), Answer::NotLeader(leader)) => self.redirected(key, leader),
+            (Purpose::Proposal(key), Answer::Busy) => {
+                self.again(key, self.options.retry_ms, "the leader is busy".into());
+            }
+            (Purpose::Proposal(key), _) => {
+                self.again(key, self.options.retry_ms, "an answer to another question".into());
+            }
+            _ => {}
+        }
+    }
+
+    fn refused_as_foreign(&mut self, key: u64, cluster: u128) {
+        match self.proposals.get(&key).map(|proposal| proposal.owner) {
+            // A joining node asks only the --join addresses, so one of them belongs to another cluster.
+            Some(Owner::Join) => self.foreign("a node there", cluster),
+            _ => self.again(key, self.options.retry_ms, format!("it belongs to cluster {cluster:032x}")),
+        }
+    }
+
+    fn redirected(&mut self, key: u64, leader: Option<(NodeId, String)>) {
+        let after_ms = if leader.is_some() { HINT_MS } else { self.options.retry_ms };
+        let why = match &leader {
+            Some((node, address)) => format!("node {node} at {address} is said to lead"),
+            None => "the node that was asked knows no leader".into(),
+        };
+        self.again(key, after_ms, why);
+        let own = self.file.node;
+        let nodes = self.state.as_ref().map(|state| state.nodes());
+        let known = |id: &NodeId, address: &String| {
+            nodes.and_then(|nodes| nodes.get(id)).is_some_and(|node| node.profile.address == *address)
+        };
+        // Use the address if the leader is not in the local state or its address has changed.
+        let hint = leader.filter(|(id, _)| *id != own).map(|(id, address)| match known(&id, &address) {
+            true => Target::Node(id),
+            false => Target::Address(address),
+        });
+        if let Some(proposal) = self.proposals.get_mut(&key) {
+            proposal.hint = hint;
+        }
+    }
+
+    fn taken(&mut self, key: u64, index: u64, result: Result<Outcome, Refusal>, state: Option<Vec<u8>>) {
+        let Some(proposal) = self.proposals.get(&key) else { return };
+        match (proposal.owner, result, state) {
+            (Owner::Join, Ok(Outcome::Member(number)), Some(state)) => {
+                self.taken_in(number, &state);
+                // Repeat the request until a snapshot arrives, because the leader may have changed meanwhile.
+                let why = "the leader has not sent the cluster's state yet".to_owned();
+                match self.is_taken_in() {
+                    true => drop(self.proposals.remove(&key)),
+                    false => self.again(key, JOIN_AGAIN_MS, why),
+                }
+            }
+            (Owner::Join, Err(Refusal { fault: Fault::Limit | Fault::Conflict, text }), _) => {
+                // The rejection is temporary but is cached under the token, so retry with a new token.
+                self.proposals.remove(&key);
+                self.propose_join();
+                let newest = self.count;
+                self.again(newest, JOIN_AGAIN_MS, text);
+            }
+            (Owner::Register, result, Some(state)) => {
+                self.learn(&state);
+                self.answered(key, index, result);
+            }
+            (_, result, _) => self.answered(key, index, result),
+        }
+    }
+
+    pub(super) fn answered(&mut self, key: u64, index: u64, result: Result<Outcome, Refusal>) {
+        if let Some(proposal) = self.proposals.get_mut(&key) {
+            proposal.answer = Some((index, result));
+        }
+    }
+
+    /// Handles an operation that the Raft member rejected or whose outcome is unknown.
+    pub(super) fn dropped(&mut self, token: u64, why: Dropped) {
+        let retry_ms = self.options.retry_ms;
+        match self.waiting.remove(&token) {
+            Some(Waiting::Proposal(key)) => match why {
+                Dropped::Size { .. } => {
+                    let text = why.to_string();
+                    self.answered(key, 0, Err(Refusal::new(Fault::Limit, text)));
+                }
+                why => self.again(key, retry_ms, why.to_string()),
+            },
+            Some(Waiting::Request { id, .. }) => match why {
+                Dropped::NotLeader { .. } => self.respond(id, Answer::NotLeader(None)),
+                Dropped::Size { .. } => {
+                    let result = Err(Refusal::new(Fault::Limit, why));
+                    self.respond(id, Answer::Taken { index: 0, result, state: None });
+                }
+                _ => self.respond(id, Answer::Busy),
+            },
+            Some(Waiting::Read { token }) => {
+                let result = match why {
+                    Dropped::Busy => Err(ControlError::Busy),
+                    why => Err(self.no_leader(why.to_string())),
+                };
+                self.out.push(Effect::Done { token, result });
+            }
+            Some(Waiting::Change) | None => {}
+        }
+    }
+}

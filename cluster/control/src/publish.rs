@@ -1,0 +1,178 @@
+//! Builds the [`View`] from the replicated state and this node's observations.
+
+use super::controller::Controller;
+use super::event::Effect;
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::probe::{Evidence, Report};
+use cluster_core::state::{Gone, Node, Profile, State, Table};
+use cluster_core::view::{Departed, Health, Obstacle, Peer, View};
+use model::Deletion;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Controller {
+    /// Emits a new view if anything in it has changed.
+    pub(super) fn publish(&mut self) {
+        // The state received when joining may be newer than the first snapshot. Never publish an older one.
+        let is_news = |state: &&State| state.applied() >= self.shown || planted(Mistake::ViewGoesBack);
+        let Some(state) = self.state.as_ref().filter(is_news) else { return };
+        let epoch = state.placement().epoch();
+        if epoch < self.file.epoch {
+            // The later entries were lost in a power failure, or came from the leader and were never written. A node
+            // must never return to an older epoch, so wait until the log catches up.
+            let text = format!(
+                "waiting for placement {}: this node knew it, and finds {epoch} in its log",
+                self.file.epoch
+            );
+            return self.say(text);
+        }
+        if self.stale {
+            self.watch.retain(|node| state.nodes().contains_key(&node));
+        }
+        let is_same = |(id, peer): (&NodeId, &Peer)| {
+            (peer.health, peer.is_read_only, peer.is_damaged) == self.observed(*id)
+                && (peer.obstacle != Some(Obstacle::Stopping) || self.is_heard(*id))
+        };
+        if !self.stale && self.view.as_ref().is_some_and(|view| view.nodes.iter().all(is_same)) {
+            return;
+        }
+        let view = View {
+            cluster: state.cluster().id,
+            key: state.cluster().key(),
+            me: self.file.node,
+            placement: state.placement().clone(),
+            replication_factor: state.replication_factor(),
+            nodes: self.peers(state),
+            gone: state.nodes().iter().filter_map(|(id, node)| Some((*id, departed(node)?))).collect(),
+            namespaces: state.namespaces().clone(),
+            jobs: state.jobs().clone(),
+            deleted: state.deleted(),
+            deletions: deletions(state, self.view.as_deref()),
+            leader: self.leader().1,
+            voters: self.voters(),
+            has_data: state.has_data(),
+            move_bytes_per_second: match state.settings().move_bytes_per_second {
+                0 => None,
+                bytes => Some(bytes),
+            },
+            autopilot_paused: state.settings().autopilot_paused,
+            lease: state.settings().lease.as_ref().map(|lease| (lease.holder.clone(), lease.ttl_ms)),
+        };
+        (self.stale, self.shown) = (false, state.applied());
+        if self.view.as_deref() != Some(&view) {
+            if epoch > self.file.epoch && !planted(Mistake::ForgetEpoch) {
+                self.file.epoch = epoch;
+                self.out.push(Effect::Remember(self.file));
+            }
+            let view = Arc::new(view);
+            self.view = Some(view.clone());
+            self.out.push(Effect::View(view));
+        }
+    }
+
+    fn is_heard(&self, node: NodeId) -> bool {
+        node == self.file.node || !self.watch.is_silent(node, &self.options)
+    }
+
+    fn report_of(&self, node: NodeId) -> Option<&Report> {
+        match self.watch.evidence(node)? {
+            Evidence::Reported(report) => Some(report),
+            _ => None,
+        }
+    }
+
+    /// Returns a node's health, and whether it is read-only and damaged. A probe is more recent than a heartbeat.
+    fn observed(&self, node: NodeId) -> (Health, bool, bool) {
+        let (health, beat) = match node == self.file.node {
+            true => (Health::Up, self.report),
+            false => self.watch.shown(self.now_ms, node, self.leads(), &self.options),
+        };
+        match self.report_of(node) {
+            Some(report) => (health, report.is_read_only, report.is_damaged),
+            None => (health, beat.is_read_only(), beat.damage > 0),
+        }
+    }
+
+    fn peers(&self, state: &State) -> BTreeMap<NodeId, Peer> {
+        let members = || state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
+        let up: Vec<NodeId> =
+            members().map(|(id, _)| *id).filter(|id| self.observed(*id).0 == Health::Up).collect();
+        let mut blocked: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        for sender in &up {
+            for node in self.report_of(*sender).into_iter().flat_map(|report| &report.unreachable) {
+                blocked.entry(*node).or_default().push(*sender);
+            }
+        }
+        let peer = |(id, node): (&NodeId, &Node)| {
+            let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
+            let (health, is_read_only, is_damaged) = self.observed(*id);
+            // This node's own report lags behind its probes, which `obstacle` uses directly.
+            let mut unreachable_from = blocked.remove(id).unwrap_or_default();
+            unreachable_from.retain(|sender| *sender != self.file.node);
+            let senders = up.len() - usize::from(up.contains(id));
+            let obstacle = self.obstacle(*id, unreachable_from.len(), senders);
+            let peer = Peer {
+                address,
+                http_address,
+                zone,
+                capacity,
+                state: node.state,
+                health,
+                obstacle,
+                unreachable_from,
+                is_read_only,
+                is_damaged,
+                is_open: self.report_of(*id).map(|report| report.is_open),
+                starts,
+            };
+            (*id, peer)
+        };
+        members().map(peer).collect()
+    }
+
+    /// Returns the most severe obstacle to writes to `node`, which `blocked` of the other `senders` cannot reach.
+    fn obstacle(&self, node: NodeId, blocked: usize, senders: usize) -> Option<Obstacle> {
+        if planted(Mistake::CountUnreachable) || planted(Mistake::CountSuspect) {
+            return None;
+        }
+        let is_me = node == self.file.node;
+        let own = match self.watch.evidence(node) {
+            None if is_me => None,
+            None | Some(Evidence::Unreachable) => Some(Obstacle::Unreachable),
+            Some(Evidence::Behind) => Some(Obstacle::Behind),
+            Some(Evidence::Reached) => None,
+            Some(Evidence::Reported(report)) => report.obstacle,
+        };
+        // A node that announced its stop keeps serving, but only until it falls silent.
+        let own = own.filter(|own| *own != Obstacle::Stopping || self.is_heard(node));
+        let others = match blocked {
+            0 => None,
+            _ if 2 * blocked > senders => Some(Obstacle::Unreachable),
+            _ => Some(Obstacle::PartlyUnreachable),
+        };
+        [own, others].into_iter().flatten().min()
+    }
+}
+
+/// Returns the committed deletions, reusing the previous view's list if it is unchanged.
+fn deletions(state: &State, before: Option<&View>) -> Arc<[Arc<Deletion>]> {
+    let records = state.records(Table::Tombstones);
+    let known = before.map(|view| &view.deletions);
+    if let Some(known) = known
+        && known.iter().map(|deletion| deletion.number).eq(records.keys().map(|id| *id as i64))
+    {
+        return known.clone();
+    }
+    // Skip undecodable records. Older releases allowed arbitrary bytes in this table, but never wrote any.
+    records
+        .iter()
+        .filter_map(|(id, record)| Deletion::decode(*id as i64, &record.bytes).map(Arc::new))
+        .collect()
+}
+
+fn departed(node: &Node) -> Option<Departed> {
+    let Gone { at_ms, heir } = node.gone;
+    let address = node.profile.address.clone();
+    (node.state == NodeState::Gone).then_some(Departed { address, at_ms, heir })
+}

@@ -1,0 +1,103 @@
+//! A member's on-disk log. Performs each [`super::Effect::Persist`] in order, with blocking I/O.
+
+use super::record::{Batch, Durable, Identity, Replay};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::stop::{Reason, Stop};
+use disk::Vfs;
+use disk::log::{Log, Options};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Segment size. It can be small, because snapshots compact the log frequently.
+const SEGMENT_BYTES: u64 = 4 << 20;
+
+/// An error from opening or writing a member's log.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Disk(#[from] disk::Error),
+    /// The log is corrupt. It may lack a vote or an acknowledged entry, so continuing could violate Raft's safety.
+    #[error(
+        "the Raft log in {} is damaged ({what}); move the folder away and let this node join again as a new member",
+        dir.display()
+    )]
+    Damaged { dir: PathBuf, what: String },
+    /// The log belongs to another member or is missing.
+    #[error(
+        "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",
+        dir.display()
+    )]
+    Foreign {
+        dir: PathBuf,
+        /// The identity that the node claims.
+        expected: Identity,
+        /// The identity in the log, or `None` if the log is empty.
+        found: Option<Identity>,
+    },
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        match error {
+            Error::Disk(error) => error.into(),
+            damaged @ Error::Damaged { .. } => Stop::new(Reason::Disk, damaged.to_string()),
+            foreign @ Error::Foreign { .. } => Stop::new(Reason::Foreign, foreign.to_string()),
+        }
+    }
+}
+
+/// The open log of a member.
+#[derive(Debug)]
+pub struct Store {
+    log: Log,
+}
+
+impl Store {
+    /// Opens and replays the log in `dir`. If `expected` is given, an empty log or another member's log is rejected.
+    /// The caller must ensure that no other process has the directory open.
+    pub fn open(
+        vfs: Arc<dyn Vfs>,
+        dir: &Path,
+        expected: Option<Identity>,
+    ) -> Result<(Store, Durable), Error> {
+        let options = Options { segment_bytes: SEGMENT_BYTES, preallocate: false, ..Options::default() };
+        let mut replay = Replay::default();
+        let (log, recovered) = Log::recover(vfs, dir, options, &mut |record| replay.take(record.payload))?;
+        let damaged = |what: String| Error::Damaged { dir: dir.to_owned(), what };
+        if let Some(range) = recovered.corrupt.first() {
+            return Err(damaged(format!(
+                "bytes {} to {} of segment {} fail their checksum or are missing",
+                range.from, range.to, range.segment.0
+            )));
+        }
+        if let Some(path) = recovered.foreign.first() {
+            return Err(damaged(format!("{} belongs to another log", path.display())));
+        }
+        let durable = replay.finish().map_err(|error| damaged(error.to_string()))?;
+        match expected {
+            Some(expected) if durable.identity() != Some(expected) => {
+                Err(Error::Foreign { dir: dir.to_owned(), expected, found: durable.identity() })
+            }
+            _ => Ok((Store { log }, durable)),
+        }
+    }
+
+    /// Appends a batch. If it has `sync` or `whole` set, it and all earlier batches are durable on return.
+    ///
+    /// # Errors
+    /// After the first failure the log rejects all writes. The member must then stop, because its in-memory state is
+    /// ahead of its durable state.
+    pub fn persist(&self, batch: &Batch) -> Result<(), Error> {
+        let first = if batch.whole { Some(self.log.rotate()?) } else { None };
+        for record in &batch.records {
+            self.log.append(record)?;
+        }
+        if (batch.sync || batch.whole) && !planted(Mistake::SkipRaftSync) {
+            self.log.commit(self.log.appended())?;
+        }
+        if let Some(first) = first {
+            self.log.remove_before(first)?;
+        }
+        Ok(())
+    }
+}

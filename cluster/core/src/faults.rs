@@ -1,0 +1,245 @@
+//! Bugs that can be injected on purpose, to prove that the simulator detects them.
+//!
+//! Each bug is a branch in the code that it breaks: `if faults::planted(Mistake::…)`. Release builds never enable the
+//! `planted-bugs` feature, so the condition is constant `false` and the branch is compiled out. With the feature, each
+//! thread can have one bug enabled at a time.
+
+/// A bug that can be injected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mistake {
+    /// One replica's acknowledgement satisfies a write that needs more.
+    AcknowledgeAtOne,
+    /// A replica that failed and will get a hint counts towards the write quorum.
+    CountHint,
+    /// A replica acknowledges rows before they are synced.
+    AcknowledgeBeforeSync,
+    /// A replica accepts writes from a different placement epoch.
+    SkipEpochCheck,
+    /// A replica drops the rows of unknown series instead of requesting their labels.
+    SkipLabelRequest,
+    /// A replica keeps using a sender's series numbers after the sender has restarted.
+    KeepOldNumbers,
+    /// Of two values with the same timestamp, the value read first wins, ignoring the conflict rule.
+    MergeByArrival,
+    /// One replica's response counts as a read quorum.
+    ReadOne,
+    /// A read does not fetch the rows that differ between replicas.
+    SkipFetch,
+    /// A replica reports that its digests match the requester's without comparing them.
+    TrustSummaries,
+    /// A replica serves reads from ranges that it knows are damaged.
+    ReadDamaged,
+    /// Repair compares only which series exist, not their samples.
+    CompareSeriesOnly,
+    /// Repair never compares the most recent windows.
+    SkipRecentWindows,
+    /// Damage is marked as repaired before all data has been fetched again.
+    MendAtOnce,
+    /// A joining node accepts every snapshot, even if it is older than the node's current state.
+    ViewGoesBack,
+    /// The placement can be replaced outright although the cluster has data.
+    AdoptOverData,
+    /// The Raft log is written but not synced.
+    SkipRaftSync,
+    /// Histograms are omitted from rows sent between nodes.
+    DropHistograms,
+    /// A lookup returns only the first replica's results.
+    LookUpOne,
+    /// A partial result carries no warning.
+    SilentGaps,
+    /// A write to a moving shard needs a majority of only the old replicas.
+    OldMajorityOnly,
+    /// A new replica is declared complete without any repair pass.
+    CutOverUnpassed,
+    /// A new replica is declared complete as soon as its block transfer ends, without a repair pass.
+    TrustFiles,
+    /// An old replica serves a new replica's repair pass before it has accepted the move's epoch.
+    PassBeforeAccepted,
+    /// A move finishes before enough old replicas have accepted the cut-over.
+    FinishUnaccepted,
+    /// A node does not persist the latest epoch that it has seen.
+    ForgetEpoch,
+    /// A replica serves reads from a different placement epoch.
+    ReadAnyEpoch,
+    /// A node that has given up a shard still accepts its rows from a sender with a stale placement.
+    AcceptAfterLeaving,
+    /// A new replica serves reads before it is complete.
+    ReadBeforeCutOver,
+    /// A new replica is declared complete after a repair pass over only one old replica.
+    PassOne,
+    /// A replica is dropped before the remaining replicas have all its data.
+    DropUnpassed,
+    /// A node is removed although it holds the only replica of a shard.
+    RemoveAnyway,
+    /// A node keeps running after it was removed.
+    StayAfterRemoval,
+    /// Placement ignores failure domains.
+    IgnoreDomains,
+    /// A job starts although it was planned under a different placement epoch.
+    SkipOperationEpoch,
+    /// A repeated request for a running or finished job starts the job again.
+    BeginTwice,
+    /// A job keeps running after another job has superseded it.
+    KeepOutdone,
+    /// A replica accepts rows from a node that it knows was removed.
+    TakeFromRemoved,
+    /// A suspect node counts as up.
+    CountSuspect,
+    /// A failed fsync is retried, and the retry's result is trusted. The simulated disk injects this bug, because lower
+    /// crates cannot use this module.
+    RetrySync,
+    /// Directories are not synced after their files. The simulated disk injects this bug.
+    SkipFolderSync,
+    /// Hints survive a series deletion and are delivered afterwards.
+    KeepHints,
+    /// The first write is sent before the cluster has recorded that it has data.
+    SkipNote,
+    /// A write is sent under its original placement although a newer placement is known.
+    KeepPlacement,
+    /// A write that restarts under a newer placement omits the series that the local replica does not know.
+    ForgetUnknown,
+    /// A write that is split into parts reports the outcome of only the first part.
+    FirstPartOnly,
+    /// A replica acknowledges rows although it accepted a newer placement while it appended them.
+    SkipRecheck,
+    /// A replica acknowledges rows although their fsync failed.
+    AnswerFailedSync,
+    /// A node that believes the cluster is empty serves reads without catching up with the leader.
+    ReadBeforeNote,
+    /// A node that holds a replica of every shard reads only locally.
+    ReadOwnCopy,
+    /// A retried read needs only one replica.
+    RetryAtOne,
+    /// A response to an earlier attempt of a read counts for the current attempt.
+    MixAttempts,
+    /// A node switches to a view before applying the view's deletions.
+    ViewBeforeDeletion,
+    /// A node switches to a view although applying its deletions failed.
+    AcceptFailedDeletion,
+    /// A node serves its data without applying the deletions committed while the data was being opened.
+    OpenWithoutDeletions,
+    /// The node file records membership before the data directory has its identity.
+    MemberBeforeIdentity,
+    /// The control plane proceeds before its Raft log is written.
+    PersistedEarly,
+    /// The control plane proceeds after a write to its Raft log has failed.
+    IgnoreLogFailure,
+    /// A node keeps running although its node file could not be written.
+    IgnoreFileFailure,
+    /// Hints for a removed node stay on disk.
+    KeepHintsOfRemoved,
+    /// A node connects to its peers only once it has a view.
+    PeersFromView,
+    /// A node reports an epoch to the leader as accepted although it could not accept it.
+    ClaimAcceptance,
+    /// A copy of a data directory starts although the original still runs.
+    SkipCopyCheck,
+    /// A node counts as a copy while it is heard, even if writes do not reach it.
+    CountUnreachable,
+    /// A retry of a read-index request invalidates the earlier attempts.
+    ForgetEarlierAttempts,
+    /// The election timeout does not grow with the round trip.
+    FixedElectionTimeout,
+    /// A patch is resolved without the log entries that precede it.
+    PatchStaleState,
+    /// The id of a command is ignored, so a repeated command applies again.
+    IgnoreCommandId,
+}
+
+impl Mistake {
+    pub const ALL: [Mistake; 68] = [
+        Mistake::AcknowledgeAtOne,
+        Mistake::CountHint,
+        Mistake::AcknowledgeBeforeSync,
+        Mistake::SkipEpochCheck,
+        Mistake::SkipLabelRequest,
+        Mistake::KeepOldNumbers,
+        Mistake::MergeByArrival,
+        Mistake::ReadOne,
+        Mistake::SkipFetch,
+        Mistake::TrustSummaries,
+        Mistake::ReadDamaged,
+        Mistake::CompareSeriesOnly,
+        Mistake::SkipRecentWindows,
+        Mistake::MendAtOnce,
+        Mistake::ViewGoesBack,
+        Mistake::AdoptOverData,
+        Mistake::SkipRaftSync,
+        Mistake::DropHistograms,
+        Mistake::LookUpOne,
+        Mistake::SilentGaps,
+        Mistake::OldMajorityOnly,
+        Mistake::CutOverUnpassed,
+        Mistake::TrustFiles,
+        Mistake::PassBeforeAccepted,
+        Mistake::FinishUnaccepted,
+        Mistake::ForgetEpoch,
+        Mistake::ReadAnyEpoch,
+        Mistake::AcceptAfterLeaving,
+        Mistake::ReadBeforeCutOver,
+        Mistake::PassOne,
+        Mistake::DropUnpassed,
+        Mistake::RemoveAnyway,
+        Mistake::StayAfterRemoval,
+        Mistake::IgnoreDomains,
+        Mistake::SkipOperationEpoch,
+        Mistake::BeginTwice,
+        Mistake::KeepOutdone,
+        Mistake::TakeFromRemoved,
+        Mistake::CountSuspect,
+        Mistake::RetrySync,
+        Mistake::SkipFolderSync,
+        Mistake::KeepHints,
+        Mistake::SkipNote,
+        Mistake::KeepPlacement,
+        Mistake::ForgetUnknown,
+        Mistake::FirstPartOnly,
+        Mistake::SkipRecheck,
+        Mistake::AnswerFailedSync,
+        Mistake::ReadBeforeNote,
+        Mistake::ReadOwnCopy,
+        Mistake::RetryAtOne,
+        Mistake::MixAttempts,
+        Mistake::ViewBeforeDeletion,
+        Mistake::AcceptFailedDeletion,
+        Mistake::OpenWithoutDeletions,
+        Mistake::MemberBeforeIdentity,
+        Mistake::PersistedEarly,
+        Mistake::IgnoreLogFailure,
+        Mistake::IgnoreFileFailure,
+        Mistake::KeepHintsOfRemoved,
+        Mistake::PeersFromView,
+        Mistake::ClaimAcceptance,
+        Mistake::SkipCopyCheck,
+        Mistake::CountUnreachable,
+        Mistake::ForgetEarlierAttempts,
+        Mistake::FixedElectionTimeout,
+        Mistake::PatchStaleState,
+        Mistake::IgnoreCommandId,
+    ];
+}
+
+#[cfg(feature = "planted-bugs")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+}
+
+/// Enables `mistake` on the current thread, or disables injection if it is `None`.
+#[cfg(feature = "planted-bugs")]
+pub fn plant(mistake: Option<Mistake>) {
+    PLANTED.set(mistake);
+}
+
+/// Whether `mistake` is enabled on the current thread.
+#[cfg(feature = "planted-bugs")]
+#[inline]
+pub fn planted(mistake: Mistake) -> bool {
+    PLANTED.get() == Some(mistake)
+}
+
+/// Always false, because this build has no bug injection.
+#[cfg(not(feature = "planted-bugs"))]
+#[inline(always)]
+pub const fn planted(_: Mistake) -> bool {
+    false
+}

@@ -1,0 +1,15 @@
+//! The types and rules that all parts of the cluster share: placement, quorums, the replicated state and a node's view
+//! of it. This crate does no I/O.
+
+pub mod faults;
+pub mod jobs;
+pub mod machine;
+pub mod peer;
+pub mod placement;
+pub mod probe;
+pub mod quorum;
+pub mod safety;
+pub mod state;
+pub mod stop;
+pub mod view;
+pub mod wire;

@@ -1,0 +1,238 @@
+//! Commands that change the state, and their results.
+
+use super::Profile;
+use crate::jobs;
+use crate::placement::{Change, NodeId, NodeState, Placement};
+use crate::stop::{Reason, Stop};
+use crate::view::{Namespace, NamespacePatch};
+
+/// A command with an idempotency token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// Chosen by the proposer and reused for retries.
+    pub token: u128,
+    pub command: Command,
+}
+
+/// A change to the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Adds a node, or re-adds one that lost only its Raft log. Returns [`Outcome::Member`].
+    AddNode {
+        id: NodeId,
+        /// Id of the node's data directory.
+        disk: u128,
+        /// Id of the Raft log that the node has created or will create. Never zero.
+        incarnation: u64,
+        /// Id of the cluster that the data directory belongs to, or 0 if none.
+        cluster: u128,
+        profile: Profile,
+    },
+    /// Records that a node has started, and updates its profile.
+    RegisterStart {
+        node: NodeId,
+        /// Id of the node's data directory.
+        disk: u128,
+        profile: Profile,
+    },
+    /// Records a start that a node announced to peers but did not register, perhaps because it exited first. Has no
+    /// effect if that start or a later one is already registered.
+    NoteStart {
+        node: NodeId,
+        /// Start count of the node's data directory.
+        starts: u64,
+        /// Random id of the node's process.
+        boot: u128,
+    },
+    /// Changes a node's state. `Gone` is irreversible.
+    SetNodeState {
+        id: NodeId,
+        state: NodeState,
+    },
+    /// Creates or updates a namespace.
+    ApplyNamespace {
+        name: String,
+        namespace: Namespace,
+    },
+    /// Changes only the given settings. The leader logs it as [`Command::ApplyNamespace`], which all releases know.
+    PatchNamespace {
+        name: String,
+        patch: NamespacePatch,
+    },
+    DeleteNamespace {
+        name: String,
+    },
+    /// Replaces the placement without moving data. Returns [`Outcome::Epoch`].
+    AdoptPlacement {
+        /// Epoch from which the new placement was computed.
+        from_epoch: u64,
+        placement: Placement,
+    },
+    /// Starts, advances or cancels shard moves atomically, in one new epoch. Returns [`Outcome::Epoch`].
+    MoveShards {
+        /// Epoch from which the changes were computed.
+        from_epoch: u64,
+        /// Applied in order.
+        changes: Vec<Change>,
+    },
+    /// Records that the cluster may hold data from now on.
+    NoteData,
+    SetReplicationFactor {
+        /// At least 1.
+        factor: u8,
+    },
+    /// Stops or resumes the autopilot's declaring nodes lost.
+    PauseAutopilot {
+        paused: bool,
+    },
+    /// Acquires or renews the lease under which an external operator, such as the Kubernetes one, heals the cluster
+    /// instead of the autopilot.
+    HoldLease {
+        holder: String,
+        /// Lease duration in milliseconds. 0 releases the lease.
+        ttl_ms: u64,
+    },
+    /// Ends a lease that was not renewed in time.
+    EndLease {
+        /// Renewal counter as seen by the leader. The command has no effect if the lease was renewed since.
+        renewals: u64,
+    },
+    /// Limits the rate at which each node fetches blocks for new replicas.
+    ThrottleMoves {
+        /// 0 restores each node's configured limit.
+        bytes_per_second: u64,
+    },
+    /// Raises the feature version once all nodes support it. Irreversible.
+    RaiseFeatures {
+        version: u32,
+    },
+    /// Starts a job and applies its initial effect, unless it conflicts with another job. Returns [`Outcome::Record`].
+    /// A repeated request for an active or completed job returns that job's record.
+    StartJob {
+        kind: jobs::Kind,
+        /// Marks the outgoing node `Gone` immediately. For a heal job, marks the node `Lost`.
+        lost: bool,
+        /// Placement epoch that the request is conditional on, if any.
+        epoch: Option<u64>,
+        /// Current Unix time in milliseconds.
+        at_ms: u64,
+        /// The requester, for display.
+        by: String,
+        /// Number of replicas to create, as computed by the proposer.
+        copies: u64,
+        /// Total size of those replicas, in bytes.
+        bytes: u64,
+    },
+    /// Pauses, resumes or ends a job. Returns [`Outcome::Record`].
+    ChangeJob {
+        id: u64,
+        /// Expected current revision of the job.
+        revision: u64,
+        step: jobs::Step,
+        /// Current Unix time in milliseconds.
+        at_ms: u64,
+    },
+    /// Creates or replaces a record. Returns [`Outcome::Record`].
+    Put {
+        table: Table,
+        /// Record id, or 0 to create a record.
+        id: u64,
+        /// Expected current revision, or 0 for a new record.
+        revision: u64,
+        /// Opaque payload.
+        bytes: Vec<u8>,
+    },
+    /// Deletes samples and starts a new epoch. Returns [`Outcome::Record`]. Older binaries stop at this command.
+    DeleteSeries {
+        /// An encoded [`model::Deletion`], without its number.
+        deletion: Vec<u8>,
+    },
+    /// Removes a record.
+    Delete {
+        table: Table,
+        id: u64,
+        /// Expected current revision.
+        revision: u64,
+    },
+}
+
+impl Command {
+    /// Returns the command without the fields that differ when a client repeats its request.
+    pub fn intent(&self) -> Command {
+        let mut command = self.clone();
+        match &mut command {
+            Command::StartJob { kind, at_ms, copies, bytes, .. } => {
+                (*at_ms, *copies, *bytes) = (0, 0, 0);
+                if let jobs::Kind::ReplicationFactor { from, .. } = kind {
+                    *from = 0;
+                }
+            }
+            Command::ChangeJob { revision, at_ms, .. } => (*revision, *at_ms) = (0, 0),
+            _ => {}
+        }
+        command
+    }
+}
+
+/// A table of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Table {
+    /// Deletions. The record id is the deletion's generation.
+    Tombstones,
+}
+
+/// The result of a successful command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Success without a value.
+    Done,
+    /// The node's Raft member id.
+    Member(u64),
+    /// The new placement epoch.
+    Epoch(u64),
+    /// The id and revision of a record or job.
+    Record { id: u64, revision: u64 },
+}
+
+/// The category of a [`Refusal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The command is invalid.
+    Invalid,
+    /// The node, job, namespace or record does not exist.
+    NotFound,
+    /// The command is stale or conflicts with the current state.
+    Conflict,
+    /// A size or count limit would be exceeded.
+    Limit,
+    /// The requesting node's data directory cannot be used.
+    Directory(Reason),
+}
+
+/// The error for a rejected command.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Refusal {
+    pub fault: Fault,
+    /// Message for the user, with the cause and the remedy.
+    pub text: String,
+}
+
+impl Refusal {
+    pub fn new(fault: Fault, text: impl ToString) -> Refusal {
+        Refusal { fault, text: text.to_string() }
+    }
+
+    pub fn invalid(text: impl ToString) -> Refusal {
+        Refusal::new(Fault::Invalid, text)
+    }
+}
+
+impl From<Refusal> for Stop {
+    fn from(Refusal { fault, text }: Refusal) -> Stop {
+        match fault {
+            Fault::Directory(reason) => Stop::new(reason, text),
+            Fault::Invalid | Fault::NotFound | Fault::Conflict | Fault::Limit => Stop::other(text),
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! A node's immutable snapshot of the cluster. Requests run under a view, and any change replaces the whole view.
+
+use crate::jobs::Job;
+use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
+use crate::quorum::{Consistency, readers};
+use model::{Deletion, SeriesKey, Shard, ShardSet};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// Cluster id.
+    pub cluster: u128,
+    /// Key for hashing labels to series ids.
+    pub key: SeriesKey,
+    /// This node.
+    pub me: NodeId,
+    pub placement: Placement,
+    pub replication_factor: u8,
+    /// All nodes that have not been permanently removed, including this one.
+    pub nodes: BTreeMap<NodeId, Peer>,
+    /// Permanently removed nodes.
+    pub gone: BTreeMap<NodeId, Departed>,
+    /// Namespaces by name. Always contains `default`.
+    pub namespaces: BTreeMap<String, Namespace>,
+    /// Active and recently finished jobs, by id.
+    pub jobs: BTreeMap<u64, Job>,
+    /// Number of the latest deletion. A node accepts this view only after applying that deletion.
+    pub deleted: i64,
+    /// Deletions that some node may not have applied yet, in order.
+    pub deletions: Arc<[Arc<Deletion>]>,
+    /// The Raft leader, if known. Reads and writes do not need a leader.
+    pub leader: Option<NodeId>,
+    /// The voting members of the Raft group.
+    pub voters: BTreeSet<NodeId>,
+    /// Whether any write may have been acknowledged. While this is false, the placement is replaced without moving data
+    /// when nodes join, so writes require it to be true. The coordinator of the first write proposes
+    /// [`crate::state::Command::NoteData`] and waits for the resulting view.
+    pub has_data: bool,
+    /// Per-node limit on fetching blocks for new replicas, if one was set.
+    pub move_bytes_per_second: Option<u64>,
+    /// If set, the autopilot does not declare nodes lost.
+    pub autopilot_paused: bool,
+    /// Holder and duration (in milliseconds) of the lease of an external operator that heals instead of the autopilot.
+    pub lease: Option<(String, u64)>,
+}
+
+/// A cluster member, as seen by this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    /// `host:port` for connections from other nodes.
+    pub address: String,
+    /// `host:port` of the HTTP API.
+    pub http_address: String,
+    /// Failure domain.
+    pub zone: Domain,
+    /// Capacity relative to other nodes.
+    pub capacity: u32,
+    /// The state committed through Raft.
+    pub state: NodeState,
+    /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
+    pub health: Health,
+    /// The most severe reason why the node does not take every write, according to the latest [probes](crate::probe).
+    pub obstacle: Option<Obstacle>,
+    /// The other nodes that report that their writes do not reach this one.
+    pub unreachable_from: Vec<NodeId>,
+    /// Whether the node rejects writes because its disk is nearly full or has failed.
+    pub is_read_only: bool,
+    /// Whether the node has damaged or missing samples that have not yet been repaired from other replicas.
+    pub is_damaged: bool,
+    /// Whether the node's HTTP API serves clients without credentials, if known.
+    pub is_open: Option<bool>,
+    /// Committed start count. A node that reports a lower count is running on a stale copy of its data directory.
+    pub starts: u64,
+}
+
+/// A reason why a running node does not take every write. The variants are ordered from most to least severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The node has not opened its data yet.
+    Starting,
+    /// The node has not accepted the current placement.
+    Behind,
+    /// Writes from this node, or from most nodes, do not reach it.
+    Unreachable,
+    /// The node's disk has not completed a write for several seconds.
+    Stalled,
+    /// The node still serves, but is about to stop.
+    Stopping,
+    /// The node rejects new series.
+    SeriesLimit,
+    /// Writes from a minority of the nodes do not reach it.
+    PartlyUnreachable,
+}
+
+/// A permanently removed node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Departed {
+    /// The node's last `host:port` for connections from other nodes.
+    pub address: String,
+    /// Unix time of the removal in milliseconds, or 0 if unknown.
+    pub at_ms: u64,
+    /// The replacement node, if any.
+    pub heir: Option<NodeId>,
+}
+
+/// A node's liveness according to the failure detector.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Health {
+    #[default]
+    Up,
+    /// The node has been unresponsive briefly, or is shutting down.
+    Suspect,
+    /// The node has been unresponsive for so long that requests no longer wait for it.
+    Down,
+}
+
+/// The settings of a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Namespace {
+    /// Retention period in milliseconds, or 0 for unlimited.
+    pub retention_ms: u64,
+    /// Whether a write waits for fsync. Otherwise the fsync follows within 200 ms.
+    pub fsync: bool,
+    /// Default consistency level for writes.
+    pub write: Consistency,
+    /// Default consistency level for reads.
+    pub read: Consistency,
+}
+
+/// New values for some of a namespace's settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NamespacePatch {
+    pub retention_ms: Option<u64>,
+    pub fsync: Option<bool>,
+    pub write: Option<Consistency>,
+    pub read: Option<Consistency>,
+}
+
+impl NamespacePatch {
+    pub fn apply(&self, to: Namespace) -> Namespace {
+        Namespace {
+            retention_ms: self.retention_ms.unwrap_or(to.retention_ms),
+            fsync: self.fsync.unwrap_or(to.fsync),
+            write: self.write.unwrap_or(to.write),
+            read: self.read.unwrap_or(to.read),
+        }
+    }
+}
+
+impl Default for Namespace {
+    fn default() -> Namespace {
+        Namespace { retention_ms: 0, fsync: true, write: Consistency::Majority, read: Consistency::Majority }
+    }
+}
+
+impl View {
+    /// Returns the view of a healthy cluster with default settings and no jobs, for tests and benchmarks.
+    pub fn at_rest(cluster: u128, me: NodeId, nodes: &[Node], replicas: u8, placement: Placement) -> View {
+        let peer = |node: &Node| Peer {
+            address: format!("node-{}:7421", node.id),
+            http_address: String::new(),
+            zone: node.domain.clone(),
+            capacity: node.capacity.get(),
+            state: node.state,
+            health: Health::Up,
+            obstacle: None,
+            unreachable_from: Vec::new(),
+            is_read_only: false,
+            is_damaged: false,
+            is_open: None,
+            starts: 1,
+        };
+        View {
+            cluster,
+            key: SeriesKey::of_cluster(cluster),
+            me,
+            placement,
+            replication_factor: replicas,
+            nodes: nodes.iter().map(|node| (node.id, peer(node))).collect(),
+            gone: BTreeMap::new(),
+            namespaces: BTreeMap::from([("default".to_owned(), Namespace::default())]),
+            jobs: BTreeMap::new(),
+            deleted: 0,
+            deletions: Arc::default(),
+            leader: None,
+            voters: nodes.iter().map(|node| node.id).collect(),
+            has_data: true,
+            move_bytes_per_second: None,
+            autopilot_paused: false,
+            lease: None,
+        }
+    }
+
+    /// Returns whether this node holds the only replica of every shard.
+    pub fn is_alone(&self) -> bool {
+        let mine = |replicas: &Vec<Replica>| matches!(&replicas[..], [only] if only.node == self.me);
+        self.placement.shards().iter().all(mine)
+    }
+
+    /// Returns a copy of this view with the leader and the peer details, except their state, taken from `newer`.
+    pub fn with_health_of(&self, newer: &View) -> View {
+        let mut view = View { leader: newer.leader, ..self.clone() };
+        for (id, peer) in &mut view.nodes {
+            match newer.nodes.get(id) {
+                Some(now) => *peer = Peer { state: peer.state, ..now.clone() },
+                None => peer.health = Health::Down,
+            }
+        }
+        view
+    }
+
+    /// Returns a node's address for use in messages, or its id if the node is unknown.
+    pub fn address_of(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| format!("node {node}"), |peer| peer.address.clone())
+    }
+
+    /// Returns the settings of `default`, the only namespace that holds series.
+    pub fn namespace(&self) -> Namespace {
+        self.namespaces.get("default").copied().unwrap_or_default()
+    }
+
+    /// Returns the retention period, or `None` if unlimited. It is cluster-wide so that replicas do not diverge.
+    pub fn retention_ms(&self) -> Option<i64> {
+        i64::try_from(self.namespace().retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
+    }
+
+    /// Returns the placement epoch.
+    pub fn epoch(&self) -> u64 {
+        self.placement.epoch()
+    }
+
+    /// Returns the number of shards.
+    #[inline]
+    pub fn shards(&self) -> u32 {
+        self.placement.shards().len() as u32
+    }
+
+    /// Returns the shards that have a replica on `node`, including initializing replicas.
+    pub fn held_by(&self, node: NodeId) -> ShardSet {
+        let holds = |shard: &Shard| self.placement.replicas(*shard).iter().any(|r| r.node == node);
+        (0..self.shards()).map(|shard| Shard(shard as u16)).filter(holds).collect()
+    }
+
+    /// Returns the shards for which `node` serves reads.
+    pub fn readable_at(&self, node: NodeId) -> ShardSet {
+        let reads = |shard: &Shard| readers(self.placement.replicas(*shard), Consistency::Majority).0;
+        let holds = |shard: &Shard| reads(shard).contains(&node);
+        (0..self.shards()).map(|shard| Shard(shard as u16)).filter(holds).collect()
+    }
+
+    /// Returns whether a node is believed to be up. A suspect node is not.
+    pub fn answers(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| peer.health == Health::Up)
+    }
+
+    /// Returns whether a node is a member and not down. A removed node may stay in the placement until its moves end.
+    pub fn is_live(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
+    }
+}

@@ -1,0 +1,172 @@
+//! Primitives for the cluster's binary formats: little-endian integers and varint length prefixes.
+//!
+//! A [`Reader`] treats its input as untrusted and checks every length against the remaining bytes before allocating.
+
+#![deny(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use model::{Shard, varint};
+
+/// A decoding error.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed {what}; it was written by another program, or damaged on the way")]
+pub struct Malformed {
+    /// Name of the structure being decoded.
+    pub what: &'static str,
+}
+
+/// Appends values to a buffer.
+pub struct Writer(pub Vec<u8>);
+
+impl Default for Writer {
+    /// Preallocates enough for the short control plane messages, which are the most frequent.
+    fn default() -> Writer {
+        Writer(Vec::with_capacity(128))
+    }
+}
+
+impl Writer {
+    #[inline]
+    pub fn u8(&mut self, value: u8) {
+        self.0.push(value);
+    }
+
+    #[inline]
+    pub fn u64(&mut self, value: u64) {
+        self.0.extend_from_slice(&value.to_le_bytes());
+    }
+
+    #[inline]
+    pub fn u128(&mut self, value: u128) {
+        self.0.extend_from_slice(&value.to_le_bytes());
+    }
+
+    #[inline]
+    pub fn varint(&mut self, value: u64) {
+        varint::put(&mut self.0, value);
+    }
+
+    #[inline]
+    pub fn count(&mut self, value: usize) {
+        self.varint(value as u64);
+    }
+
+    #[inline]
+    pub fn bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.0.extend_from_slice(bytes);
+    }
+}
+
+/// Reads values from the front of a slice.
+pub struct Reader<'a> {
+    rest: &'a [u8],
+    what: &'static str,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(bytes: &'a [u8], what: &'static str) -> Reader<'a> {
+        Reader { rest: bytes, what }
+    }
+
+    #[inline]
+    pub fn malformed(&self) -> Malformed {
+        Malformed { what: self.what }
+    }
+
+    #[inline]
+    fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Malformed { what: self.what })?;
+        self.rest = rest;
+        Ok(taken)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        self.take(N)?.try_into().map_err(|_| self.malformed())
+    }
+
+    #[inline]
+    pub fn u8(&mut self) -> Result<u8, Malformed> {
+        Ok(u8::from_le_bytes(self.array()?))
+    }
+
+    #[inline]
+    pub fn u64(&mut self) -> Result<u64, Malformed> {
+        Ok(u64::from_le_bytes(self.array()?))
+    }
+
+    #[inline]
+    pub fn u128(&mut self) -> Result<u128, Malformed> {
+        Ok(u128::from_le_bytes(self.array()?))
+    }
+
+    /// Reads a varint. Only the shortest form is accepted, so that encodings are canonical.
+    #[inline]
+    pub fn varint(&mut self) -> Result<u64, Malformed> {
+        let (value, rest) = varint::take(self.rest).ok_or(self.malformed())?;
+        let used = self.rest.len() - rest.len();
+        let shortest = (64 - value.leading_zeros() as usize).div_ceil(7).max(1);
+        if used != shortest {
+            return Err(self.malformed());
+        }
+        self.rest = rest;
+        Ok(value)
+    }
+
+    /// Reads an element count. Elements take at least one byte each, so it must not exceed the remaining bytes.
+    #[inline]
+    pub fn count(&mut self) -> Result<usize, Malformed> {
+        let count = usize::try_from(self.varint()?).map_err(|_| self.malformed())?;
+        if count > self.rest.len() {
+            return Err(self.malformed());
+        }
+        Ok(count)
+    }
+
+    #[inline]
+    pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let count = self.count()?;
+        self.take(count)
+    }
+
+    pub fn varint_u32(&mut self) -> Result<u32, Malformed> {
+        u32::try_from(self.varint()?).map_err(|_| self.malformed())
+    }
+
+    pub fn shard(&mut self) -> Result<Shard, Malformed> {
+        u16::try_from(self.varint()?).map(Shard).map_err(|_| self.malformed())
+    }
+
+    pub fn bool(&mut self) -> Result<bool, Malformed> {
+        match self.u8()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            _ => Err(self.malformed()),
+        }
+    }
+
+    pub fn string(&mut self) -> Result<String, Malformed> {
+        std::str::from_utf8(self.bytes()?).map(str::to_owned).map_err(|_| self.malformed())
+    }
+
+    /// Reads a count followed by that many elements.
+    pub fn list<T>(
+        &mut self,
+        mut one: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
+        let count = self.count()?;
+        let mut all = Vec::with_capacity(count.min(16));
+        for _ in 0..count {
+            all.push(one(self)?);
+        }
+        Ok(all)
+    }
+
+    pub fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.rest)
+    }
+
+    /// Fails if any input remains.
+    pub fn end(&self) -> Result<(), Malformed> {
+        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
+    }
+}

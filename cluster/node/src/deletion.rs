@@ -1,0 +1,111 @@
+//! Cluster-wide deletion of series.
+
+use super::performer::Ask;
+use super::{Error, Node};
+use cluster_control::{Answer, Call, ControlError};
+use cluster_core::peer::Kind;
+use cluster_core::placement::NodeId;
+use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
+use cluster_core::view::Health;
+use model::{Deletion, Matcher, TimeRange};
+
+/// Timeout for asking a peer for its feature version.
+const ASK_MS: u64 = 3_000;
+/// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
+const MADE_WITHIN_MS: u64 = 10_000;
+const LOOK_MS: u64 = 50;
+
+impl Node {
+    /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. A node that is
+    /// down deletes them before it serves requests again. See [`Node::propose_once`] for `id`.
+    ///
+    /// Waits a while for the live nodes to apply the deletion, and returns the addresses of those that have not.
+    ///
+    /// # Errors
+    /// Fails if the deletion is not known to be committed, or if a node does not support deletions.
+    pub async fn delete(
+        &self,
+        id: Option<&[u8]>,
+        selectors: Vec<Vec<Matcher>>,
+        range: TimeRange,
+    ) -> Result<Vec<String>, Error> {
+        let deletion = Deletion { number: 0, selectors, range }.encode();
+        if deletion.len() > RECORD_BYTES_MAX {
+            let text =
+                format!("the selectors of one deletion have at most {RECORD_BYTES_MAX} bytes; send several");
+            return Err(Refusal::new(Fault::Limit, text).into());
+        }
+        self.catch_up().await?;
+        self.agree_on_deletions().await?;
+        let outcome = self.propose_once(id, Command::DeleteSeries { deletion }).await?;
+        let Outcome::Record { id: number, .. } = outcome else {
+            return Err(Refusal::invalid("BUG: a deletion has no number").into());
+        };
+        let performer = &self.shared.performer;
+        let end_ms = performer.now_ms() + MADE_WITHIN_MS;
+        loop {
+            let late = self.still_deleting(number as i64);
+            if late.is_empty() || performer.now_ms() >= end_ms {
+                return Ok(late);
+            }
+            performer.pause(LOOK_MS).await;
+        }
+    }
+
+    /// Waits a while until this node's Raft log no longer contains the selectors of the deletions so far, and returns
+    /// whether that happened. The selectors are kept until every member has applied them.
+    pub async fn await_deletions_erased(&self) -> bool {
+        let (shared, last) = (&self.shared, self.view().deleted);
+        let erased = async {
+            shared.view_where(|view| view.deletions.iter().all(|deletion| deletion.number > last)).await;
+            // The controller queues the compacted log before it publishes that view.
+            let mut progress = shared.log_progress.subscribe();
+            let (queued, _) = *progress.borrow();
+            progress.wait_for(|(_, written)| *written >= queued).await.is_ok()
+        };
+        shared.performer.within(MADE_WITHIN_MS, erased).await == Some(true)
+    }
+
+    /// Returns the addresses of the live nodes that have not yet accepted a view with deletion `number`.
+    fn still_deleting(&self, number: i64) -> Vec<String> {
+        let view = self.view();
+        let health = self.shared.health.lock().clone();
+        let is_late = |node: NodeId| match health.nodes.iter().find(|(other, _)| *other == node) {
+            _ if node == view.me => view.deleted < number,
+            Some((_, seen)) => seen.health == Health::Up && seen.beat.epoch < view.epoch(),
+            None => false,
+        };
+        let late = view.nodes.iter().filter(|(node, _)| is_late(**node));
+        late.map(|(_, peer)| peer.address.clone()).collect()
+    }
+
+    /// Enables the deletion feature after checking that every node supports it. A node running an older release would
+    /// make the deleted samples reappear.
+    async fn agree_on_deletions(&self) -> Result<(), Error> {
+        if self.shared.state().await?.feature_version() >= DELETING {
+            return Ok(());
+        }
+        let view = self.view();
+        for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
+            let body = Call::Features.encode(view.cluster).into();
+            let ask = Ask { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
+            let answer = self.shared.performer.ask(ask).await.ok();
+            let knows = answer.and_then(|answer| Answer::decode(&answer).ok());
+            if !matches!(knows, Some(Answer::Features(version)) if version >= DELETING) {
+                let text = format!(
+                    "before series are deleted for the first time, all nodes must run a release that can; the node at {} did not answer that it does: start it, upgrade it, or remove it from the cluster",
+                    peer.address
+                );
+                return Err(Refusal::new(Fault::Conflict, text).into());
+            }
+        }
+        self.shared.propose(None, Command::RaiseFeatures { version: DELETING }).await?;
+        Ok(())
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        Error::Control(ControlError::Refused(refusal))
+    }
+}

@@ -1,0 +1,283 @@
+//! A cluster node: the wiring between its state machines. The same code runs in production and in the simulator.
+//!
+//! ```text
+//!   start ──► Starting ──► Boot ── serve(replica) ──► Node ── sink, source, propose, status
+//!     │                                                │
+//!     └─ the control plane and its log                 └─ repair, bootstrap, hints, requests from peers
+//! ```
+//!
+//! Time, tasks, threads and peers are accessed only through a [`performer::Performer`]. The module uses only tokio's
+//! channels and biased `select!`, which need no runtime.
+//!
+//! The control plane runs from [`start`] onwards. A node whose data takes minutes to open therefore takes part in Raft
+//! meanwhile, and rejects data requests. Shutdown has the reverse order: background tasks, connections, the Raft log.
+//!
+//! Locking: the locks in [`Shared`] are held briefly and are not nested. Only the two async mutexes are held across an
+//! `await`.
+
+mod background;
+mod bootstrap;
+mod control;
+mod copies;
+mod deletion;
+mod founding;
+mod hints;
+mod options;
+pub mod performer;
+mod probes;
+mod race;
+mod repair;
+mod serve;
+mod shared;
+mod sink;
+mod source;
+mod start;
+mod status;
+mod tasks;
+mod write;
+
+pub use hints::HintStatus;
+pub use options::{Directory, Options, ReadOptions};
+pub use serve::{Declined, Port, Respond, Serving};
+pub use shared::Facts;
+pub use start::{Boot, Handle, Starting, start};
+pub use status::Status;
+pub use tasks::Task;
+pub use write::{Witness, Write};
+
+use cluster_control::{ControlError, Event, Sighting};
+use cluster_core::jobs;
+use cluster_core::placement::NodeId;
+use cluster_core::probe::Evidence;
+use cluster_core::quorum::Consistency;
+use cluster_core::state::{Command, Outcome, Request};
+use cluster_core::stop::{Reason, Stop};
+use cluster_core::view::{Health, View};
+use cluster_replication::bootstrap::Notice;
+use control::Input;
+use model::{Batch, Sink};
+use parking_lot::Mutex;
+use performer::Thread;
+use shared::{Data, Shared};
+use start::Running;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Timeout for transferring leadership at shutdown. Afterwards the node stops anyway.
+const LEAVE_WITHIN_MS: u64 = 3_000;
+
+/// An error from starting a node or from an operation on it.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// The data directory, the settings and the cluster are inconsistent, or a disk operation failed.
+    #[error(transparent)]
+    Refused(#[from] Stop),
+    /// Binding the address for cluster traffic failed.
+    #[error(
+        "cannot listen on {address} for other nodes: {why}; choose another address with --cluster-listen"
+    )]
+    Listen {
+        address: String,
+        /// The operating system's error message.
+        why: String,
+    },
+    /// A control plane request failed, and changed nothing.
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    /// A proposal was not confirmed, and may still be committed.
+    #[error("the change may or may not have been committed: {0}")]
+    Unconfirmed(Box<Error>),
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+impl Error {
+    /// Returns the category of the error, for reporting a failed start.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Error::Refused(stop) => stop.reason,
+            Error::Listen { .. } | Error::Control(_) | Error::Unconfirmed(_) | Error::Stopped => {
+                Reason::Other
+            }
+        }
+    }
+}
+
+/// A running node. Every method may be called from any thread.
+pub struct Node {
+    shared: Arc<Shared>,
+    running: Mutex<Option<Running>>,
+}
+
+impl Node {
+    /// Returns this node's current view of the cluster.
+    pub fn view(&self) -> Arc<View> {
+        self.shared.known_view()
+    }
+
+    fn data(&self) -> &Data {
+        self.shared.open_data()
+    }
+
+    pub fn me(&self) -> NodeId {
+        self.view().me
+    }
+
+    /// Returns the address on which this node listens for peers.
+    pub fn address(&self) -> String {
+        self.shared.performer.address()
+    }
+
+    /// Returns a sink that writes to the cluster. `None` selects the namespace's write consistency.
+    pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
+        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency })
+    }
+
+    /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
+    /// interleave other events.
+    pub fn begin_write(
+        &self,
+        consistency: Option<Consistency>,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+    ) -> Write {
+        Write::begin(&self.shared, consistency, batch, only)
+    }
+
+    /// Proposes a change to the replicated state. This node need not be the leader.
+    ///
+    /// # Errors
+    /// Fails if the command is rejected, or with [`Error::Unconfirmed`] if no leader confirms it in time.
+    pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
+        self.propose_once(None, command).await
+    }
+
+    /// Like [`Node::propose`]. If the same command was recently proposed with the same `id`, on any node, it changes
+    /// nothing and returns the first result.
+    pub async fn propose_once(&self, id: Option<&[u8]>, command: Command) -> Result<Outcome, Error> {
+        let intent = || Request { token: 0, command: command.intent() }.encode();
+        let id = id.map(|id| self.view().key.id(&[&intent(), id].concat()).0);
+        self.shared.propose(id, command).await.map_err(|error| match error {
+            Error::Control(ControlError::Refused(_) | ControlError::Busy) => error,
+            error => Error::Unconfirmed(error.into()),
+        })
+    }
+
+    /// Waits until [`Node::view`] reflects everything that was committed before the call.
+    ///
+    /// # Errors
+    /// Fails if no leader responds in time.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.shared.ask_control(|token| Event::Read { token }).await.map(drop)
+    }
+
+    /// Returns the status of the cluster and of this node.
+    pub fn status(&self) -> Status {
+        let view = self.view();
+        let (transport, queues) = self.shared.performer.traffic();
+        let health = self.shared.health.lock().clone();
+        let outlook = self.shared.outlook.lock().clone();
+        let repair = *self.data().repaired.lock();
+        Status {
+            health: health.nodes,
+            outlook,
+            short_ms: self.shared.short_ms(),
+            copies: health.copies,
+            view,
+            transport,
+            queues,
+            repair,
+            hints: self.data().hints.status(),
+            damage: self.data().replica.damage(),
+            control_refused: self.shared.control_refusals(),
+        }
+    }
+
+    /// Computes the plan for a job from this node's copy of the replicated state, without changing anything.
+    ///
+    /// # Errors
+    /// Returns the error with which the job itself would be rejected.
+    pub async fn preview(&self, kind: jobs::Kind, lost: bool) -> Result<jobs::Preview, Error> {
+        let state = self.shared.state().await?;
+        let health = self.shared.health.lock().nodes.clone();
+        let computed = self.shared.performer.run(Thread::Any, move || {
+            let known: BTreeMap<NodeId, u64> =
+                health.iter().map(|(node, seen)| (*node, seen.beat.report.data_bytes)).collect();
+            let sizes = jobs::sizes(state.placement(), |node| known.get(&node).copied().unwrap_or(0));
+            let size = |shard: model::Shard| sizes.get(usize::from(shard.0)).copied().unwrap_or(0);
+            let is_away = |seen: &Sighting| seen.health == Health::Down;
+            let away = health.iter().filter(|(_, seen)| is_away(seen)).map(|(node, _)| *node).collect();
+            state.preview(&kind, lost, &away, size)
+        });
+        Ok(computed.await??)
+    }
+
+    /// Returns this node's configured rate limit for fetching blocks, in bytes per second.
+    pub fn copying_limit(&self) -> u64 {
+        self.shared.options.bootstrap.bytes_per_s
+    }
+
+    /// Sets this node's rate limit for fetching blocks; 0 means no limit. The cluster's limit applies in addition.
+    pub async fn limit_filling(&self, bytes_per_s: u64) {
+        let _ = self.data().bootstrap.send(Notice::Rate { bytes_per_s }).await;
+    }
+
+    /// Reports the recent client latency and its baseline without block transfers. Bootstrap slows down when latency
+    /// rises.
+    pub async fn tell_latency(&self, latency: Duration, usual: Duration) {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let _ = self
+            .data()
+            .bootstrap
+            .send(Notice::Foreground { latency_us: us(latency), usual_us: us(usual) })
+            .await;
+    }
+
+    /// Deletes the local data of a shard that this node gave up at epoch `since`, if the current view confirms that.
+    /// Bootstrap does this by itself after a delay. Blocks.
+    pub fn forget(&self, shard: model::Shard, since: u64) {
+        self.shared.forget(shard, since);
+    }
+
+    /// Returns the progress of bootstrap on this node.
+    pub fn filling(&self) -> cluster_replication::bootstrap::Progress {
+        self.data().filled.lock().0
+    }
+
+    /// Waits for a fatal condition and returns its cause and remedy. Examples: another process runs on a copy of the
+    /// data directory, the directory is stale, the node was removed, or a write to the Raft log failed.
+    pub async fn failed(&self) -> Stop {
+        self.shared.failed().await
+    }
+
+    /// Prepares for shutdown: transfers leadership to another live node, if any, and tells peers to prefer other
+    /// replicas. Returns when the transfer is done, or after a timeout.
+    pub async fn leave(&self) {
+        let has_heir = |view: &View| view.nodes.keys().any(|node| *node != view.me && view.answers(*node));
+        let leaving = async {
+            self.shared.is_leaving.store(true, Ordering::Relaxed);
+            let (node, evidence) = (self.me(), Evidence::Reported(probes::report(&self.shared)));
+            self.shared.tell_control(Event::Probed { node, evidence }).await;
+            self.shared.tell_control(Event::Leave).await;
+            // The controller handles inputs in order, so the view shows the stop once this returns.
+            let _ = self.shared.state().await;
+            self.shared.view_where(|view| view.leader != Some(view.me) || !has_heir(view)).await;
+        };
+        self.shared.performer.within(LEAVE_WITHIN_MS, leaving).await;
+    }
+
+    /// Stops the background tasks, closes the connections and then closes the Raft log. Acknowledged writes are
+    /// already durable.
+    pub async fn stop(&self) {
+        let Some(mut running) = self.running.lock().take() else { return };
+        running.background.clear();
+        self.shared.performer.close().await;
+        let hints = self.data().hints.clone();
+        // Each step fails only if its component has already stopped.
+        let _ = self.shared.performer.run(Thread::Hints, move || hints.close()).await;
+        let _ = self.shared.inputs.send(Input::Stop).await;
+        let _ = (&mut running.log_closed).await;
+    }
+}

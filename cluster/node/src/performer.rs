@@ -1,0 +1,105 @@
+//! The node's interface to its environment: time, tasks, threads and the network. File access is separate.
+
+use super::Port;
+use bytes::Bytes;
+use cluster_control::Controller;
+use cluster_core::peer::{Error, Kind, PeerAddress, ProcessId, Queues, Snapshot};
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::pin::Pin;
+use std::sync::Arc;
+
+pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// A closure that may block.
+pub type Work = Box<dyn FnOnce() + Send>;
+
+/// Callback for each chunk of a streamed response, or for the error that ends the stream.
+pub type EachChunk = Box<dyn FnMut(Result<Bytes, Error>) -> ControlFlow<()> + Send>;
+
+/// The thread on which blocking work runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Thread {
+    /// Any thread, in any order.
+    Any,
+    /// The Raft log's thread, in submission order.
+    RaftLog,
+    /// The hint store's thread, in submission order.
+    Hints,
+}
+
+/// A request to a peer.
+pub struct Ask {
+    pub to: NodeId,
+    pub kind: Kind,
+    pub body: Bytes,
+    /// Timeout for the complete response.
+    pub timeout_ms: u64,
+}
+
+/// A point in the node's execution at which the simulator checks invariants.
+pub enum Moment<'a> {
+    /// The controller has processed an event.
+    Stepped(&'a Controller),
+    /// The node is switching to this view.
+    Accepted(&'a Arc<View>),
+}
+
+/// Executes a node's effects and makes no decisions. Implemented by `cluster::runtime` and by the simulator.
+pub trait Performer: Send + Sync {
+    /// Returns the time of a monotonic clock.
+    fn now_ms(&self) -> u64;
+
+    /// Returns a future that completes when [`Performer::now_ms`] reaches `at_ms`.
+    fn wake_at(&self, at_ms: u64) -> Pending<()>;
+
+    fn spawn(&self, task: Pending<()>);
+
+    /// Queues blocking work on `thread`.
+    fn work(&self, thread: Thread, work: Work);
+
+    /// Returns the `host:port` on which this node listens for peers.
+    fn address(&self) -> String;
+
+    /// Starts responding to callers that this node has no cluster yet.
+    fn wait(&self, me: ProcessId);
+
+    /// Starts passing requests from peers to `port`. While no peer is reachable, the `join` addresses are also tried.
+    fn open(&self, me: ProcessId, cluster: u128, advertised: String, join: Vec<String>, port: Port);
+
+    /// Connects to `peers`, disconnects from all other nodes, and rejects connections from the `removed` nodes.
+    fn set_peers(&self, peers: &BTreeMap<NodeId, PeerAddress>, removed: &BTreeSet<NodeId>);
+
+    /// Sends a one-way frame. Delivery is not guaranteed.
+    ///
+    /// # Errors
+    /// Fails if the frame cannot be queued.
+    fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error>;
+
+    /// Sends a request that has a single response.
+    fn ask(&self, ask: Ask) -> Pending<Result<Bytes, Error>>;
+
+    /// Sends a request that has a streamed response, and calls `each` for every chunk.
+    fn stream(&self, ask: Ask, each: EachChunk) -> Pending<()>;
+
+    /// Sends a control plane request to any node at `address`, identifying this node as a non-member.
+    fn ask_address(
+        &self,
+        address: String,
+        me: ProcessId,
+        body: Bytes,
+        timeout_ms: u64,
+    ) -> Pending<Result<Bytes, Error>>;
+
+    fn close(&self) -> Pending<()>;
+
+    /// Returns the traffic counters and the queue depths for each peer.
+    fn traffic(&self) -> (Snapshot, BTreeMap<NodeId, Queues>) {
+        Default::default()
+    }
+
+    /// Hook that lets the simulator check invariants.
+    fn observe(&self, _: Moment<'_>) {}
+}

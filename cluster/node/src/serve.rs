@@ -1,0 +1,179 @@
+//! Handles requests from peers.
+
+use super::control::Input;
+use super::probes;
+use super::shared::{Data, Shared};
+use bytes::Bytes;
+use cluster_control::Event;
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::peer::{Event as Noticed, Kind, Refusal, Run};
+use cluster_core::placement::NodeId;
+use cluster_core::stop::{Reason, Stop};
+use cluster_core::view::View;
+use cluster_replication::write::{self, Received};
+use cluster_replication::{bootstrap, read, repair};
+use std::sync::{Arc, Weak};
+
+/// The reason why a peer's request was rejected.
+#[derive(Clone, Debug)]
+pub enum Declined {
+    /// The node is starting or overloaded. The request had no effect.
+    Busy,
+    /// The request is invalid.
+    Malformed(String),
+}
+
+/// Callback that sends the response to a peer's request.
+pub type Respond = Box<dyn FnOnce(Result<Bytes, Declined>) + Send + Sync>;
+
+/// A weak handle through which the performer passes requests and network events to the node.
+#[derive(Clone)]
+pub struct Port(pub(super) Weak<Shared>);
+
+/// One request from a peer, with the view at its arrival. The node may accept a newer view during the request.
+pub struct Serving {
+    shared: Arc<Shared>,
+    view: Option<Arc<View>>,
+}
+
+impl Port {
+    /// Starts handling a request. Returns `None` if the node has been dropped.
+    pub fn serve(&self) -> Option<Serving> {
+        let shared = self.0.upgrade()?;
+        Some(Serving { view: shared.view(), shared })
+    }
+
+    /// Handles a transport event about a peer.
+    pub async fn notice(&self, noticed: Noticed) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let unwelcome = |reason, why: String| Event::Unwelcome(Stop::new(reason, why));
+        let event = match noticed {
+            Noticed::Connected(_) => return shared.tell_metadata_again(),
+            Noticed::Claimed { from, cluster, node } => return shared.mistaken(from, cluster, node),
+            Noticed::Seen(node) => {
+                shared.accept();
+                Event::Seen(node)
+            }
+            Noticed::Started(node, Run { starts, boot }) => Event::Started { node, starts, boot },
+            Noticed::Refused { reason: Refusal::Token, why, .. }
+                if shared.options.token_is_new && !shared.is_accepted() =>
+            {
+                let kept = "the data directory keeps another one, which stays as it is: start without --join-token to use that";
+                unwelcome(Reason::Token, format!("{why}; {kept}"))
+            }
+            Noticed::Refused { reason: Refusal::Stale, why, .. } => unwelcome(Reason::Stale, why),
+            Noticed::Refused { reason: Refusal::Copied, why, .. } => unwelcome(Reason::Copied, why),
+            Noticed::Refused { reason: Refusal::Removed, why, .. } => unwelcome(Reason::Removed, why),
+            Noticed::Lost(node) | Noticed::Refused { by: node, .. } => Event::Lost(node),
+        };
+        shared.tell_control(event).await;
+    }
+}
+
+fn wrong_way() -> Declined {
+    Declined::Malformed("it is asked in another way".to_owned())
+}
+
+impl Serving {
+    /// Handles a frame without blocking. `from` is `None` for a non-member; `respond` is `None` for a one-way frame.
+    pub fn frame(self, from: Option<NodeId>, kind: Kind, body: &[u8], respond: Option<Respond>) {
+        let inputs = &self.shared.inputs;
+        match (kind, from, respond) {
+            // If the queue is full the message is dropped, and Raft retransmits it.
+            (Kind::Raft, Some(from), _) => {
+                let _ = inputs.try_send(Input::Event(Event::Message { from, bytes: body.to_vec() }));
+            }
+            (Kind::Control, from, Some(respond)) => match inputs.try_reserve() {
+                Ok(room) => room.send(Input::Request { from, body: body.to_vec(), respond }),
+                Err(_) => respond(Err(Declined::Busy)),
+            },
+            (Kind::Write, Some(from), Some(respond)) => self.write(from, body, respond),
+            (Kind::Describe, Some(from), respond) => {
+                self.describe(from, body);
+                if let Some(respond) = respond {
+                    respond(Ok(probes::answer(&self.shared)));
+                }
+            }
+            (_, _, Some(respond)) => respond(Err(wrong_way())),
+            (_, _, None) => {}
+        }
+    }
+
+    fn ready(&self) -> Option<(&View, &Data)> {
+        self.view.as_deref().zip(self.shared.data())
+    }
+
+    /// Appends the frame's rows and responds once they are durable.
+    fn write(&self, from: NodeId, frame: &[u8], respond: Respond) {
+        let Some((view, data)) = self.ready() else { return respond(Err(Declined::Busy)) };
+        let Received { round, reply, durable } = data.receiver.receive(view, &*data.replica, from, frame);
+        let respond = move |reply: write::Reply| respond(Ok(reply.encode(round).into()));
+        let Some(durable) = durable else { return respond(reply) };
+        // Rows acknowledged under epoch N must be in the engine before this node accepts epoch N+1. New replicas rely
+        // on this when they copy a shard.
+        let epoch = self.shared.known_view().epoch();
+        if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
+            return respond(write::Reply::StaleEpoch { epoch });
+        }
+        let shared = self.shared.clone();
+        shared.pending_syncs.lock().begin(shared.performer.now_ms());
+        self.shared.performer.spawn(Box::pin(async move {
+            let synced = durable.await;
+            shared.pending_syncs.lock().end(shared.performer.now_ms());
+            match synced {
+                Err(error) if !planted(Mistake::AnswerFailedSync) => respond(Received::failed(&error)),
+                _ => respond(reply),
+            }
+        }));
+    }
+
+    /// Stores exemplars or metric metadata forwarded by another node. Best effort.
+    fn describe(&self, from: NodeId, body: &[u8]) {
+        let Some((view, data)) = self.ready() else { return };
+        let text = |error: model::Error| error.to_string();
+        let kept = match (write::decode_exemplars(body), write::decode_metadata(body)) {
+            (Some(Ok(exemplars)), _) => data.replica.exemplify(&exemplars).map(drop).map_err(text),
+            (None, Ok(metadata)) => data.replica.describe(&metadata).map_err(text),
+            (Some(Err(malformed)), _) | (None, Err(malformed)) => Err(malformed.to_string()),
+        };
+        if let Err(why) = kept {
+            tracing::debug!(peer = %view.address_of(from), %why, "metadata or exemplars of another node were not kept");
+        }
+    }
+
+    /// Serves a read, repair or bootstrap request and passes the response chunks to `emit`. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the node is not ready or the request is invalid. A caller that disconnects is not an error.
+    pub fn stream(
+        &self,
+        from: NodeId,
+        kind: Kind,
+        body: &[u8],
+        emit: read::Emit<'_>,
+    ) -> Result<(), Declined> {
+        let (view, data) = self.ready().ok_or(Declined::Busy)?;
+        let (Shared { options, performer, .. }, replica) = (&*self.shared, &*data.replica);
+        let refused = |malformed: &dyn std::fmt::Display| {
+            tracing::warn!(peer = %view.address_of(from), why = %malformed, "refused what a peer asked");
+            Declined::Malformed(malformed.to_string())
+        };
+        match kind {
+            Kind::Read => {
+                let _ = read::serve(view, replica, body, options.read_threads, &|| performer.now_ms(), emit);
+            }
+            Kind::Repair => {
+                let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));
+                if let Some(suspect) = served.map_err(|malformed| refused(&malformed))? {
+                    // If the queue is full, a scheduled repair round finds the difference later.
+                    let _ = data.repair.try_send(suspect);
+                }
+            }
+            Kind::Bootstrap => {
+                let _ = emit(bootstrap::serve(view, replica, body).map_err(|malformed| refused(&malformed))?);
+            }
+            _ => return Err(wrong_way()),
+        }
+        Ok(())
+    }
+}

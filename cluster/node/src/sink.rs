@@ -1,0 +1,79 @@
+//! The cluster as a [`Sink`] for the rows, metadata and exemplars that clients send to this node.
+
+use super::shared::Shared;
+use super::write::Write;
+use bytes::Bytes;
+use cluster_core::peer::{self, Kind};
+use cluster_core::quorum::Consistency;
+use cluster_replication::write::{by_node, encode_exemplars, encode_metadata, in_frames};
+use model::{Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A sink that writes to the cluster at a fixed consistency level.
+pub(super) struct ClusterSink {
+    pub shared: Arc<Shared>,
+    pub consistency: Option<Consistency>,
+}
+
+impl Sink for ClusterSink {
+    fn key(&self) -> SeriesKey {
+        self.shared.open_data().replica.key()
+    }
+
+    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
+        Write::begin(&self.shared, self.consistency, batch, only).append(None)
+    }
+
+    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
+        let (data, view) = (self.shared.open_data(), self.shared.known_view());
+        data.replica.describe(metadata)?;
+        if view.nodes.len() > 1 {
+            let changed = data.described.lock().changed(metadata);
+            for some in in_frames(&changed, self.shared.options.bounds.frame_bytes_max) {
+                let body = Bytes::from(encode_metadata(some));
+                for node in view.nodes.keys().filter(|node| **node != view.me) {
+                    // An unreachable peer is sent the metadata again after it reconnects, and a busy peer when a client
+                    // next writes it.
+                    if let Err(peer::Error::Busy(_)) =
+                        self.shared.performer.send(*node, Kind::Describe, body.clone())
+                    {
+                        self.shared.tell_metadata_again();
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the exemplars of local shards and forwards exemplars to their other replicas. An exemplar counts as
+    /// stored if it is stored locally or queued for at least one replica.
+    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+        let (data, view) = (self.shared.open_data(), self.shared.known_view());
+        if view.is_alone() {
+            return data.replica.exemplify(exemplars);
+        }
+        let mut nodes = by_node(&view, exemplars);
+        let mut own: BTreeSet<Exemplar> = BTreeSet::new();
+        let mut kept = 0;
+        if let Some(exemplars) = nodes.remove(&view.me) {
+            match data.replica.exemplify(&exemplars) {
+                Ok(count) => {
+                    kept += count;
+                    own.extend(exemplars);
+                }
+                // Do not fail the request: its samples may be durable on other replicas.
+                Err(error) => tracing::debug!(%error, "exemplars were not kept on this node"),
+            }
+        }
+        let mut elsewhere: BTreeSet<&Exemplar> = BTreeSet::new();
+        for (node, exemplars) in &nodes {
+            let mut bodies = encode_exemplars(exemplars, self.shared.options.bounds.frame_bytes_max);
+            // An unreachable or busy peer is skipped; the other replicas have the exemplars.
+            if bodies.all(|body| self.shared.performer.send(*node, Kind::Describe, body.into()).is_ok()) {
+                elsewhere.extend(exemplars.iter().filter(|one| !own.contains(one)));
+            }
+        }
+        Ok(kept + elsewhere.len() as u64)
+    }
+}

@@ -1,0 +1,103 @@
+//! The read path for the queries that clients send to this node.
+
+use super::performer::Ask;
+use super::shared::Shared;
+use super::{Node, ReadOptions};
+use bytes::Bytes;
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::peer::{self, Kind};
+use cluster_core::placement::NodeId;
+use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
+use cluster_replication::repair;
+use model::{ShardSet, Source, TimeRange};
+use std::any::Any;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Allowance for clock skew. Samples that expire within this time are not read, because a replica with a faster clock
+/// may already hide them, and the replicas would then appear to differ.
+const CLOCKS_DIFFER_MS: i64 = 60_000;
+
+impl Node {
+    /// Must be called before every read. If the view says that the cluster has no data, this first catches up with the
+    /// control plane: the node may have missed the first write and its placement, and would otherwise answer from its
+    /// own replica alone. Once the cluster is known to have data, this never waits.
+    ///
+    /// # Errors
+    /// Fails if no leader responds in time.
+    pub async fn before_read(&self, within: Duration) -> Result<(), model::Error> {
+        if self.view().has_data || planted(Mistake::ReadBeforeNote) {
+            return Ok(());
+        }
+        match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
+            Some(Ok(())) => Ok(()),
+            _ => Err(model::Error::Busy {
+                reason: "the control plane has no leader that says whether there is any data yet",
+                retry_after_s: 1,
+            }),
+        }
+    }
+
+    /// Returns the source for a query. Call [`Node::before_read`] first. Like every source, it blocks.
+    pub fn source(&self, options: ReadOptions) -> Arc<dyn Source> {
+        match self.cluster_source(options) {
+            Some(source) => Arc::new(source),
+            None => self.data().replica.clone(),
+        }
+    }
+
+    /// Returns a source that queries peers, or `None` if this node is the only replica of every shard.
+    pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
+        let view = self.shared.view()?;
+        if view.is_alone()
+            || planted(Mistake::ReadOwnCopy) && view.held_by(view.me).iter().count() == view.shards() as usize
+        {
+            return None;
+        }
+        let (own, data) = (&self.shared.options, self.data());
+        let cut_off = own.clock.cut_off(view.retention_ms());
+        let options = read::Options {
+            consistency: options.consistency.unwrap_or(view.namespace().read),
+            partial: options.partial,
+            timeout_ms: options.timeout.unwrap_or(own.read_timeout).as_millis() as u64,
+            fetch_bytes_max: own.fetch_bytes_max,
+            threads: own.read_threads,
+            oldest: cut_off.map_or(i64::MIN, |oldest| oldest.saturating_add(CLOCKS_DIFFER_MS)),
+        };
+        let shared = self.shared.clone();
+        let view = Arc::new(move || shared.known_view());
+        Some(ClusterSource::new(
+            view,
+            data.replica.clone(),
+            self.shared.clone(),
+            data.reading.clone(),
+            options,
+        ))
+    }
+}
+
+impl Asker for Shared {
+    fn ask(&self, to: NodeId, request: Vec<u8>, timeout_ms: u64, mut inbox: Inbox) -> Box<dyn Any + Send> {
+        let each = move |chunk: Result<Bytes, peer::Error>| match chunk {
+            Ok(chunk) => inbox.put(chunk.into()).map_or(ControlFlow::Break(()), ControlFlow::Continue),
+            Err(error) => {
+                inbox.fail(error.to_string());
+                ControlFlow::Break(())
+            }
+        };
+        let ask = Ask { to, kind: Kind::Read, body: request.into(), timeout_ms };
+        Box::new(self.performer.task(self.performer.stream(ask, Box::new(each))))
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.performer.now_ms()
+    }
+
+    fn differed(&self, shards: &ShardSet, range: TimeRange) {
+        for shard in shards.iter() {
+            // If the queue is full, a scheduled repair round finds the difference later.
+            let _ = self.open_data().repair.try_send(repair::Notice::Suspect { shard, range, peer: None });
+        }
+    }
+}

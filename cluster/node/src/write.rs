@@ -1,0 +1,212 @@
+//! Drives one client write: its [`Request`] is stepped first on the caller's thread, and then asynchronously.
+
+use super::hints;
+use super::performer::Ask;
+use super::race::Race;
+use super::shared::Shared;
+use cluster_core::machine::{Machine, Now};
+use cluster_core::peer::{self, Kind};
+use cluster_core::quorum::Consistency;
+use cluster_replication::write::{Bounds, Effect, Event, Most, Outgoing, Request, Taken, Terms, Try};
+use model::{Appended, Batch, BatchSeries, Durable, Error, HistogramRow};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+
+/// Maximum memory held by answered writes that still wait for slow replicas. Above it, those replicas get hints.
+const LINGERING_BYTES_MAX: usize = 256 << 20;
+
+/// Callback that lets the simulator inspect a request at the moment it is answered.
+pub type Witness = Box<dyn FnOnce(&Request) + Send>;
+
+/// A client write in progress, with its placement already chosen.
+pub struct Write {
+    shared: Arc<Shared>,
+    request: Request,
+    /// Effects that have not been executed yet.
+    effects: Vec<Effect>,
+    under_way: Race<Event>,
+    deadline_ms: u64,
+    answer: Option<Result<(), Error>>,
+    client: Option<oneshot::Sender<Result<(), Error>>>,
+    witness: Option<Witness>,
+    /// This write's contribution to [`Shared::lingering_bytes`].
+    lingering_bytes: usize,
+}
+
+fn stopped() -> Error {
+    Error::Busy { reason: "the node is starting or stopping", retry_after_s: 1 }
+}
+
+impl Write {
+    pub(super) fn begin(
+        shared: &Arc<Shared>,
+        consistency: Option<Consistency>,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+    ) -> Write {
+        let (options, data, view) = (&shared.options, shared.open_data(), shared.known_view());
+        let now = Now::at(shared.performer.now_ms());
+        let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
+        let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
+        let (oldest, newest) = options.clock.bounds(view.retention_ms(), future_ms);
+        let terms = Terms {
+            consistency,
+            bounds: Bounds { oldest, newest },
+            dictionary: data.dictionary.clone(),
+            session: data.session,
+            most: Most::of_frame(options.bounds.frame_bytes_max),
+            deadline_ms,
+        };
+        let mut effects = Vec::new();
+        Write {
+            shared: shared.clone(),
+            request: Request::begin(terms, batch, only, view, now, &mut effects),
+            effects,
+            under_way: Race::default(),
+            deadline_ms,
+            answer: None,
+            client: None,
+            witness: None,
+            lingering_bytes: 0,
+        }
+    }
+
+    /// Appends the rows to the local replica and sends them to the other replicas. Only the simulator passes `witness`.
+    ///
+    /// # Errors
+    /// Same as [`model::Sink::append`].
+    pub fn append(mut self, witness: Option<Witness>) -> Result<Appended, Error> {
+        self.witness = witness;
+        self.perform();
+        let Taken { written, unknown, rejected } =
+            self.request.taken().expect("BUG: the own replica is not asked");
+        let durable: Durable = match &self.answer {
+            Some(Err(error)) => return Err(error.clone()),
+            Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),
+            // A purely local write needs no task: only the client waits for it, and dropping the future cancels it.
+            None if self.request.is_own() => Box::pin(self.run()),
+            _ => {
+                let (client, answer) = oneshot::channel();
+                self.client = Some(client);
+                self.answer_client();
+                self.shared.performer.clone().spawn(Box::pin(async { drop(self.run().await) }));
+                Box::pin(async { answer.await.unwrap_or_else(|_| Err(stopped())) })
+            }
+        };
+        Ok(Appended { durable, written, unknown, rejected })
+    }
+
+    /// Runs until no replica's response is outstanding, and returns the result for the client.
+    async fn run(mut self) -> Result<(), Error> {
+        let shared = self.shared.clone();
+        let (mut late, mut is_late) = (shared.performer.wake_at(self.deadline_ms), false);
+        while !self.request.is_over() {
+            let event = tokio::select! { biased;
+                Some(event) = self.under_way.next() => event,
+                view = shared.view_after(self.request.view()), if self.request.awaits_view() => Event::Changed(view),
+                () = &mut late, if !is_late => {
+                    is_late = true;
+                    Event::Late
+                }
+                else => return Err(stopped()),
+            };
+            self.step(event);
+        }
+        self.answer.take().unwrap_or_else(|| Err(stopped()))
+    }
+
+    /// Steps the request with any change of view or memory pressure, and then with `event`.
+    fn step(&mut self, event: Event) {
+        let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
+        let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::Changed(view));
+        let is_crowded = self.shared.lingering_bytes.load(Ordering::Relaxed) > LINGERING_BYTES_MAX;
+        // Ignore the view carried by the event: it may be older than the current view.
+        let event = (!matches!(event, Event::Changed(_))).then_some(event);
+        for event in [changed, is_crowded.then_some(Event::Crowded), event].into_iter().flatten() {
+            self.request.step(now, event, &mut self.effects);
+        }
+        self.perform();
+    }
+
+    fn perform(&mut self) {
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                Effect::Append(of) => self.append_own(of),
+                Effect::Send(of, frame) => self.send(of, frame),
+                Effect::Note => {
+                    let shared = self.shared.clone();
+                    self.under_way.push(async move {
+                        shared.note_data().await.map_or(Event::NotNoted, Event::Changed)
+                    });
+                }
+                Effect::Answer(outcome) => {
+                    if let Some(witness) = self.witness.take() {
+                        witness(&self.request);
+                    }
+                    self.answer = Some(outcome);
+                    self.answer_client();
+                }
+                Effect::Keep(missed) => missed.into_iter().for_each(|one| hints::keep(&self.shared, one)),
+            }
+        }
+    }
+
+    fn answer_client(&mut self) {
+        if let Some(answer) = self.answer.clone()
+            && let Some(client) = self.client.take()
+        {
+            // The client may have disconnected; replication continues regardless.
+            let _ = client.send(answer);
+            self.lingering_bytes = self.request.batches().map(|batch| bytes_of(&batch)).sum();
+            self.shared.lingering_bytes.fetch_add(self.lingering_bytes, Ordering::Relaxed);
+        }
+    }
+
+    fn append_own(&mut self, of: Try) {
+        let appended = self.request.append(of, &*self.shared.open_data().replica);
+        let taken = appended.map(|Appended { durable, written, unknown, rejected }| {
+            self.under_way.push(async move { Event::Durable(of, durable.await) });
+            Taken { written, unknown, rejected }
+        });
+        self.step(Event::Appended(of, taken));
+    }
+
+    fn send(&mut self, of: Try, Outgoing { to: node, body, after_ms }: Outgoing) {
+        let (performer, deadline_ms) = (self.shared.performer.clone(), self.deadline_ms);
+        let ask = move || {
+            let timeout_ms = deadline_ms.saturating_sub(performer.now_ms());
+            performer.ask(Ask { to: node, kind: Kind::Write, body, timeout_ms })
+        };
+        let reply = if after_ms == 0 {
+            ask()
+        } else {
+            let pause = self.shared.performer.pause(after_ms.into());
+            Box::pin(async {
+                pause.await;
+                ask().await
+            })
+        };
+        self.under_way.push(async move {
+            match reply.await {
+                Ok(reply) => Event::Reply(of, node, reply),
+                Err(error) => {
+                    let is_busy = matches!(error, peer::Error::Busy(_) | peer::Error::PeerBusy(_));
+                    Event::Failed { of, node, why: error.to_string(), is_busy }
+                }
+            }
+        });
+    }
+}
+
+impl Drop for Write {
+    fn drop(&mut self) {
+        self.shared.lingering_bytes.fetch_sub(self.lingering_bytes, Ordering::Relaxed);
+    }
+}
+
+fn bytes_of(batch: &Batch) -> usize {
+    let columns = batch.timestamps.len() + batch.values.len() + batch.starts.len();
+    let series = batch.series.len() * size_of::<BatchSeries>();
+    batch.bytes.len() + columns * 8 + series + batch.histograms.len() * size_of::<HistogramRow>()
+}

@@ -1,0 +1,54 @@
+//! Tracks the shards that this node no longer replicates, and schedules the deletion of their local data.
+
+use cluster_core::placement::Phase;
+use cluster_core::view::{Health, View};
+use model::Shard;
+use std::collections::BTreeMap;
+
+/// Interval between repeated deletions of a shard. They remove rows that arrived late or that a restart brought back.
+const AGAIN_MS: u64 = 60_000;
+
+/// Whether only other nodes hold `shard` in this view, no move is in progress, and the shard's placement last changed
+/// at epoch `since`.
+pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
+    let placement = &view.placement;
+    let replicas = placement.replicas(shard);
+    placement.changed(shard) == since
+        && placement.phase(shard) == Phase::Settled
+        && !replicas.is_empty()
+        && replicas.iter().all(|replica| replica.node != view.me)
+}
+
+/// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.
+#[derive(Default)]
+pub(super) struct GivenUp(BTreeMap<Shard, (u64, u64)>);
+
+impl GivenUp {
+    pub fn see(&mut self, now_ms: u64, view: &View, after_ms: u64) {
+        let shards = (0..view.shards()).map(|shard| Shard(shard as u16));
+        let given_up = shards.filter_map(|shard| {
+            let since = view.placement.changed(shard);
+            is_given_up(view, shard, since).then(|| {
+                let known = self.0.get(&shard).filter(|(known, _)| *known == since);
+                (shard, known.copied().unwrap_or((since, now_ms + after_ms)))
+            })
+        });
+        self.0 = given_up.collect();
+    }
+
+    /// Returns the shards that are due for deletion, and reschedules them. A shard is kept while any of its replicas is
+    /// not up, because a manual repair may still need this copy.
+    pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
+        let up = |shard: Shard| {
+            let mut nodes =
+                view.placement.replicas(shard).iter().map(|replica| view.nodes.get(&replica.node));
+            nodes.all(|node| node.is_some_and(|node| node.health == Health::Up))
+        };
+        let due = self.0.iter_mut().filter(|(shard, (_, due_ms))| *due_ms <= now_ms && up(**shard));
+        due.map(|(shard, (since, due_ms))| {
+            *due_ms = now_ms + after_ms.min(AGAIN_MS);
+            (*shard, *since)
+        })
+        .collect()
+    }
+}

@@ -1,0 +1,514 @@
+//! Chooses the replicas to ask for each shard, until a quorum has responded.
+//!
+//! ```text
+//!                  ┌ silence ─► slow: the next replica is asked too; a late response still counts
+//! asked ─► pending ┼ answered: full data or digests
+//!                  └ failed (refused, damaged, timed out, unreachable): the next replica is asked
+//! ```
+//!
+//! A shard is settled when enough replicas have responded and one of them sent full data ([`Mode::Whole`]). The others
+//! send only digests, which are compared with that data. A shard is *lost* when no replica is left to ask.
+//!
+//! Invariants:
+//!
+//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read.
+//! - Only replicas that the placement lists as readable are asked, and only their responses count.
+//! - A damaged copy counts toward the quorum only if it is the shard's only copy.
+
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::placement::NodeId;
+use cluster_core::quorum::{Consistency, readers};
+use cluster_core::view::{Health, View};
+use model::{Error, Shard, ShardSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The parameters of one read attempt.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// How many replicas must respond.
+    pub consistency: Consistency,
+    /// Whether a shard without a quorum yields partial data and a warning instead of an error.
+    pub partial: bool,
+    /// Whether replicas are compared by digests. Otherwise every replica sends full data.
+    pub digests: bool,
+    /// How long a replica may be silent before another replica is also asked.
+    pub hedge_after_ms: u64,
+    /// Time on the caller's clock at which pending requests count as failed.
+    pub deadline_ms: u64,
+    /// Current load per node, in any unit. Among equally close replicas, the least loaded is preferred.
+    pub load: BTreeMap<NodeId, u64>,
+}
+
+/// The kind of response requested from a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Mode {
+    /// Full data.
+    Whole,
+    /// A digest of each series.
+    Digests,
+}
+
+/// A request to one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ask {
+    /// Request number, unique within this read.
+    pub number: u32,
+    /// The target node, which may be the local one.
+    pub node: NodeId,
+    pub shards: ShardSet,
+    pub mode: Mode,
+    /// Whether the replica should respond even for shards that it knows to be damaged.
+    pub damaged: bool,
+}
+
+/// The reason why a replica gave no usable response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Why {
+    /// The replica's data in the requested range failed a checksum.
+    Damaged(String),
+    /// The replica has no readable copy of the shard.
+    NotHeld,
+    /// The request is stale: the replica has this newer placement epoch.
+    Stale(u64),
+    /// The replica still has this older placement epoch.
+    Behind(u64),
+    TimedOut,
+    /// The replica was unreachable or reported an error.
+    Failed(String),
+    /// The request or the response was invalid.
+    Malformed(String),
+}
+
+impl fmt::Display for Why {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Why::Damaged(what) => write!(f, "damaged: {what}"),
+            Why::NotHeld => f.write_str("it holds no copy"),
+            Why::Stale(epoch) => write!(f, "it knows the newer placement {epoch}"),
+            Why::Behind(epoch) => write!(f, "it knows only the older placement {epoch}"),
+            Why::TimedOut => f.write_str("timed out"),
+            Why::Failed(what) => f.write_str(what),
+            Why::Malformed(what) => write!(f, "its answer was refused: {what}"),
+        }
+    }
+}
+
+/// An input to the [`Coordinator`]. `number` refers to [`Ask::number`].
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A chunk of a response arrived.
+    Heard { number: u32 },
+    /// A response is complete.
+    Answered {
+        number: u32,
+        /// The shards that the response covers.
+        shards: ShardSet,
+        /// The shards that the replica refused, with the reasons.
+        refused: Vec<(Shard, Why)>,
+    },
+    /// A request failed.
+    Failed { number: u32, why: Why },
+    /// Invalidates a node's earlier responses, because the node failed before it delivered the remaining data.
+    Withdrawn { node: NodeId, why: Why },
+    /// Time has passed.
+    Tick,
+}
+
+/// A record that a replica responded for a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The [`Ask::number`] of the request.
+    pub number: u32,
+    pub node: NodeId,
+    pub mode: Mode,
+}
+
+/// The result of a read attempt.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// Every shard has a quorum, or partial results are allowed.
+    Done {
+        /// The responses for each shard, in order of arrival.
+        answers: BTreeMap<Shard, Vec<Answer>>,
+        /// Warnings about data that may be missing.
+        warnings: Vec<String>,
+    },
+    /// A shard has no quorum, and partial results are not allowed.
+    Unavailable(Error),
+}
+
+#[derive(Clone, Debug)]
+enum State {
+    Pending { mode: Mode, number: u32 },
+    Answered { mode: Mode, number: u32 },
+    Failed(Why),
+}
+
+#[derive(Clone, Debug)]
+struct Tried {
+    node: NodeId,
+    state: State,
+    /// Whether the request accepts damaged data.
+    damaged: bool,
+    /// Whether this is a second request to the node for this shard.
+    again: bool,
+}
+
+struct Reading {
+    need: usize,
+    replicas: usize,
+    /// Replicas not yet asked. The most preferred is last.
+    candidates: Vec<NodeId>,
+    /// Replicas already asked. An entry moves to the end when its response arrives.
+    tried: Vec<Tried>,
+}
+
+/// A local read is hedged after 1/`OWN_PATIENCE` of the remaining time.
+const OWN_PATIENCE: u64 = 3;
+
+struct Pending {
+    node: NodeId,
+    heard_ms: u64,
+    /// How long the replica may be silent before another replica is also asked.
+    patience_ms: u64,
+    slow: bool,
+    open: bool,
+}
+
+/// Replica selection and quorum counting for one read attempt. See the module documentation.
+pub struct Coordinator {
+    me: NodeId,
+    plan: Plan,
+    names: BTreeMap<NodeId, String>,
+    /// Nodes whose health is `Up`.
+    well: BTreeSet<NodeId>,
+    shards: BTreeMap<Shard, Reading>,
+    asks: Vec<Pending>,
+}
+
+impl Coordinator {
+    /// Creates a coordinator that prefers the local replica, then ranks replicas by health, distance and load.
+    pub fn new(view: &View, shards: &ShardSet, plan: Plan) -> Coordinator {
+        let zone = view.nodes.get(&view.me).map(|peer| &peer.zone);
+        let reading = |shard: Shard| {
+            let (may, need) = readers(view.placement.replicas(shard), plan.consistency);
+            let need = if planted(Mistake::ReadOne) { 1 } else { need };
+            let rank = |node: &NodeId| {
+                let peer = view.nodes.get(node);
+                let health = peer.map_or(Health::Down, |peer| peer.health);
+                let near = peer.zip(zone).map_or(0, |(peer, zone)| peer.zone.common_depth(zone));
+                let load = plan.load.get(node).copied().unwrap_or(0);
+                (*node != view.me, health, Reverse(near), load, spread(shard, *node), *node)
+            };
+            let mut candidates = may;
+            candidates.sort_by_key(rank);
+            candidates.reverse();
+            Reading { need, replicas: candidates.len(), candidates, tried: Vec::new() }
+        };
+        let names = view.nodes.iter().map(|(id, peer)| (*id, name(*id, &peer.address))).collect();
+        let well =
+            view.nodes.iter().filter(|(_, peer)| peer.health == Health::Up).map(|(id, _)| *id).collect();
+        let shards = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
+        let shards = shards.map(|shard| (shard, reading(shard))).collect();
+        Coordinator { me: view.me, plan, names, well, shards, asks: Vec::new() }
+    }
+
+    /// Sets the time at which pending requests count as failed.
+    pub(super) fn wait_until(&mut self, deadline_ms: u64) {
+        self.plan.deadline_ms = deadline_ms;
+    }
+
+    /// Handles an event and returns the requests to send. The first event must be [`Event::Tick`].
+    pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Ask> {
+        match event {
+            Event::Heard { number } => {
+                if let Some(ask) = self.asks.get_mut(number as usize) {
+                    (ask.heard_ms, ask.slow) = (now_ms, false);
+                }
+            }
+            Event::Answered { number, shards, refused } => self.answered(number, &shards, refused),
+            Event::Failed { number, why } => self.failed(number, &why),
+            Event::Withdrawn { node, why } => {
+                for tried in self.shards.values_mut().flat_map(|r| &mut r.tried).filter(|t| t.node == node) {
+                    tried.state = State::Failed(why.clone());
+                }
+                self.asks.iter_mut().filter(|ask| ask.node == node).for_each(|ask| ask.open = false);
+            }
+            Event::Tick => {}
+        }
+        for number in 0..self.asks.len() {
+            let ask = &mut self.asks[number];
+            if ask.open && now_ms >= self.plan.deadline_ms {
+                self.failed(number as u32, &Why::TimedOut);
+            } else if ask.open && now_ms >= ask.heard_ms.saturating_add(ask.patience_ms) {
+                ask.slow = true;
+            }
+        }
+        self.ask(now_ms)
+    }
+
+    /// Returns the time at which the next [`Event::Tick`] is due, or `None` if no request is pending.
+    pub fn wake_at_ms(&self) -> Option<u64> {
+        let open = self.asks.iter().filter(|ask| ask.open);
+        open.map(|ask| match ask.slow {
+            true => self.plan.deadline_ms,
+            false => self.plan.deadline_ms.min(ask.heard_ms.saturating_add(ask.patience_ms)),
+        })
+        .min()
+    }
+
+    /// Returns a node's name for use in messages.
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| name(node, ""))
+    }
+
+    /// Returns whether any request failed because a placement change has not yet reached every node.
+    pub fn is_behind(&self) -> bool {
+        let passing = |why: &Why| matches!(why, Why::Stale(_) | Why::Behind(_) | Why::NotHeld);
+        let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
+        tried.any(|tried| matches!(&tried.state, State::Failed(why) if passing(why)))
+    }
+
+    /// Returns whether every shard that `node` responded for has a healthy replica that has not been asked yet.
+    pub(super) fn can_do_without(&self, node: NodeId) -> bool {
+        let answered = |reading: &&Reading| reading.tried.iter().any(|t| t.node == node && t.is_answered());
+        let spare = |reading: &Reading| reading.candidates.iter().any(|node| self.well.contains(node));
+        self.shards.values().filter(answered).all(spare)
+    }
+
+    /// Returns the outcome, or `None` while it is undecided.
+    pub fn outcome(&self) -> Option<Outcome> {
+        let lost: Vec<(Shard, &Reading)> =
+            self.shards.iter().filter(|(_, r)| r.is_lost()).map(|(s, r)| (*s, r)).collect();
+        if !self.plan.partial && !lost.is_empty() {
+            return Some(Outcome::Unavailable(self.unavailable(&lost)));
+        }
+        if !self.shards.values().all(|reading| reading.is_met() || reading.is_lost()) {
+            return None;
+        }
+        let answers = self.shards.iter().map(|(shard, reading)| (*shard, reading.answers())).collect();
+        let mut warnings = if planted(Mistake::SilentGaps) { Vec::new() } else { self.partial(&lost) };
+        for (shard, reading) in &self.shards {
+            for tried in reading.tried.iter().filter(|tried| tried.damaged && tried.is_answered()) {
+                let node = self.name_of(tried.node);
+                warnings.push(format!("shard {}: samples may be missing: {node} has damaged data", shard.0));
+            }
+        }
+        Some(Outcome::Done { answers, warnings })
+    }
+
+    fn answered(&mut self, number: u32, covered: &ShardSet, refused: Vec<(Shard, Why)>) {
+        if let Some(ask) = self.asks.get_mut(number as usize) {
+            ask.open = false;
+        }
+        let refused: BTreeMap<Shard, Why> = refused.into_iter().collect();
+        for (shard, reading) in &mut self.shards {
+            let Some(at) = reading.pending(number) else { continue };
+            let mut tried = reading.tried.remove(at);
+            let State::Pending { mode, .. } = tried.state else { unreachable!("BUG: not pending") };
+            tried.state = match refused.get(shard) {
+                Some(why) => State::Failed(why.clone()),
+                None if covered.contains(*shard) => State::Answered { mode, number },
+                None => State::Failed(Why::Malformed("it says nothing of the shard".into())),
+            };
+            reading.tried.push(tried);
+        }
+    }
+
+    fn failed(&mut self, number: u32, why: &Why) {
+        if let Some(ask) = self.asks.get_mut(number as usize) {
+            ask.open = false;
+        }
+        for reading in self.shards.values_mut() {
+            if let Some(at) = reading.pending(number) {
+                reading.tried[at].state = State::Failed(why.clone());
+            }
+        }
+    }
+
+    /// Returns the requests that are still needed. Shards with the same node and parameters share one request.
+    fn ask(&mut self, now_ms: u64) -> Vec<Ask> {
+        if now_ms >= self.plan.deadline_ms {
+            return Vec::new();
+        }
+        let mut wanted: BTreeMap<(NodeId, bool, bool), Vec<Shard>> = BTreeMap::new();
+        let slow: Vec<bool> = self.asks.iter().map(|ask| ask.slow).collect();
+        for (shard, reading) in &mut self.shards {
+            for (node, mode, damaged) in reading.wanted(&slow, &self.plan) {
+                wanted.entry((node, mode == Mode::Digests, damaged)).or_default().push(*shard);
+            }
+        }
+        let mut asks = Vec::new();
+        for ((node, digests, damaged), shards) in wanted {
+            let number = self.asks.len() as u32;
+            let mode = if digests { Mode::Digests } else { Mode::Whole };
+            for shard in &shards {
+                let reading = self.shards.get_mut(shard).expect("BUG: a shard that is not read");
+                reading.begin(node, mode, damaged, number);
+            }
+            // A local read is slow only when it is large, and fetching the rows remotely would then cost even more.
+            let patience_ms = match node == self.me {
+                true => (self.plan.deadline_ms - now_ms) / OWN_PATIENCE,
+                false => self.plan.hedge_after_ms,
+            };
+            self.asks.push(Pending { node, heard_ms: now_ms, patience_ms, slow: false, open: true });
+            asks.push(Ask { number, node, shards: shards.into_iter().collect(), mode, damaged });
+        }
+        asks
+    }
+
+    fn unavailable(&self, lost: &[(Shard, &Reading)]) -> Error {
+        let worst = lost.iter().map(|(_, r)| r.lack()).max_by_key(|(have, need)| need - have);
+        let (have, need) = worst.unwrap_or((0, 1));
+        let mut missing = BTreeSet::new();
+        for (_, reading) in lost {
+            missing.extend(self.missing(reading));
+        }
+        Error::Unavailable {
+            shards: lost.iter().map(|(shard, _)| shard.0).collect(),
+            have: have as u8,
+            need: need as u8,
+            missing: missing.into_iter().collect(),
+        }
+    }
+
+    /// Returns the warnings for a partial result. Shards that failed in the same way share one warning.
+    fn partial(&self, lost: &[(Shard, &Reading)]) -> Vec<String> {
+        let mut alike: BTreeMap<(usize, usize, BTreeSet<String>), Vec<u16>> = BTreeMap::new();
+        for (shard, reading) in lost {
+            let (have, need) = reading.lack();
+            let lacks = (have, need, self.missing(reading).collect());
+            alike.entry(lacks).or_default().push(shard.0);
+        }
+        let warning = |((have, need, missing), shards): ((usize, usize, BTreeSet<String>), Vec<u16>)| {
+            let missing = missing.into_iter().collect();
+            let lack = Error::Unavailable { shards, have: have as u8, need: need as u8, missing };
+            format!("samples may be missing: {lack}")
+        };
+        alike.into_iter().map(warning).collect()
+    }
+
+    fn missing<'a>(&'a self, reading: &'a Reading) -> impl Iterator<Item = String> + 'a {
+        reading.tried.iter().filter_map(|tried| match &tried.state {
+            State::Failed(why) => Some(format!("{} ({why})", self.name_of(tried.node))),
+            _ => None,
+        })
+    }
+
+    /// Returns the node that a request was sent to.
+    pub fn node_of(&self, number: u32) -> Option<NodeId> {
+        self.asks.get(number as usize).map(|ask| ask.node)
+    }
+}
+
+impl Tried {
+    fn is_answered(&self) -> bool {
+        matches!(self.state, State::Answered { .. })
+    }
+}
+
+impl Reading {
+    fn pending(&self, number: u32) -> Option<usize> {
+        let is = |tried: &Tried| matches!(tried.state, State::Pending { number: n, .. } if n == number);
+        self.tried.iter().position(is)
+    }
+
+    fn answers(&self) -> Vec<Answer> {
+        let answer = |tried: &Tried| match tried.state {
+            State::Answered { mode, number } => Some(Answer { number, node: tried.node, mode }),
+            _ => None,
+        };
+        self.tried.iter().filter_map(answer).collect()
+    }
+
+    /// Returns the number of responses that count toward the quorum.
+    fn have(&self) -> usize {
+        self.tried.iter().filter(|t| self.counts(t)).count()
+    }
+
+    /// Returns the responses received and needed for a lost shard. If no replica sent rows, one response is reported as
+    /// missing regardless of the number of digest responses.
+    fn lack(&self) -> (usize, usize) {
+        (self.have().min(self.need - 1), self.need)
+    }
+
+    /// Returns whether a response counts toward the quorum. A damaged copy counts only if it is the only copy.
+    fn counts(&self, tried: &Tried) -> bool {
+        tried.is_answered() && (!tried.damaged || self.replicas == 1)
+    }
+
+    fn has_whole(&self) -> bool {
+        self.tried.iter().any(|t| matches!(t.state, State::Answered { mode: Mode::Whole, .. }))
+    }
+
+    fn is_pending(&self) -> bool {
+        self.tried.iter().any(|t| matches!(t.state, State::Pending { .. }))
+    }
+
+    fn is_met(&self) -> bool {
+        self.have() >= self.need && self.has_whole()
+    }
+
+    /// Returns whether the quorum is unreachable. Assumes that the requests from [`Reading::wanted`] have been issued.
+    fn is_lost(&self) -> bool {
+        !self.is_met() && !self.is_pending()
+    }
+
+    fn begin(&mut self, node: NodeId, mode: Mode, damaged: bool, number: u32) {
+        self.candidates.retain(|candidate| *candidate != node);
+        let again = self.tried.iter().any(|tried| tried.node == node);
+        self.tried.retain(|tried| tried.node != node);
+        self.tried.push(Tried { node, state: State::Pending { mode, number }, damaged, again });
+    }
+
+    /// Returns the replicas to ask now, each with the mode and whether damaged data is accepted.
+    fn wanted(&self, slow: &[bool], plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
+        let awaited = |tried: &&Tried| match tried.state {
+            State::Pending { number, .. } => !slow.get(number as usize).copied().unwrap_or(false),
+            _ => false,
+        };
+        let awaited: Vec<&Tried> = self.tried.iter().filter(awaited).collect();
+        let whole = |tried: &&Tried| matches!(tried.state, State::Pending { mode: Mode::Whole, .. });
+        let mut has_whole = self.has_whole() || awaited.iter().any(whole);
+        let mut have = self.have() + awaited.len();
+        let mut wanted = Vec::new();
+        for &node in self.candidates.iter().rev() {
+            if have >= self.need && has_whole {
+                return wanted;
+            }
+            let mode = if has_whole && plan.digests { Mode::Digests } else { Mode::Whole };
+            wanted.push((node, mode, false));
+            has_whole |= mode == Mode::Whole;
+            have += 1;
+        }
+        if !wanted.is_empty() || self.is_pending() || (have >= self.need && has_whole) {
+            return wanted;
+        }
+        // No untried replica is left. Use a damaged copy if it is the only copy or partial results are allowed.
+        // Otherwise ask a replica that sent digests for its rows, if that can still produce a result.
+        let gaps = |t: &&Tried| matches!(t.state, State::Failed(Why::Damaged(_))) && !t.damaged;
+        if self.replicas == 1 || plan.partial {
+            let mode = Mode::Whole;
+            wanted.extend(self.tried.iter().filter(gaps).map(|tried| (tried.node, mode, true)));
+        }
+        if wanted.is_empty() && !has_whole && (have >= self.need || plan.partial) {
+            let digests = self.tried.iter().find(|t| t.is_answered() && !t.again);
+            wanted.extend(digests.map(|tried| (tried.node, Mode::Whole, false)));
+        }
+        wanted
+    }
+}
+
+/// Returns the node's address, such as `127.0.0.1:7421`, or its id if it has no address.
+fn name(node: NodeId, address: &str) -> String {
+    if address.is_empty() { format!("node {node}") } else { address.to_owned() }
+}
+
+/// Hashes a shard and a node into a tie-breaker, so that equally ranked replicas share the load.
+fn spread(shard: Shard, node: NodeId) -> u64 {
+    let mixed = (node.0 as u64 ^ (node.0 >> 64) as u64).wrapping_add(u64::from(shard.0) << 32 | 1);
+    let mixed = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 20
+}

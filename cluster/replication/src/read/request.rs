@@ -1,0 +1,324 @@
+//! Runs all selectors of one query, or one lookup, including retries.
+//!
+//! ```text
+//! Tick ─► Ask, Work ─► Chunk, Failed, Own ─► Cancel ─► over
+//!  ▲                                           │
+//!  └─── a replica has a different placement ───┘
+//! ```
+
+use super::attempts::Attempts;
+use super::coordinator::Plan;
+use super::lookup::Lookup;
+use super::own::{OwnAnswer, OwnAsk};
+use super::patience::Patience;
+use super::select::{self, Bounds, Select};
+use super::serve::{Stop, serve};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::machine::{Machine, Now};
+use cluster_core::placement::NodeId;
+use cluster_core::quorum::Consistency;
+use cluster_core::view::View;
+use model::Replica;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Settings for the reads of one source.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// How many replicas must respond.
+    pub consistency: Consistency,
+    /// Whether a missing quorum produces a warning instead of an error.
+    pub partial: bool,
+    /// Timeout for a read, including retries.
+    pub timeout_ms: u64,
+    /// Maximum number of bytes that other nodes may send for one selector (`limits.query_fetch_bytes_max`).
+    pub fetch_bytes_max: u64,
+    /// Maximum number of threads that one read uses to compute digests.
+    pub threads: usize,
+    /// Oldest timestamp to read. It is fixed up front so that all replicas respond for the same range.
+    pub oldest: i64,
+}
+
+/// State shared by all reads on a node. The lock is held only briefly.
+pub struct Shared(Mutex<Experience>);
+
+/// Latency and load statistics about the other nodes.
+struct Experience {
+    patience: Patience,
+    /// Number of in-flight requests per node.
+    load: BTreeMap<NodeId, u64>,
+}
+
+impl Default for Shared {
+    /// Limits the hedging delay to between 20 ms and one second.
+    fn default() -> Shared {
+        Shared(Mutex::new(Experience { patience: Patience::new(20, 1000), load: BTreeMap::new() }))
+    }
+}
+
+/// The state machine for one attempt at one selector or lookup.
+pub trait Reader {
+    /// Handles an event and returns the effects to perform.
+    fn step(&mut self, now_ms: u64, event: select::Event) -> Vec<select::Effect>;
+    /// Returns the time at which the next tick is due.
+    fn wake_at_ms(&self) -> u64;
+    /// Returns whether the result is available.
+    fn is_done(&self) -> bool;
+    /// Returns whether the attempt failed because a replica has a different placement.
+    fn is_behind(&self) -> bool;
+}
+
+macro_rules! reader {
+    ($($name:ty),*) => {$(
+        impl Reader for $name {
+            fn step(&mut self, now_ms: u64, event: select::Event) -> Vec<select::Effect> {
+                <$name>::step(self, now_ms, event)
+            }
+            fn wake_at_ms(&self) -> u64 {
+                <$name>::wake_at_ms(self)
+            }
+            fn is_done(&self) -> bool {
+                <$name>::is_done(self)
+            }
+            fn is_behind(&self) -> bool {
+                <$name>::is_behind(self)
+            }
+        }
+    )*};
+}
+reader!(Select, Lookup);
+
+/// Identifies one remote or local read within a [`Request`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Token {
+    pub(super) attempt: u32,
+    pub(super) reader: usize,
+    pub(super) number: u32,
+}
+
+/// An input to a [`Request`].
+pub enum Event {
+    /// The time from [`Request::wake_at_ms`] was reached. Carries the node's current view. Always the first event.
+    Tick(Arc<View>),
+    /// A chunk of a response.
+    Chunk(Token, Vec<u8>),
+    /// The response stream ended. Ignored if the response was already complete.
+    Failed(Token, String),
+    /// The result of a local read.
+    Own(Token, OwnAnswer),
+}
+
+/// An action that a [`Request`] asks its caller to perform.
+pub enum Effect {
+    /// Send a request to a peer and stream the response back in chunks.
+    Ask {
+        token: Token,
+        peer: NodeId,
+        /// The encoded request.
+        request: Vec<u8>,
+        timeout_ms: u64,
+    },
+    /// Read the local replica, on a thread that may block.
+    Work(Local),
+    /// Cancel all in-flight requests to peers.
+    Cancel,
+}
+
+/// A read of the local replica.
+pub struct Local {
+    pub token: Token,
+    view: Arc<View>,
+    threads: usize,
+    deadline_ms: u64,
+    way: Way,
+}
+
+enum Way {
+    Direct(OwnAsk),
+    /// An encoded request, which the local replica serves as it would for a peer.
+    Served(Vec<u8>),
+}
+
+impl Local {
+    /// Performs the read, passes any chunks to `emit`, and returns the final event. Blocks.
+    pub fn perform(
+        self,
+        replica: &dyn Replica,
+        now_ms: &(dyn Fn() -> u64 + Sync),
+        mut emit: impl FnMut(Vec<u8>) -> Result<(), Stop>,
+    ) -> Event {
+        let Local { token, view, threads, deadline_ms, way } = self;
+        match way {
+            Way::Direct(ask) => {
+                Event::Own(token, ask.perform(&view, replica, threads, &|| now_ms() >= deadline_ms))
+            }
+            Way::Served(question) => {
+                // `serve` fails only if the reader has stopped or the deadline has passed.
+                let _ = serve(&view, replica, &question, 1, now_ms, &mut emit);
+                Event::Failed(token, "the answer ended".to_owned())
+            }
+        }
+    }
+}
+
+/// Creates the readers for one attempt.
+type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
+
+/// The state machine for one client read, across all its attempts.
+pub struct Request<R> {
+    begin: Begin<R>,
+    options: Options,
+    shared: Arc<Shared>,
+    attempts: Attempts,
+    stage: Stage,
+    ticked_ms: u64,
+    readers: Vec<R>,
+    asked: BTreeMap<Token, Asked>,
+}
+
+enum Stage {
+    /// The next attempt begins at this time.
+    Waiting(u64),
+    Reading(Arc<View>),
+    Over,
+}
+
+/// Timing of a request to a peer.
+struct Asked {
+    node: NodeId,
+    since_ms: u64,
+    heard_ms: u64,
+    silence_ms: u64,
+}
+
+impl<R: Reader> Machine for Request<R> {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        let (token, event) = match event {
+            Event::Tick(view) => return self.tick(now.ms, view, effects),
+            Event::Chunk(token, bytes) => (token, select::Event::Chunk { number: token.number, bytes }),
+            Event::Failed(token, why) => (token, select::Event::Failed { number: token.number, why }),
+            Event::Own(token, answer) => (token, select::Event::Own { number: token.number, answer }),
+        };
+        // Drop events from earlier attempts, because every attempt reuses the same request numbers.
+        if token.attempt != self.attempts.made() && !planted(Mistake::MixAttempts) {
+            return;
+        }
+        if let Some(asked) = self.asked.get_mut(&token) {
+            asked.silence_ms = asked.silence_ms.max(now.ms.saturating_sub(asked.heard_ms));
+            asked.heard_ms = now.ms;
+        }
+        self.step_reader(now.ms, token.reader, event, effects);
+        self.end_attempt(now.ms, effects);
+    }
+}
+
+impl<R: Reader> Request<R> {
+    pub(super) fn new(begin: Begin<R>, options: Options, shared: Arc<Shared>, now_ms: u64) -> Request<R> {
+        let attempts = Attempts::until(now_ms.saturating_add(options.timeout_ms));
+        let stage = Stage::Waiting(now_ms);
+        Request {
+            begin,
+            options,
+            shared,
+            attempts,
+            stage,
+            ticked_ms: now_ms,
+            readers: Vec::new(),
+            asked: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the time at which the next tick is due, or `None` if the request has finished.
+    pub fn wake_at_ms(&self) -> Option<u64> {
+        match self.stage {
+            Stage::Waiting(at_ms) => Some(at_ms),
+            Stage::Reading(_) => {
+                self.readers
+                    .iter()
+                    .filter(|reader| !reader.is_done())
+                    .map(R::wake_at_ms)
+                    .min()
+                    // A reader past its deadline may still be waiting for the local replica. Avoid busy-looping.
+                    .map(|at_ms| at_ms.max(self.ticked_ms + 1))
+            }
+            Stage::Over => None,
+        }
+    }
+
+    /// Returns the readers of the last attempt, which hold the results.
+    pub fn finish(self) -> Vec<R> {
+        self.readers
+    }
+
+    fn tick(&mut self, now_ms: u64, view: Arc<View>, effects: &mut Vec<Effect>) {
+        self.ticked_ms = now_ms;
+        if matches!(self.stage, Stage::Waiting(at_ms) if at_ms <= now_ms) {
+            let bounds = Bounds { fetch_bytes_max: self.options.fetch_bytes_max };
+            self.readers = (self.begin)(&view, &self.plan(), &bounds);
+            self.stage = Stage::Reading(view);
+        }
+        for reader in 0..self.readers.len() {
+            self.step_reader(now_ms, reader, select::Event::Tick, effects);
+        }
+        self.end_attempt(now_ms, effects);
+    }
+
+    fn plan(&self) -> Plan {
+        let Experience { patience, load } = &*self.shared.0.lock();
+        let is_lax = self.attempts.made() > 0 && planted(Mistake::RetryAtOne);
+        Plan {
+            consistency: if is_lax { Consistency::One } else { self.options.consistency },
+            partial: self.options.partial,
+            digests: true,
+            hedge_after_ms: patience.hedge_after_ms(),
+            deadline_ms: self.attempts.deadline_ms(),
+            load: load.clone(),
+        }
+    }
+
+    fn step_reader(&mut self, now_ms: u64, reader: usize, event: select::Event, effects: &mut Vec<Effect>) {
+        let Stage::Reading(view) = &self.stage else { return };
+        let token = |number| Token { attempt: self.attempts.made(), reader, number };
+        let (threads, deadline_ms) = (self.options.threads, self.attempts.deadline_ms());
+        let work = |number, way| {
+            Effect::Work(Local { token: token(number), view: view.clone(), threads, deadline_ms, way })
+        };
+        for effect in self.readers[reader].step(now_ms, event) {
+            effects.push(match effect {
+                select::Effect::Own(ask) => work(ask.number, Way::Direct(ask)),
+                select::Effect::Send { number, to, request, .. } if to == view.me => {
+                    work(number, Way::Served(request))
+                }
+                select::Effect::Send { number, to, request, timeout_ms } => {
+                    *self.shared.0.lock().load.entry(to).or_default() += 1;
+                    let asked = Asked { node: to, since_ms: now_ms, heard_ms: now_ms, silence_ms: 0 };
+                    self.asked.insert(token(number), asked);
+                    Effect::Ask { token: token(number), peer: to, request, timeout_ms }
+                }
+            });
+        }
+    }
+
+    /// If all readers are done, records the peers' latencies and decides whether to retry.
+    fn end_attempt(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        if !matches!(self.stage, Stage::Reading(_)) || !self.readers.iter().all(R::is_done) {
+            return;
+        }
+        let Experience { patience, load } = &mut *self.shared.0.lock();
+        for asked in std::mem::take(&mut self.asked).into_values() {
+            if let Some(load) = load.get_mut(&asked.node) {
+                *load = load.saturating_sub(1);
+            }
+            // For a peer that never responded, the elapsed time is a lower bound on its latency.
+            let silence = if asked.heard_ms == asked.since_ms { now_ms - asked.since_ms } else { 0 };
+            patience.note(asked.silence_ms.max(silence));
+        }
+        let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), now_ms);
+        self.stage = again.map_or(Stage::Over, |after_ms| Stage::Waiting(now_ms + after_ms));
+        effects.push(Effect::Cancel);
+    }
+}

@@ -1,0 +1,148 @@
+//! The result of a select: the local series plus the rows received from other replicas.
+
+use super::answer::Packed;
+use super::packed::Unpacker;
+use crate::rows;
+use cluster_core::faults::{Mistake, planted};
+use model::{Error, Labels, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge};
+use std::cell::RefCell;
+use std::sync::Arc;
+
+/// The union of the replicas' data for one selection.
+///
+/// Local series come first, in the local replica's order, and are read lazily as on a single node. Fetched rows stay
+/// encoded until they are read, and are then merged by the conflict rule.
+pub struct Set {
+    /// The time range in which the replicas were compared. Reads are clipped to it.
+    pub(super) range: TimeRange,
+    pub(super) own: Vec<Arc<dyn SeriesSet>>,
+    pub(super) owned: usize,
+    /// Series that the local replica does not have.
+    pub(super) others: Vec<(SeriesId, Labels)>,
+    /// Fetched sections, sorted by series index.
+    pub(super) parts: Vec<FetchedRows>,
+    pub(super) chunks: Vec<Vec<u8>>,
+    pub(super) key: SeriesKey,
+    pub(super) shards: u32,
+    pub(super) warnings: Vec<String>,
+    pub(super) differing: ShardSet,
+}
+
+/// The location in `Set::chunks` of one fetched section of a series.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FetchedRows {
+    pub series: u32,
+    chunk: u32,
+    at: u32,
+    len: u32,
+}
+
+impl FetchedRows {
+    pub fn new(series: u32, packed: &Packed, chunks_before: usize) -> FetchedRows {
+        FetchedRows { series, chunk: packed.chunk + chunks_before as u32, at: packed.at, len: packed.len }
+    }
+}
+
+thread_local! {
+    /// Scratch buffers for decoding the parts of a series before merging them.
+    static PARTS: RefCell<Vec<Samples>> = RefCell::default();
+}
+
+impl Set {
+    /// Returns the shards whose replicas differ, as candidates for repair. Writes still in flight also cause
+    /// differences.
+    pub fn differing(&self) -> &ShardSet {
+        &self.differing
+    }
+
+    /// Returns the local set that holds a series and the index within it, or `None` if the series is only remote.
+    fn own(&self, mut index: usize) -> Option<(&dyn SeriesSet, usize)> {
+        for own in &self.own {
+            if index < own.len() {
+                return Some((&**own, index));
+            }
+            index -= own.len();
+        }
+        None
+    }
+
+    fn unpack(&self, part: FetchedRows, range: TimeRange, into: &mut Samples) {
+        let bytes = &self.chunks[part.chunk as usize][part.at as usize..][..part.len as usize];
+        let section = rows::sections(bytes).next().and_then(Result::ok);
+        let section = section.expect("BUG: a section that was read before cannot be cut out");
+        let mut unpacker = Unpacker::new(self.key, self.shards);
+        unpacker.read(&section, into).expect("BUG: a section that was read before cannot be read");
+        into.restrict(range);
+    }
+}
+
+impl SeriesSet for Set {
+    fn len(&self) -> usize {
+        self.owned + self.others.len()
+    }
+
+    fn id(&self, index: usize) -> SeriesId {
+        match self.own(index) {
+            Some((own, index)) => own.id(index),
+            None => self.others[index - self.owned].0,
+        }
+    }
+
+    fn labels(&self, index: usize) -> Labels {
+        match self.own(index) {
+            Some((own, index)) => own.labels(index),
+            None => self.others[index - self.owned].1.clone(),
+        }
+    }
+
+    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
+        let range = range.intersection(self.range);
+        let own = self.own(index);
+        let series = index as u32;
+        let from = self.parts.partition_point(|part| part.series < series);
+        let parts = &self.parts[from..];
+        let parts = &parts[..parts.partition_point(|part| part.series == series)];
+        match (own, parts) {
+            (Some((own, index)), []) => own.read(index, range, into),
+            (None, [part]) => {
+                self.unpack(*part, range, into);
+                Ok(())
+            }
+            _ => PARTS.with_borrow_mut(|all| {
+                let count = parts.len() + usize::from(own.is_some());
+                all.resize_with(all.len().max(count), Samples::default);
+                for (part, samples) in parts.iter().zip(&mut all[..]) {
+                    self.unpack(*part, range, samples);
+                }
+                if let Some((own, index)) = own {
+                    own.read(index, range, &mut all[parts.len()])?;
+                }
+                if planted(Mistake::MergeByArrival) {
+                    first_wins(&mut all[..count]);
+                }
+                merge::merge(&all[..count].iter().collect::<Vec<_>>(), into);
+                Ok(())
+            }),
+        }
+    }
+
+    fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+}
+
+/// Implements [`Mistake::MergeByArrival`]: removes from each copy the timestamps that an earlier copy has.
+fn first_wins(copies: &mut [model::Samples]) {
+    for at in 1..copies.len() {
+        let (before, later) = copies.split_at_mut(at);
+        let copy = &mut later[0];
+        let known = |t: i64| before.iter().any(|earlier| earlier.timestamps.binary_search(&t).is_ok());
+        let kept: Vec<bool> = copy.timestamps.iter().map(|t| !known(*t)).collect();
+        let mut keep = kept.iter();
+        copy.values.retain(|_| keep.next().copied().unwrap_or(true));
+        keep = kept.iter();
+        copy.starts.retain(|_| keep.next().copied().unwrap_or(true));
+        keep = kept.iter();
+        copy.timestamps.retain(|_| keep.next().copied().unwrap_or(true));
+    }
+}

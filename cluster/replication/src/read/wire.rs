@@ -1,0 +1,587 @@
+//! Wire format of read requests and responses. `docs/format/read.md` describes the bytes.
+//!
+//! A response is a stream of chunks: a header that lists the shards covered, then the content, then an end chunk with
+//! the number of content items. A stream without an end chunk is incomplete and does not count.
+
+#![deny(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use super::coordinator::{Mode, Why};
+use super::summary::{Compared, Piece, Summaries};
+use cluster_core::wire::{Malformed, Reader, Writer};
+use model::{
+    Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId, Shard, ShardSet,
+    TimeRange, exemplar, varint,
+};
+
+/// Format version, the first byte of every request.
+pub(super) const VERSION: u8 = 2;
+
+/// Maximum number of matchers in a request.
+pub(super) const MATCHERS_MAX: usize = 1024;
+
+/// Maximum total bytes of label names, values and regular expressions in a request's matchers.
+pub(super) const MATCHER_BYTES_MAX: usize = 1 << 20;
+
+/// Size in bytes at which a chunk is sent.
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
+
+/// Maximum size of a chunk or request in bytes. Larger messages are rejected.
+pub(super) const CHUNK_BYTES_MAX: usize = 4 << 20;
+
+/// A request to a replica.
+#[derive(Clone, Debug)]
+pub struct Question {
+    /// The sender's placement epoch.
+    pub epoch: u64,
+    /// How long the sender waits for the response.
+    pub timeout_ms: u64,
+    pub body: Body,
+}
+
+/// The operation that a request asks for.
+#[derive(Clone, Debug)]
+pub enum Body {
+    /// Select matching series, as full data or as digests. The selection must list its shards.
+    Select {
+        selection: Selection,
+        mode: Mode,
+        /// Whether to include shards that are known to be damaged.
+        damaged: bool,
+        /// Summaries of the sender's local copies. Only allowed in digest mode.
+        summaries: Summaries,
+    },
+    /// Fetch the samples of specific series.
+    Fetch { range: TimeRange, groups: Vec<Group> },
+    /// Look up series, label names or label values. The query must list its shards.
+    Lookup {
+        what: What,
+        query: LabelQuery,
+        /// Whether to include shards that are known to be damaged.
+        damaged: bool,
+    },
+    /// Get the metadata of metric families.
+    Metadata {
+        /// The family's name, or `None` for all families.
+        family: Option<String>,
+    },
+    /// Get exemplars. Releases without exemplar support reject this request as malformed.
+    Exemplars {
+        /// A series matches if it satisfies all matchers of at least one selector.
+        selectors: Vec<Vec<Matcher>>,
+        range: TimeRange,
+    },
+}
+
+/// The series to fetch from one shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    pub shard: Shard,
+    /// Whether the response must include the labels, because the sender does not know them.
+    pub labels: bool,
+    /// Series ids in ascending order.
+    pub series: Vec<SeriesId>,
+}
+
+/// The kind of item that a lookup returns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum What {
+    /// Label sets, as canonical bytes.
+    Series,
+    /// Label names.
+    Names,
+    /// The values of the named label.
+    Values(String),
+}
+
+/// One message of a response stream. The letter is the tag byte on the wire.
+#[derive(Debug)]
+pub(super) enum Chunk<'a> {
+    /// `H`: the shards that the response covers, and the refused shards with their reasons.
+    Header { shards: ShardSet, refused: Vec<(Shard, Why)> },
+    /// `R`: the whole request is refused.
+    Refused(Why),
+    /// `P`: the result of comparing summaries. Precedes all digests.
+    Compared(Compared),
+    /// `D`: pairs of series id and the lower 64 bits of the series' digest.
+    Digests(Digests<'a>),
+    /// `S`: sections of rows.
+    Sections(&'a [u8]),
+    /// `I`: items of a lookup.
+    Items(Vec<&'a [u8]>),
+    /// `M`: metric families.
+    Metadata(Vec<Metadata>),
+    /// `X`: exemplars.
+    Exemplars(Vec<Exemplar>),
+    /// `L`: the request's series limit was exceeded.
+    Limit { max: u64, got: u64 },
+    /// `E`: the response is complete.
+    End { truncated: bool, warnings: Vec<String>, count: u64 },
+}
+
+/// Pairs of series id and digest, still in wire encoding.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Digests<'a>(&'a [[u8; DIGEST_BYTES]]);
+
+/// Size of an entry: a 16-byte id and 8 bytes of digest. The 2^-64 chance of missing a difference is acceptable.
+pub(super) const DIGEST_BYTES: usize = 24;
+
+impl Digests<'_> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (SeriesId, u64)> + '_ {
+        self.0.iter().map(|entry| {
+            let [a @ .., b0, b1, b2, b3, b4, b5, b6, b7] = *entry;
+            (SeriesId(u128::from_le_bytes(a)), u64::from_le_bytes([b0, b1, b2, b3, b4, b5, b6, b7]))
+        })
+    }
+}
+
+pub(super) fn push_digest(out: &mut Vec<u8>, id: SeriesId, digest: u64) {
+    out.extend_from_slice(&id.0.to_le_bytes());
+    out.extend_from_slice(&digest.to_le_bytes());
+}
+
+impl Question {
+    /// Encodes the request. A selection or query whose `shards` is `None` is encoded as asking for no shards.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::default();
+        out.u8(VERSION);
+        out.u64(self.epoch);
+        out.varint(self.timeout_ms);
+        match &self.body {
+            Body::Select { selection, mode, damaged, summaries } => {
+                out.u8(b'S');
+                out.u8(u8::from(*mode == Mode::Digests) | u8::from(*damaged) << 1);
+                put_shards(&mut out, selection.shards.as_ref().unwrap_or(&ShardSet::default()));
+                put_range(&mut out, selection.range);
+                out.count(selection.series_max);
+                put_matchers(&mut out, &selection.matchers);
+                out.count(summaries.len());
+                for (shard, pieces) in summaries {
+                    out.varint(u64::from(shard.0));
+                    out.count(pieces.len());
+                    for piece in pieces {
+                        put_range(&mut out, piece.range);
+                        out.u64(piece.digest);
+                    }
+                }
+            }
+            Body::Fetch { range, groups } => {
+                out.u8(b'F');
+                put_range(&mut out, *range);
+                out.count(groups.len());
+                for group in groups {
+                    out.varint(u64::from(group.shard.0));
+                    out.u8(u8::from(group.labels));
+                    out.count(group.series.len());
+                    group.series.iter().for_each(|id| out.u128(id.0));
+                }
+            }
+            Body::Lookup { what, query, damaged } => {
+                out.u8(b'L');
+                let (number, name) = match what {
+                    What::Series => (0, ""),
+                    What::Names => (1, ""),
+                    What::Values(name) => (2, &name[..]),
+                };
+                out.u8(number);
+                out.bytes(name.as_bytes());
+                out.u8(u8::from(*damaged));
+                put_shards(&mut out, query.shards.as_ref().unwrap_or(&ShardSet::default()));
+                put_range(&mut out, query.range);
+                out.varint(query.limit.map_or(0, |limit| (limit as u64).saturating_add(1)));
+                out.count(query.selectors.len());
+                query.selectors.iter().for_each(|matchers| put_matchers(&mut out, matchers));
+            }
+            Body::Metadata { family } => {
+                out.u8(b'M');
+                out.u8(u8::from(family.is_some()));
+                out.bytes(family.as_deref().unwrap_or("").as_bytes());
+            }
+            Body::Exemplars { selectors, range } => {
+                out.u8(b'X');
+                put_range(&mut out, *range);
+                out.count(selectors.len());
+                selectors.iter().for_each(|matchers| put_matchers(&mut out, matchers));
+            }
+        }
+        out.0
+    }
+
+    /// Decodes untrusted bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Question, Malformed> {
+        let mut r = Reader::new(bytes, "read request");
+        let bad = r.malformed();
+        if bytes.len() > CHUNK_BYTES_MAX || r.u8()? != VERSION {
+            return Err(bad);
+        }
+        let (epoch, timeout_ms) = (r.u64()?, r.varint()?);
+        let mut room = Room { matchers: MATCHERS_MAX, bytes: MATCHER_BYTES_MAX };
+        let body = match r.u8()? {
+            b'S' => {
+                let flags = r.u8()?;
+                let mode = if flags & 1 == 1 { Mode::Digests } else { Mode::Whole };
+                let shards = Some(shards(&mut r)?);
+                let range = range(&mut r)?;
+                let series_max = usize::try_from(r.varint()?).map_err(|_| bad.clone())?;
+                let matchers = matchers(&mut r, &mut room)?;
+                let summaries: Summaries = r.list(summary)?.into_iter().collect();
+                if flags > 3 || !summaries.is_empty() && mode == Mode::Whole {
+                    return Err(bad);
+                }
+                let selection = Selection { matchers, range, series_max, shards };
+                Body::Select { selection, mode, damaged: flags & 2 == 2, summaries }
+            }
+            b'F' => Body::Fetch { range: range(&mut r)?, groups: r.list(group)? },
+            b'L' => {
+                let (number, name, damaged) = (r.u8()?, text(&mut r)?, flag(&mut r)?);
+                let what = match number {
+                    0 if name.is_empty() => What::Series,
+                    1 if name.is_empty() => What::Names,
+                    2 => What::Values(name),
+                    _ => return Err(bad),
+                };
+                let shards = Some(shards(&mut r)?);
+                let range = range(&mut r)?;
+                let limit =
+                    r.varint()?.checked_sub(1).map(usize::try_from).transpose().map_err(|_| bad.clone())?;
+                let selectors = selectors(&mut r, &mut room)?;
+                Body::Lookup { what, query: LabelQuery { selectors, range, limit, shards }, damaged }
+            }
+            b'M' => {
+                let (is_one, family) = (flag(&mut r)?, text(&mut r)?);
+                if !is_one && !family.is_empty() {
+                    return Err(bad);
+                }
+                Body::Metadata { family: is_one.then_some(family) }
+            }
+            b'X' => {
+                let range = range(&mut r)?;
+                Body::Exemplars { selectors: selectors(&mut r, &mut room)?, range }
+            }
+            _ => return Err(bad),
+        };
+        r.end()?;
+        Ok(Question { epoch, timeout_ms, body })
+    }
+}
+
+impl Chunk<'_> {
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::default();
+        match self {
+            Chunk::Header { shards, refused } => {
+                out.u8(b'H');
+                put_shards(&mut out, shards);
+                out.count(refused.len());
+                for (shard, why) in refused {
+                    out.varint(u64::from(shard.0));
+                    put_why(&mut out, why);
+                }
+            }
+            Chunk::Refused(why) => {
+                out.u8(b'R');
+                put_why(&mut out, why);
+            }
+            Chunk::Compared(Compared { equal, partly, range }) => {
+                out.u8(b'P');
+                put_shards(&mut out, equal);
+                put_shards(&mut out, partly);
+                out.u8(u8::from(range.is_some()));
+                range.iter().for_each(|range| put_range(&mut out, *range));
+            }
+            Chunk::Digests(digests) => {
+                out.u8(b'D');
+                out.0.extend_from_slice(digests.0.as_flattened());
+            }
+            Chunk::Sections(bytes) => {
+                out.u8(b'S');
+                out.0.extend_from_slice(bytes);
+            }
+            Chunk::Items(items) => {
+                out.u8(b'I');
+                items.iter().for_each(|item| out.bytes(item));
+            }
+            Chunk::Metadata(families) => {
+                out.u8(b'M');
+                for family in families {
+                    out.bytes(family.family.as_bytes());
+                    out.u8(family.metric_type as u8);
+                    out.bytes(family.help.as_bytes());
+                    out.bytes(family.unit.as_bytes());
+                }
+            }
+            Chunk::Exemplars(exemplars) => {
+                out.u8(b'X');
+                exemplar::encode(exemplars, &mut out.0);
+            }
+            Chunk::Limit { max, got } => {
+                out.u8(b'L');
+                out.varint(*max);
+                out.varint(*got);
+            }
+            Chunk::End { truncated, warnings, count } => {
+                out.u8(b'E');
+                out.u8(u8::from(*truncated));
+                out.varint(*count);
+                out.count(warnings.len());
+                warnings.iter().for_each(|warning| out.bytes(warning.as_bytes()));
+            }
+        }
+        out.0
+    }
+}
+
+impl<'a> Chunk<'a> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Chunk<'a>, Malformed> {
+        let mut r = Reader::new(bytes, "answer to a read");
+        let bad = r.malformed();
+        if bytes.len() > CHUNK_BYTES_MAX {
+            return Err(bad);
+        }
+        let chunk = match r.u8()? {
+            b'H' => {
+                let shards = shards(&mut r)?;
+                let one = |r: &mut Reader<'_>| Ok((shard(r)?, why(r)?));
+                Chunk::Header { shards, refused: r.list(one)? }
+            }
+            b'R' => Chunk::Refused(why(&mut r)?),
+            b'P' => {
+                let (equal, partly) = (shards(&mut r)?, shards(&mut r)?);
+                let range = flag(&mut r)?.then(|| range(&mut r)).transpose()?;
+                Chunk::Compared(Compared { equal, partly, range })
+            }
+            b'D' => {
+                let (entries, []) = r.rest().as_chunks() else { return Err(bad) };
+                Chunk::Digests(Digests(entries))
+            }
+            b'S' => Chunk::Sections(r.rest()),
+            b'I' => {
+                let mut items = Vec::new();
+                while r.end().is_err() {
+                    items.push(r.bytes()?);
+                }
+                Chunk::Items(items)
+            }
+            b'M' => {
+                let mut families = Vec::new();
+                while r.end().is_err() {
+                    families.push(Metadata {
+                        family: text(&mut r)?,
+                        metric_type: MetricType::from_wire(u64::from(r.u8()?)),
+                        help: text(&mut r)?,
+                        unit: text(&mut r)?,
+                    });
+                }
+                Chunk::Metadata(families)
+            }
+            b'X' => Chunk::Exemplars(exemplar::decode(r.rest()).ok_or(bad)?),
+            b'L' => Chunk::Limit { max: r.varint()?, got: r.varint()? },
+            b'E' => Chunk::End { truncated: flag(&mut r)?, count: r.varint()?, warnings: r.list(text)? },
+            _ => return Err(bad),
+        };
+        r.end()?;
+        Ok(chunk)
+    }
+}
+
+fn put_shards(out: &mut Writer, shards: &ShardSet) {
+    out.count(shards.len());
+    let mut next = 0;
+    for shard in shards.iter() {
+        out.varint(u64::from(shard.0) - next);
+        next = u64::from(shard.0) + 1;
+    }
+}
+
+/// Decodes an ascending list of shards. Each is encoded as the number of shards skipped since the previous one.
+fn shards(r: &mut Reader<'_>) -> Result<ShardSet, Malformed> {
+    let count = r.count()?;
+    let mut shards = ShardSet::default();
+    let mut next = 0u64;
+    for _ in 0..count {
+        let shard = next.checked_add(r.varint()?).and_then(|shard| u16::try_from(shard).ok());
+        let shard = shard.ok_or(r.malformed())?;
+        shards.insert(Shard(shard));
+        next = u64::from(shard) + 1;
+    }
+    Ok(shards)
+}
+
+fn shard(r: &mut Reader<'_>) -> Result<Shard, Malformed> {
+    u16::try_from(r.varint()?).map(Shard).map_err(|_| r.malformed())
+}
+
+fn put_range(out: &mut Writer, range: TimeRange) {
+    out.varint(varint::zigzag(range.min.0));
+    out.varint(varint::zigzag(range.max.0));
+}
+
+fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
+    Ok(TimeRange::new(varint::unzigzag(r.varint()?), varint::unzigzag(r.varint()?)))
+}
+
+/// Decodes a shard's summary. Its pieces must be in time order and must not overlap.
+fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
+    let shard = shard(r)?;
+    let pieces = r.list(|r| Ok(Piece { range: range(r)?, digest: r.u64()? }))?;
+    let follows = |a: &Piece, b: &Piece| a.range.max < b.range.min;
+    if !pieces.is_sorted_by(follows) || pieces.iter().any(|piece| piece.range.min > piece.range.max) {
+        return Err(r.malformed());
+    }
+    Ok((shard, pieces))
+}
+
+fn text(r: &mut Reader<'_>) -> Result<String, Malformed> {
+    let bytes = r.bytes()?;
+    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| r.malformed())
+}
+
+fn flag(r: &mut Reader<'_>) -> Result<bool, Malformed> {
+    match r.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(r.malformed()),
+    }
+}
+
+fn group(r: &mut Reader<'_>) -> Result<Group, Malformed> {
+    let (shard, labels) = (shard(r)?, flag(r)?);
+    let series = r.list(|r| r.u128().map(SeriesId))?;
+    if !series.is_sorted_by(|a, b| a < b) {
+        return Err(r.malformed());
+    }
+    Ok(Group { shard, labels, series })
+}
+
+/// The remaining budget for a request's matchers.
+struct Room {
+    matchers: usize,
+    bytes: usize,
+}
+
+impl Room {
+    fn take(&mut self, bytes: usize) -> Option<()> {
+        self.matchers = self.matchers.checked_sub(1)?;
+        self.bytes = self.bytes.checked_sub(bytes)?;
+        Some(())
+    }
+}
+
+fn put_matchers(out: &mut Writer, matchers: &[Matcher]) {
+    out.count(matchers.len());
+    for matcher in matchers {
+        out.u8(match matcher.op {
+            MatchOp::Equal => 0,
+            MatchOp::NotEqual => 1,
+            MatchOp::Matches => 2,
+            MatchOp::NotMatches => 3,
+        });
+        out.bytes(matcher.name.as_bytes());
+        out.bytes(matcher.value.as_bytes());
+    }
+}
+
+/// Decodes matchers. Regular expressions are sent as text and compiled here, within the limits of [`Matcher::new`].
+fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malformed> {
+    let count = r.count()?;
+    let mut matchers = Vec::new();
+    for _ in 0..count {
+        let op = match r.u8()? {
+            0 => MatchOp::Equal,
+            1 => MatchOp::NotEqual,
+            2 => MatchOp::Matches,
+            3 => MatchOp::NotMatches,
+            _ => return Err(r.malformed()),
+        };
+        let (name, value) = (text(r)?, text(r)?);
+        room.take(name.len() + value.len()).ok_or(r.malformed())?;
+        matchers.push(Matcher::new(name, op, value).map_err(|_| r.malformed())?);
+    }
+    Ok(matchers)
+}
+
+fn selectors(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Vec<Matcher>>, Malformed> {
+    let count = r.count()?;
+    let mut selectors = Vec::new();
+    for _ in 0..count {
+        room.take(0).ok_or(r.malformed())?;
+        selectors.push(matchers(r, room)?);
+    }
+    Ok(selectors)
+}
+
+fn put_why(out: &mut Writer, why: &Why) {
+    let (code, epoch, text) = match why {
+        Why::Damaged(text) => (0, 0, &text[..]),
+        Why::NotHeld => (1, 0, ""),
+        Why::Stale(epoch) => (2, *epoch, ""),
+        Why::Behind(epoch) => (3, *epoch, ""),
+        Why::TimedOut => (4, 0, ""),
+        Why::Failed(text) => (5, 0, &text[..]),
+        Why::Malformed(text) => (6, 0, &text[..]),
+    };
+    out.u8(code);
+    out.varint(epoch);
+    out.bytes(text.as_bytes());
+}
+
+fn why(r: &mut Reader<'_>) -> Result<Why, Malformed> {
+    let (code, epoch, text) = (r.u8()?, r.varint()?, text(r)?);
+    Ok(match code {
+        0 => Why::Damaged(text),
+        1 => Why::NotHeld,
+        2 => Why::Stale(epoch),
+        3 => Why::Behind(epoch),
+        4 => Why::TimedOut,
+        5 => Why::Failed(text),
+        6 => Why::Malformed(text),
+        _ => return Err(r.malformed()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = include_str!("../../../../docs/format/read.md");
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    #[test]
+    fn the_page_and_the_code_agree() {
+        let page = PAGE.replace(' ', "");
+        let group = Group { shard: Shard(2), labels: true, series: vec![SeriesId(1)] };
+        let body = Body::Fetch { range: TimeRange::new(0, 60_000), groups: vec![group] };
+        let fetch = hex(&Question { epoch: 5, timeout_ms: 1000, body }.encode());
+        assert!(page.contains(&fetch), "{fetch}");
+        let end = hex(&Chunk::End { truncated: false, warnings: vec![], count: 1 }.encode());
+        assert!(page.contains(&format!("`{end}`")), "{end}");
+        let shards = [Shard(0), Shard(3)].into_iter().collect();
+        let header = hex(&Chunk::Header { shards, refused: vec![(Shard(2), Why::NotHeld)] }.encode());
+        assert!(page.contains(&format!("`{header}`")), "{header}");
+        assert!(PAGE.contains(&format!("This page describes version {VERSION}.")));
+        for kind in ["S", "F", "L", "M", "X", "H", "P", "D", "I", "E", "R"] {
+            assert!(PAGE.contains(&format!("| `{kind}` ")), "{kind}");
+        }
+        let whys = [
+            Why::Damaged(String::new()),
+            Why::NotHeld,
+            Why::Stale(0),
+            Why::Behind(0),
+            Why::TimedOut,
+            Why::Failed(String::new()),
+            Why::Malformed(String::new()),
+        ];
+        for (code, why) in whys.iter().enumerate() {
+            let mut out = Writer::default();
+            put_why(&mut out, why);
+            assert_eq!(out.0.first().copied().map(usize::from), Some(code));
+            assert!(PAGE.contains(&format!("\n| {code} | ")), "{code}");
+        }
+        assert!(PAGE.contains("1,024 matchers") && MATCHERS_MAX == 1024);
+        assert!(PAGE.contains("1 MiB of text") && MATCHER_BYTES_MAX == 1 << 20);
+        assert!(PAGE.contains("at most 4 MiB") && CHUNK_BYTES_MAX == 4 << 20);
+        assert!(PAGE.contains("about 256 KiB") && CHUNK_BYTES == 256 << 10);
+    }
+}

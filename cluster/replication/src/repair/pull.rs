@@ -1,0 +1,362 @@
+//! A pull: compares time ranges of one shard with one peer and fetches the differences. It sends one request at a time,
+//! newest range first.
+//!
+//! ```text
+//!  ranges ─► Theirs ─► Ours ─┬─ equal, or already pulled: skip
+//!     ▲                      ├─ differs, long: split ─► ranges
+//!     └──────────────────────┴─ differs, a window ─► leaves ─► Page ─► Differ ─► Rows ─► Apply ─┐
+//!                                                       ▲        ▲                  ▲  next rows │
+//!                                                       └ done ──┴── next page ─────┴────────────┘
+//! ```
+
+use super::message::{Ask, EXPORT_SERIES_MAX, Reply, Seen};
+use super::windows::{is_leaf, split};
+use super::work::{Done, Local};
+use cluster_core::placement::NodeId;
+use model::{Damage, Digest, SeriesId, Shard, TimeRange};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Maximum number of ranges per digest request. The peer may have to compute each digest while the request waits.
+const COMPARE_MAX: usize = 64;
+/// Maximum number of pages of series per window. No real shard has that many series.
+const PAGES_MAX: u32 = 1 << 10;
+/// Maximum number of consecutive differing ranges that lead to no window matching its digest. A legitimate descent to
+/// a window passes through ten levels of 32 parts.
+const BARREN_MAX: u32 = 2048;
+/// Maximum number of windows that do not match their digests before a pull stops.
+const UNLIKE_MAX: u32 = 64;
+/// Maximum number of window digests in the [`Pulled`] cache.
+const PULLED_MAX: usize = 1 << 17;
+
+/// The reason for a pull.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The local copy is damaged.
+    Damage(Vec<Damage>),
+    /// A difference was observed in this range. The number counts the failed attempts.
+    Suspect(TimeRange, u32),
+    /// The scheduled comparison of the recent windows.
+    Recent,
+    /// The scheduled comparison of the older windows.
+    Old,
+    /// A full pass for a shard that is moving to this node. Holds the epoch at which the move began.
+    Copy(u64),
+}
+
+/// The priority of a pull, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Damage,
+    Copy,
+    Suspect,
+    Recent,
+    Old,
+}
+
+/// The next action of a pull.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Ask(Ask),
+    Work(Local),
+    Finished,
+    Failed(Fault),
+}
+
+/// The reason why a pull failed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The peer is unreachable or reported an error.
+    Away(String),
+    /// The two nodes have different placements, which is temporary.
+    Placement,
+    /// The peer's response is invalid.
+    Lie(String),
+    /// An operation on the local replica failed.
+    Own(String),
+}
+
+/// The counters of one pull, which are added to [`super::Progress`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    pub compared: u64,
+    pub divergent: u64,
+    pub rows: u64,
+    pub appended: u64,
+    pub bytes: u64,
+}
+
+/// Cache of the peers' digests for windows already pulled. A window is skipped while its digest is unchanged.
+#[derive(Default)]
+pub(super) struct Pulled(BTreeMap<(Shard, NodeId, i64), (i64, Digest)>);
+
+impl Pulled {
+    fn has(&self, shard: Shard, peer: NodeId, range: TimeRange, digest: Digest) -> bool {
+        self.0.get(&(shard, peer, range.min.0)) == Some(&(range.max.0, digest))
+    }
+
+    fn insert(&mut self, shard: Shard, peer: NodeId, range: TimeRange, digest: Digest) {
+        if self.0.len() >= PULLED_MAX {
+            self.0.clear();
+        }
+        self.0.insert((shard, peer, range.min.0), (range.max.0, digest));
+    }
+
+    /// Clears the entries of a shard. Needed when this node may have lost some of its data.
+    pub fn forget(&mut self, shard: Shard) {
+        self.0.retain(|key, _| key.0 != shard);
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// A window whose digest differs from the peer's.
+#[derive(Debug)]
+struct Leaf {
+    range: TimeRange,
+    theirs: Digest,
+    /// Number of pages requested so far. `sum` adds up their series digests and should finally equal `theirs`.
+    pages: u32,
+    sum: Digest,
+    unlike: bool,
+}
+
+#[derive(Debug)]
+enum State {
+    Idle,
+    Theirs(Vec<TimeRange>),
+    Ours(Vec<TimeRange>, Vec<Seen>),
+    Page(Leaf),
+    Differ(Leaf, Option<SeriesId>),
+    Rows { leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, asked: usize, page: Option<SeriesId> },
+    Apply { leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, done: usize, page: Option<SeriesId> },
+}
+
+#[derive(Debug)]
+pub(super) struct Pull {
+    pub shard: Shard,
+    pub peer: NodeId,
+    pub cause: Cause,
+    pub started_ms: u64,
+    pub tally: Tally,
+    /// Ranges in which the peer reports its own copy as damaged.
+    pub damaged: Vec<TimeRange>,
+    /// Number of settled windows whose rows did not match the peer's digests.
+    pub unlike: u32,
+    /// Number of series that the peer listed but sent no rows for.
+    pub missing: u64,
+    /// The number of the latest deletion at the time of the last request to the peer.
+    pub deleted: i64,
+    /// Number of differing ranges since the last window that matched its digest.
+    barren: u32,
+    /// Rows after this timestamp may still be in flight to a replica, so a digest mismatch there is expected.
+    settled: i64,
+    ranges: VecDeque<TimeRange>,
+    leaves: VecDeque<Leaf>,
+    state: State,
+}
+
+impl Cause {
+    /// Returns the priority. A smaller rank is more urgent.
+    pub fn rank(&self) -> Rank {
+        match self {
+            Cause::Damage(_) => Rank::Damage,
+            Cause::Copy(_) => Rank::Copy,
+            Cause::Suspect(..) => Rank::Suspect,
+            Cause::Recent => Rank::Recent,
+            Cause::Old => Rank::Old,
+        }
+    }
+}
+
+impl Pull {
+    /// Creates a pull. It compares the newest ranges first, because they are queried most.
+    pub fn new(
+        shard: Shard,
+        peer: NodeId,
+        cause: Cause,
+        mut ranges: Vec<TimeRange>,
+        settled: i64,
+        now_ms: u64,
+    ) -> Pull {
+        ranges.sort_unstable_by_key(|range| Reverse((range.max, range.min)));
+        Pull {
+            shard,
+            peer,
+            cause,
+            started_ms: now_ms,
+            tally: Tally::default(),
+            damaged: Vec::new(),
+            unlike: 0,
+            missing: 0,
+            deleted: 0,
+            barren: 0,
+            settled,
+            ranges: ranges.into(),
+            leaves: VecDeque::new(),
+            state: State::Idle,
+        }
+    }
+
+    /// Returns whether `ask` starts a new range or window, so that the pull can be suspended indefinitely before it.
+    pub fn may_rest(ask: &Ask) -> bool {
+        matches!(ask, Ask::Digests(_) | Ask::Series { from: SeriesId(0), .. })
+    }
+
+    /// Starts on the next differing window or the next batch of ranges, or finishes the pull.
+    pub fn onward(&mut self) -> Next {
+        if self.barren > BARREN_MAX || self.unlike > UNLIKE_MAX {
+            self.unlike = self.unlike.max(1);
+            return Next::Finished;
+        }
+        if let Some(leaf) = self.leaves.pop_front() {
+            return self.page(leaf, SeriesId(0));
+        }
+        let batch: Vec<TimeRange> = self.ranges.drain(..self.ranges.len().min(COMPARE_MAX)).collect();
+        if batch.is_empty() {
+            return Next::Finished;
+        }
+        self.state = State::Theirs(batch.clone());
+        Next::Ask(Ask::Digests(batch))
+    }
+
+    fn page(&mut self, mut leaf: Leaf, from: SeriesId) -> Next {
+        leaf.pages += 1;
+        if leaf.pages > PAGES_MAX {
+            return Next::Failed(Fault::Lie(format!("more than {PAGES_MAX} pages of series in one window")));
+        }
+        let ask = Ask::Series { range: leaf.range, from };
+        self.state = State::Page(leaf);
+        Next::Ask(ask)
+    }
+
+    /// Handles the peer's reply.
+    pub fn answered(&mut self, reply: Reply) -> Next {
+        match reply {
+            Reply::Failed { why } => return Next::Failed(Fault::Away(why)),
+            Reply::Stale { .. } | Reply::Behind { .. } | Reply::NotHeld { .. } => {
+                return Next::Failed(Fault::Placement);
+            }
+            _ => {}
+        }
+        match (std::mem::replace(&mut self.state, State::Idle), reply) {
+            (State::Theirs(ranges), Reply::Digests(seen)) if ranges.len() == seen.len() => {
+                let damaged = ranges.iter().zip(&seen).filter(|(_, seen)| seen.damaged);
+                self.damaged.extend(damaged.map(|(range, _)| *range));
+                let local = Local::Digests { shard: self.shard, ranges: ranges.clone() };
+                self.state = State::Ours(ranges, seen);
+                Next::Work(local)
+            }
+            (State::Page(mut leaf), Reply::Series { series, next }) => {
+                leaf.sum += series.iter().map(|series| series.1).sum();
+                let local = Local::Differ { shard: self.shard, range: leaf.range, theirs: series };
+                self.state = State::Differ(leaf, next);
+                Next::Work(local)
+            }
+            (State::Rows { leaf, wanted, asked, page }, Reply::Rows { rows, next }) => {
+                // The reply covers the requested series before `next`, or all of them if there is no `next`.
+                let done = match next {
+                    None => asked,
+                    Some(next) => wanted[..asked].partition_point(|(id, _)| *id < next),
+                };
+                if done == 0 || next.is_some_and(|next| wanted[..asked].get(done).is_none_or(|w| w.0 != next))
+                {
+                    return Next::Failed(Fault::Lie("rows that lead nowhere".to_owned()));
+                }
+                self.tally.bytes += rows.len() as u64;
+                let local = Local::Apply {
+                    shard: self.shard,
+                    range: leaf.range,
+                    wanted: wanted[..done].to_vec(),
+                    rows,
+                    deleted: self.deleted,
+                };
+                self.state = State::Apply { leaf, wanted, done, page };
+                Next::Work(local)
+            }
+            _ => Next::Failed(Fault::Lie("the answer to another question".to_owned())),
+        }
+    }
+
+    /// Handles the result of a local operation.
+    pub fn done(&mut self, done: Done, pulled: &mut Pulled) -> Next {
+        match (std::mem::replace(&mut self.state, State::Idle), done) {
+            (State::Ours(ranges, theirs), Done::Digests(ours)) => {
+                for ((range, theirs), ours) in ranges.into_iter().zip(theirs).zip(ours).rev() {
+                    self.compared(range, theirs.digest, ours, pulled);
+                }
+                self.onward()
+            }
+            (State::Differ(leaf, page), Done::Differ(wanted)) if wanted.is_empty() => {
+                self.next_page(leaf, page, pulled)
+            }
+            (State::Differ(leaf, page), Done::Differ(wanted)) => self.rows(leaf, wanted, page),
+            (
+                State::Apply { mut leaf, mut wanted, done, page },
+                Done::Applied { fetched, appended, unlike, missing },
+            ) => {
+                self.tally.rows += fetched;
+                self.tally.appended += appended;
+                self.missing += u64::from(missing);
+                leaf.unlike |= unlike > 0;
+                wanted.drain(..done);
+                if wanted.is_empty() {
+                    self.next_page(leaf, page, pulled)
+                } else {
+                    self.rows(leaf, wanted, page)
+                }
+            }
+            (_, Done::Refused(why)) => Next::Failed(Fault::Lie(why)),
+            (_, Done::Failed(why)) => Next::Failed(Fault::Own(why)),
+            (state, done) => panic!("BUG: {done:?} while in {state:?}"),
+        }
+    }
+
+    fn compared(&mut self, range: TimeRange, theirs: Digest, ours: Digest, pulled: &mut Pulled) {
+        self.tally.compared += 1;
+        // There is nothing to pull from a range in which the peer has no data.
+        if theirs == ours || theirs == Digest::default() {
+            return;
+        }
+        self.barren += 1;
+        if !is_leaf(range) {
+            // Pushing to the front puts the newest part first.
+            split(range).into_iter().for_each(|part| self.ranges.push_front(part));
+            return;
+        }
+        self.tally.divergent += 1;
+        // After damage, rows from an earlier pull may be lost, so the cache does not apply.
+        let lost = matches!(self.cause, Cause::Damage(_));
+        if pulled.has(self.shard, self.peer, range, theirs) {
+            self.barren = 0;
+            if !lost {
+                return;
+            }
+        }
+        self.leaves.push_front(Leaf { range, theirs, pages: 0, sum: Digest::default(), unlike: false });
+    }
+
+    fn rows(&mut self, leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, page: Option<SeriesId>) -> Next {
+        let asked = wanted.len().min(EXPORT_SERIES_MAX);
+        let series = wanted[..asked].iter().map(|(id, _)| *id).collect();
+        let ask = Ask::Export { range: leaf.range, series };
+        self.state = State::Rows { leaf, wanted, asked, page };
+        Next::Ask(ask)
+    }
+
+    fn next_page(&mut self, mut leaf: Leaf, page: Option<SeriesId>, pulled: &mut Pulled) -> Next {
+        if let Some(from) = page {
+            return self.page(leaf, from);
+        }
+        leaf.unlike |= leaf.sum != leaf.theirs;
+        if !leaf.unlike {
+            self.barren = 0;
+            pulled.insert(self.shard, self.peer, leaf.range, leaf.theirs);
+        } else if leaf.range.max.0 <= self.settled {
+            self.unlike += 1;
+        }
+        self.onward()
+    }
+}

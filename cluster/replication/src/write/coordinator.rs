@@ -1,0 +1,647 @@
+//! Replicates one batch under one placement and tracks the quorum of each shard.
+//!
+//! ```text
+//! begin ─► local(): append locally ─► on_local ─► frames ─┬─► on_reply ─► possibly another frame
+//!                                        on_durable ◄─────┤   on_failed, on_deadline
+//!                                                         └─► verdict; after all replies: missed
+//! ```
+//!
+//! Each replica of a shard moves from waiting to acknowledged or failed, and never back, so a verdict is final. The
+//! request continues after the verdict until every replica has replied or failed. Then missed rows become hints.
+
+use super::bounds::{Bounds, Clipped};
+use super::dictionary::{Dictionary, Numbers, Session};
+use super::{Header, Refused, Reply};
+use crate::rows::{Encoder, Name};
+use bytes::Bytes;
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::placement::NodeId;
+use cluster_core::quorum::{Consistency, WriteQuorum};
+use cluster_core::view::View;
+use model::{Batch, Error, Rejection, SeriesId, Shard};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Maximum number of frames per request and receiver: the initial frame, a resend by id, a resend with labels, and a
+/// spare in case the dictionary was reset in between.
+const ROUNDS_MAX: u8 = 4;
+
+/// Delay before resending a frame to a replica that still has an older placement.
+const BEHIND_RETRY_MS: u32 = 50;
+
+/// The parameters of one write attempt.
+#[derive(Clone)]
+pub struct Context {
+    /// The cluster view, fixed for the whole attempt.
+    pub view: Arc<View>,
+    /// The range of accepted timestamps.
+    pub bounds: Bounds,
+    /// How many replicas must acknowledge the rows.
+    pub consistency: Consistency,
+    /// This node's series numbers.
+    pub dictionary: Arc<Dictionary>,
+    /// The session in which the series numbers are valid.
+    pub session: Session,
+    /// Time remaining until the request's deadline.
+    pub timeout_ms: u32,
+}
+
+/// A frame to send to a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    pub to: NodeId,
+    /// The encoded frame. Peers that hold all shards of the write share one buffer.
+    pub body: Bytes,
+    /// Delay before sending.
+    pub after_ms: u32,
+}
+
+/// The result of the local append, taken from [`model::Appended`].
+#[derive(Clone, Debug, Default)]
+pub struct Local {
+    /// Indices of the series that the local replica does not know.
+    pub unknown: Vec<u32>,
+    /// Permanently rejected rows.
+    pub rejected: Vec<Rejection>,
+}
+
+/// The quorum status of a write.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Verdict {
+    /// Not decided yet.
+    Waiting,
+    /// The rows are durable on a quorum of every shard's replicas, except for series that too many replicas rejected.
+    Acknowledged {
+        /// The rejected series, sorted by index.
+        rejected: Vec<Rejection>,
+    },
+    /// Some shards can no longer reach a quorum. The rows may or may not have been stored.
+    Unavailable {
+        /// The affected shards, in ascending order.
+        shards: Vec<Shard>,
+        /// Number of acknowledgements for the shard that is furthest from its quorum.
+        have: u8,
+        /// Number of acknowledgements that this shard needs.
+        need: u8,
+    },
+}
+
+/// Acknowledged rows that a node did not receive, to be stored as a hint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Missed {
+    pub node: NodeId,
+    /// Encoded sections. Existing series are identified by id, new series by labels.
+    pub sections: Vec<u8>,
+    /// The number of the latest deletion at the time of the write ([`View::deleted`]).
+    pub deleted: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Waiting,
+    Acknowledged,
+    Failed,
+}
+
+/// The replication state of one shard's rows.
+struct ShardWrite {
+    shard: Shard,
+    /// Indices into the batch's series.
+    series: Vec<u32>,
+    quorum: Arc<WriteQuorum>,
+    copies: Vec<(NodeId, Progress)>,
+    /// The byte range of this shard's section in the frame for all shards.
+    section: std::ops::Range<usize>,
+    /// For each rejected series index, the rejection and the replicas that reported it.
+    refused: BTreeMap<u32, (Rejection, BTreeSet<NodeId>)>,
+}
+
+/// The latest frame sent to a peer.
+struct Peer {
+    round: u8,
+    /// The encoded frame, kept for resending.
+    body: Bytes,
+    /// The series index for each position in the frame. `None` means all series of the shards that the peer holds.
+    sent: Option<Vec<u32>>,
+}
+
+/// The state of one write attempt. See the module documentation.
+pub struct Coordinator {
+    context: Context,
+    batch: Arc<Batch>,
+    /// The shards that have rows in this write, in ascending order.
+    shards: Vec<ShardWrite>,
+    local: Vec<u32>,
+    unknown: Vec<u32>,
+    rejected: Vec<Rejection>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// Human-readable failure reason per node.
+    failures: BTreeMap<NodeId, String>,
+    newer_epoch: Option<u64>,
+}
+
+thread_local! {
+    static ENCODER: RefCell<Encoder> = RefCell::default();
+}
+
+/// Runs `encode` with this thread's encoder. A panic drops the encoder, so its partial rows are never reused.
+fn with_encoder<T>(encode: impl FnOnce(&mut Encoder) -> T) -> T {
+    let mut encoder = ENCODER.take();
+    let done = encode(&mut encoder);
+    ENCODER.set(encoder);
+    done
+}
+
+impl Coordinator {
+    /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
+    pub fn begin(context: Context, batch: &Arc<Batch>, only: Option<&[u32]>) -> Coordinator {
+        let count = only.map_or(batch.series.len(), <[u32]>::len);
+        let wanted = || (0..count).map(|i| only.map_or(i as u32, |only| only[i]));
+        let Clipped { batch, rejected } = context.bounds.clip(batch, wanted());
+        let view = context.view.clone();
+        // Count first, so that each list is allocated only once.
+        let mut counts = vec![0; view.shards() as usize];
+        let shard_of = |index: u32| {
+            let series = &batch.series[index as usize];
+            // Skip series without remaining rows, so that they are not created.
+            let any = series.floats_len + series.histograms_len > 0;
+            any.then(|| usize::from(series.id.shard(view.shards()).0))
+        };
+        wanted().filter_map(shard_of).for_each(|shard| counts[shard] += 1);
+        let mut by_shard: Vec<Vec<u32>> = counts.into_iter().map(Vec::with_capacity).collect();
+        for index in wanted() {
+            if let Some(shard) = shard_of(index) {
+                by_shard[shard].push(index);
+            }
+        }
+        let mut local = Vec::new();
+        let mut shards: Vec<ShardWrite> = Vec::new();
+        for (shard, series) in by_shard.into_iter().enumerate().filter(|(_, series)| !series.is_empty()) {
+            let shard = Shard(shard as u16);
+            let replicas = view.placement.replicas(shard);
+            if replicas.iter().any(|replica| replica.node == view.me) {
+                local.extend_from_slice(&series);
+            }
+            // Adjacent shards often have the same replicas and can share a quorum.
+            let alike = shards.last().filter(|last| view.placement.replicas(last.shard) == replicas);
+            let quorum = match alike {
+                Some(last) => last.quorum.clone(),
+                None => Arc::new(WriteQuorum::new(replicas, context.consistency)),
+            };
+            shards.push(ShardWrite {
+                shard,
+                series,
+                quorum,
+                copies: replicas.iter().map(|replica| (replica.node, Progress::Waiting)).collect(),
+                section: 0..0,
+                refused: BTreeMap::new(),
+            });
+        }
+        Coordinator {
+            context,
+            batch,
+            shards,
+            local,
+            unknown: Vec::new(),
+            rejected,
+            peers: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            newer_epoch: None,
+        }
+    }
+
+    /// Returns the arguments for the local [`model::Replica::append_replicated`] call: the batch without out-of-bounds
+    /// rows, and the indices of the series that this node holds.
+    pub fn local(&self) -> (&Arc<Batch>, &[u32]) {
+        (&self.batch, &self.local)
+    }
+
+    /// Records the result of the local append and returns the frames for the peers.
+    ///
+    /// Must be called before anything is sent, even if there was nothing to append locally.
+    pub fn on_local(&mut self, result: Result<Local, &Error>) -> Vec<Outgoing> {
+        let me = self.context.view.me;
+        let appended = result.is_ok();
+        match result {
+            Ok(local) => {
+                // Series that the local replica rejects or does not know go back to the caller and are not replicated.
+                let refused = local.rejected.iter().map(|rejection| rejection.series);
+                let gone: BTreeSet<u32> = local.unknown.iter().copied().chain(refused).collect();
+                if !gone.is_empty() {
+                    for shard in self.shards.iter_mut().filter(|shard| shard.copy(me).is_some()) {
+                        shard.series.retain(|index| !gone.contains(index));
+                    }
+                }
+                self.unknown = local.unknown;
+                self.rejected.extend(local.rejected);
+            }
+            Err(error) => self.on_failed(me, &error.to_string()),
+        }
+        for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
+            // Without a local result, a series is known only if its labels are validated or it has a number.
+            let Some(numbers) = self.context.dictionary.shard(shard.shard, 0) else { continue };
+            let (batch, unknown) = (&self.batch, &mut self.unknown);
+            shard.series.retain(|&index| {
+                let series = &batch.series[index as usize];
+                let known = series.checked || numbers.get(series.id).is_some();
+                if !known {
+                    unknown.push(index);
+                }
+                known
+            });
+        }
+        self.shards.retain(|shard| !shard.series.is_empty());
+        if !self.unknown.is_empty() {
+            // Unknown series are resubmitted, and their rejections are reported then.
+            let unknown: BTreeSet<u32> = self.unknown.iter().copied().collect();
+            self.rejected.retain(|rejection| !unknown.contains(&rejection.series));
+        }
+        self.frames()
+    }
+
+    /// Returns the indices of the series that must be resubmitted with validated labels.
+    pub fn unknown(&self) -> &[u32] {
+        &self.unknown
+    }
+
+    /// Returns the rows that were rejected locally, before replication.
+    pub fn rejected(&self) -> &[Rejection] {
+        &self.rejected
+    }
+
+    /// Encodes each shard once and assembles a frame for each peer.
+    fn frames(&mut self) -> Vec<Outgoing> {
+        let me = self.context.view.me;
+        let mut whole = Vec::with_capacity(Header::BYTES + self.batch.timestamps.len() * 12);
+        self.header(1).encode(&mut whole);
+        let Coordinator { context, batch, shards, .. } = self;
+        let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
+        with_encoder(|encoder| {
+            for shard in shards.iter_mut() {
+                let from = whole.len();
+                let others = shard.copies.iter().filter(|(node, _)| *node != me);
+                others.for_each(|(node, _)| *nodes.entry(*node).or_default() += 1);
+                if shard.copies.iter().any(|(node, _)| *node != me) {
+                    section(encoder, &context.dictionary, shard.shard, batch, &shard.series, &mut whole);
+                }
+                shard.section = from..whole.len();
+            }
+        });
+        let sent = shards.iter().filter(|shard| !shard.section.is_empty()).count();
+        let whole = Bytes::from(whole);
+        let mut sends = Vec::with_capacity(nodes.len());
+        for (to, held) in nodes {
+            let body = if held == sent {
+                whole.clone()
+            } else {
+                let mut part = whole[..Header::BYTES].to_vec();
+                for shard in shards.iter().filter(|shard| shard.copy(to).is_some()) {
+                    part.extend_from_slice(&whole[shard.section.clone()]);
+                }
+                Bytes::from(part)
+            };
+            self.peers.insert(to, Peer { round: 1, body: body.clone(), sent: None });
+            sends.push(Outgoing { to, body, after_ms: 0 });
+        }
+        sends
+    }
+
+    fn header(&self, round: u8) -> Header {
+        let Context { view, session, timeout_ms, .. } = &self.context;
+        Header { epoch: view.epoch(), timeout_ms: *timeout_ms, session: *session, round }
+    }
+
+    /// Records whether the local rows became durable.
+    pub fn on_durable(&mut self, result: Result<(), &Error>) {
+        let me = self.context.view.me;
+        match result {
+            Ok(()) => self.settle(me, Progress::Acknowledged, |_| true),
+            Err(error) => self.on_failed(me, &error.to_string()),
+        }
+    }
+
+    /// Handles a peer's reply and returns a follow-up frame, if one is needed. Ignores replies to earlier frames.
+    pub fn on_reply(&mut self, from: NodeId, reply: &[u8]) -> Option<Outgoing> {
+        let (round, reply) = match Reply::decode(reply) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                self.on_failed(from, &error.to_string());
+                return None;
+            }
+        };
+        // A duplicate reply changes nothing: either the replica has left `Waiting`, or a new round has begun.
+        let peer = self.peers.get(&from).filter(|peer| peer.round == round)?;
+        match reply {
+            Reply::Appended { missing, unknown, refused } => {
+                self.on_appended(from, &missing, &unknown, &refused)
+            }
+            Reply::BehindEpoch { .. } => {
+                Some(Outgoing { to: from, body: peer.body.clone(), after_ms: BEHIND_RETRY_MS })
+            }
+            Reply::StaleEpoch { epoch } => {
+                self.newer_epoch = self.newer_epoch.max(Some(epoch));
+                self.on_failed(from, "has a newer placement");
+                None
+            }
+            Reply::NotHeld { shard } => {
+                self.on_failed(from, &format!("has no replica of shard {}", shard.0));
+                None
+            }
+            Reply::Failed { why } | Reply::Never { why } => {
+                self.on_failed(from, &why);
+                None
+            }
+        }
+    }
+
+    fn on_appended(
+        &mut self,
+        from: NodeId,
+        missing: &[u32],
+        unknown: &[u32],
+        refused: &[Refused],
+    ) -> Option<Outgoing> {
+        let (batch, shards) = (self.batch.clone(), self.context.view.shards());
+        let shard_of = |index: u32| batch.series[index as usize].id.shard(shards);
+        let sent = match (&self.peers.get(&from)?.sent, missing.len() + unknown.len() + refused.len()) {
+            // In the common case the reply has no positions to translate.
+            (None, 0) => Vec::new(),
+            (None, _) => {
+                let held = self.shards.iter().filter(|shard| shard.copy(from).is_some());
+                held.flat_map(|shard| shard.series.iter().copied()).collect()
+            }
+            (Some(sent), _) => sent.clone(),
+        };
+        let find = |positions: &[u32]| -> Option<Vec<u32>> {
+            positions.iter().map(|position| sent.get(*position as usize).copied()).collect()
+        };
+        let places: Vec<u32> = refused.iter().map(|one| one.position).collect();
+        let (Some(missing), Some(unknown), Some(places)) = (find(missing), find(unknown), find(&places))
+        else {
+            self.on_failed(from, "answers for series that it was not sent");
+            return None;
+        };
+        for (index, one) in places.into_iter().zip(refused) {
+            let Refused { reason, timestamp, rows, .. } = *one;
+            let rejection = Rejection { series: index, timestamp, rows, reason };
+            let shard = shard_of(index);
+            if let Some(shard) = self.shards.iter_mut().find(|write| write.shard == shard) {
+                let entry = shard.refused.entry(index).or_insert((rejection, BTreeSet::new()));
+                entry.1.insert(from);
+            }
+        }
+        let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
+        // All other shards in the frame are durable on the peer. Shards of earlier rounds are already settled.
+        self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
+        if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
+    }
+
+    /// Builds the frame that resends rows: the `missing` series by id, and the `unknown` series with labels.
+    fn repeat(&mut self, to: NodeId, missing: &[u32], unknown: &[u32]) -> Option<Outgoing> {
+        let round = self.peers.get(&to)?.round + 1;
+        if round > ROUNDS_MAX {
+            self.on_failed(to, "asks for the same series again and again");
+            return None;
+        }
+        let mut body = Vec::new();
+        self.header(round).encode(&mut body);
+        let by_labels: BTreeSet<u32> = unknown.iter().copied().collect();
+        let shards = self.context.view.shards();
+        let mut again: BTreeMap<Shard, BTreeSet<u32>> = BTreeMap::new();
+        for &index in missing.iter().chain(unknown) {
+            again.entry(self.batch.series[index as usize].id.shard(shards)).or_default().insert(index);
+        }
+        let mut sent = Vec::with_capacity(missing.len() + unknown.len());
+        with_encoder(|encoder| {
+            for (shard, series) in again {
+                let Some(numbers) = self.context.dictionary.shard(shard, 0) else { continue };
+                for index in series {
+                    let one = &self.batch.series[index as usize];
+                    let labels = self.batch.labels(one);
+                    let name = match (by_labels.contains(&index), numbers.get(one.id)) {
+                        (false, Some(number)) => Name::Define(number, one.id),
+                        (false, None) => Name::Id(one.id),
+                        (true, Some(number)) => Name::DefineLabels(number, labels),
+                        (true, None) => Name::Labels(labels),
+                    };
+                    encoder.push_batch(name, &self.batch, one);
+                    sent.push(index);
+                }
+                encoder.finish(shard, numbers.generation, &mut body);
+            }
+        });
+        let body = Bytes::from(body);
+        self.peers.insert(to, Peer { round, body: body.clone(), sent: Some(sent) });
+        Some(Outgoing { to, body, after_ms: 0 })
+    }
+
+    /// Marks a node as failed for all shards that are still waiting for it.
+    pub fn on_failed(&mut self, node: NodeId, why: &str) {
+        let waits = |shard: &ShardWrite| shard.copy(node) == Some(Progress::Waiting);
+        if self.shards.iter().any(waits) {
+            self.failures.insert(node, why.to_owned());
+            self.settle(node, Progress::Failed, |_| true);
+        }
+    }
+
+    /// Marks all replicas that have not replied as timed out.
+    pub fn on_deadline(&mut self) {
+        for node in self.waiting() {
+            self.on_failed(node, "timed out");
+        }
+    }
+
+    fn settle(&mut self, node: NodeId, becomes: Progress, which: impl Fn(Shard) -> bool) {
+        for shard in self.shards.iter_mut().filter(|shard| which(shard.shard)) {
+            let copy = shard.copies.iter_mut().find(|(holder, _)| *holder == node);
+            if let Some((_, copy @ Progress::Waiting)) = copy {
+                *copy = becomes;
+            }
+        }
+    }
+
+    /// Returns the nodes that at least one shard is still waiting for.
+    pub fn waiting(&self) -> BTreeSet<NodeId> {
+        let copies = self.shards.iter().flat_map(|shard| &shard.copies);
+        copies.filter(|(_, copy)| *copy == Progress::Waiting).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the view that this attempt uses.
+    pub fn view(&self) -> &Arc<View> {
+        &self.context.view
+    }
+
+    /// Returns the newest epoch reported by a replica that found the request stale. A retry under it may succeed.
+    pub fn newer_epoch(&self) -> Option<u64> {
+        self.newer_epoch
+    }
+
+    /// Returns the quorum status. Once it leaves [`Verdict::Waiting`] it is final, except that more shards may become
+    /// unavailable.
+    pub fn verdict(&self) -> Verdict {
+        let (mut waiting, mut rejected, mut shards) = (false, Vec::new(), Vec::new());
+        let (mut have, mut need) = (0u8, 0u8);
+        for shard in &self.shards {
+            match shard.standing() {
+                Standing::Met(refused) => rejected.extend(refused),
+                Standing::Waiting => waiting = true,
+                Standing::Impossible => {
+                    let (h, n) =
+                        shard.quorum.shortfall(|node| shard.copy(node) == Some(Progress::Acknowledged));
+                    if shards.is_empty() || n.saturating_sub(h) > need.saturating_sub(have) {
+                        (have, need) = (h, n);
+                    }
+                    shards.push(shard.shard);
+                }
+            }
+        }
+        if !shards.is_empty() {
+            return Verdict::Unavailable { shards, have, need };
+        }
+        if waiting {
+            return Verdict::Waiting;
+        }
+        rejected.sort_by_key(|rejection: &Rejection| rejection.series);
+        Verdict::Acknowledged { rejected }
+    }
+
+    /// Returns the result for the client, or `None` while it is undecided.
+    pub fn outcome(&self) -> Option<Result<(), Error>> {
+        match self.verdict() {
+            Verdict::Waiting => None,
+            Verdict::Acknowledged { rejected } if rejected.is_empty() => Some(Ok(())),
+            // Peers are at their series limit, although the local replica (if any) was not. A retry would not help.
+            Verdict::Acknowledged { rejected } => Some(Err(Error::Limit {
+                what: "new series for replicas that are full",
+                key: "limits.series_max",
+                max: 0,
+                got: rejected.len() as u64,
+            })),
+            Verdict::Unavailable { shards, have, need } => {
+                let address = |node: &NodeId| {
+                    let peer = self.context.view.nodes.get(node);
+                    peer.map_or_else(|| node.to_string(), |peer| peer.address.clone())
+                };
+                let missing = self.failures.iter().map(|(node, why)| format!("{} ({why})", address(node)));
+                Some(Err(Error::Unavailable {
+                    shards: shards.iter().map(|shard| shard.0).collect(),
+                    have,
+                    need,
+                    missing: missing.collect(),
+                }))
+            }
+        }
+    }
+
+    /// Returns the rows of an acknowledged write that failed peers missed. They are stored as hints once no replica is
+    /// pending.
+    pub fn missed(&self) -> Vec<Missed> {
+        if !matches!(self.verdict(), Verdict::Acknowledged { .. }) {
+            // The client retries a failed write, and the retry either reaches the peers or becomes a hint.
+            return Vec::new();
+        }
+        let me = self.context.view.me;
+        let mut missed: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
+        with_encoder(|encoder| {
+            for shard in &self.shards {
+                let failed =
+                    shard.copies.iter().filter(|(node, copy)| *node != me && *copy == Progress::Failed);
+                for (node, _) in failed {
+                    for &index in &shard.series {
+                        let series = &self.batch.series[index as usize];
+                        // A replica that missed the creation of a series needs its labels.
+                        let name = match series.checked {
+                            true => Name::Labels(self.batch.labels(series)),
+                            false => Name::Id(series.id),
+                        };
+                        encoder.push_batch(name, &self.batch, series);
+                    }
+                    encoder.finish(shard.shard, 0, missed.entry(*node).or_default());
+                }
+            }
+        });
+        let deleted = self.context.view.deleted;
+        missed.into_iter().map(|(node, sections)| Missed { node, sections, deleted }).collect()
+    }
+}
+
+/// The quorum status of one shard.
+enum Standing {
+    /// A quorum has acknowledged all series except the listed ones, which too many replicas rejected.
+    Met(Vec<Rejection>),
+    Waiting,
+    Impossible,
+}
+
+impl ShardWrite {
+    fn copy(&self, node: NodeId) -> Option<Progress> {
+        self.copies.iter().find(|(holder, _)| *holder == node).map(|(_, copy)| *copy)
+    }
+
+    fn standing(&self) -> Standing {
+        let hints = planted(Mistake::CountHint);
+        let acknowledged = |node: NodeId| match self.copy(node) {
+            Some(Progress::Failed) => hints,
+            copy => copy == Some(Progress::Acknowledged),
+        };
+        let failed = |node: NodeId| self.copy(node) == Some(Progress::Failed) && !hints;
+        if planted(Mistake::AcknowledgeAtOne) && self.copies.iter().any(|(node, _)| acknowledged(*node)) {
+            return Standing::Met(Vec::new());
+        }
+        if !self.quorum.is_possible(failed) {
+            return Standing::Impossible;
+        }
+        let mut standing =
+            if self.quorum.is_met(acknowledged) { Standing::Met(Vec::new()) } else { Standing::Waiting };
+        for (rejection, refusers) in self.refused.values() {
+            let refuses = |node: NodeId| refusers.contains(&node);
+            if !self.quorum.is_possible(refuses) {
+                if let Standing::Met(rejected) = &mut standing {
+                    rejected.push(rejection.clone());
+                }
+            } else if !self.quorum.is_possible(|node| failed(node) || refuses(node)) {
+                // The rejection is not final, because a failed replica might have accepted the series.
+                return Standing::Impossible;
+            } else if !self.quorum.is_met(|node| acknowledged(node) && !refuses(node)) {
+                standing = Standing::Waiting;
+            }
+        }
+        standing
+    }
+}
+
+/// Encodes the rows of one shard. Series are identified by number, and assigned one if they have none yet.
+fn section(
+    encoder: &mut Encoder,
+    dictionary: &Dictionary,
+    shard: Shard,
+    batch: &Batch,
+    series: &[u32],
+    out: &mut Vec<u8>,
+) {
+    let Some(mut numbers) = dictionary.shard(shard, series.len()) else { return };
+    let of = |index: &u32| &batch.series[*index as usize];
+    // Do all lookups first: they are independent, so their cache misses overlap.
+    let known: Vec<Option<u32>> = series.iter().map(|index| numbers.get(of(index).id)).collect();
+    for (one, known) in series.iter().map(of).zip(known) {
+        // A series may appear twice in a request, in which case its first occurrence was just assigned a number.
+        let name = match known.or_else(|| numbers.get(one.id)) {
+            Some(number) => Name::Ref(number),
+            None => introduced(&mut numbers, one.id, one.checked.then(|| batch.labels(one))),
+        };
+        encoder.push_batch(name, batch, one);
+    }
+    encoder.finish(shard, numbers.generation, out);
+}
+
+/// Assigns a number to a series, if one is free, and returns the name to send. `labels` are given if the series may be
+/// new to the replicas.
+fn introduced<'a>(numbers: &mut Numbers, id: SeriesId, labels: Option<&'a [u8]>) -> Name<'a> {
+    match (numbers.give(id), labels) {
+        (Some(number), Some(labels)) => Name::DefineLabels(number, labels),
+        (None, Some(labels)) => Name::Labels(labels),
+        (Some(number), None) => Name::Define(number, id),
+        (None, None) => Name::Id(id),
+    }
+}

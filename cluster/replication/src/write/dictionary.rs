@@ -1,0 +1,209 @@
+//! Series numbers: short aliases that take one or two bytes on the wire instead of a 16-byte series id.
+
+#![deny(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use crate::rows;
+use cluster_core::faults::{Mistake, planted};
+use hashbrown::HashTable;
+use model::{SeriesId, Shard};
+use parking_lot::{Mutex, MutexGuard};
+
+/// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 48 at the sender.
+const SERIES_MAX: u32 = 1 << 22;
+
+/// Returns the maximum number of numbered series per shard.
+pub(super) fn series_max(shards: u32) -> u32 {
+    (SERIES_MAX / shards.max(1)).max(64)
+}
+
+/// Identifies one run of a sender's process. A receiver discards the series numbers of earlier sessions.
+///
+/// The upper 32 bits are the node's start count, so the value increases with every start. The lower 32 bits are random,
+/// so it does not repeat even if a data directory was copied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Session(pub u64);
+
+impl Session {
+    /// Creates the session for the node's `starts`-th start.
+    pub fn new(starts: u64, random: u32) -> Session {
+        Session(starts << 32 | u64::from(random))
+    }
+}
+
+/// The series numbers that this node has assigned, shared by all receivers and requests. Each shard has its own lock,
+/// and no other lock is taken while it is held.
+#[derive(Debug)]
+pub struct Dictionary {
+    shards: Vec<Mutex<Numbers>>,
+    series_max: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Numbers {
+    /// Incremented whenever the numbers are reset. Starts at 1, because 0 marks a section without numbers.
+    pub generation: u32,
+    table: HashTable<Numbered>,
+    series_max: u32,
+}
+
+/// A table entry. Splitting the id keeps it at 24 bytes; the alignment of `u128` would make it 32.
+#[derive(Debug)]
+struct Numbered {
+    high: u64,
+    low: u64,
+    number: u32,
+}
+
+impl Dictionary {
+    pub fn new(shards: u32) -> Dictionary {
+        let series_max = series_max(shards);
+        let numbers = || Mutex::new(Numbers { generation: 1, table: HashTable::new(), series_max });
+        Dictionary { shards: (0..shards).map(|_| numbers()).collect(), series_max }
+    }
+
+    /// Returns how many series have a number.
+    pub fn series(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().table.len()).sum()
+    }
+
+    /// Locks a shard's numbers. If there is no room for `series` more, resets them and starts a new generation.
+    pub(super) fn shard(&self, shard: Shard, series: usize) -> Option<MutexGuard<'_, Numbers>> {
+        let mut numbers = self.shards.get(usize::from(shard.0))?.lock();
+        if numbers.table.len() + series > self.series_max as usize && !numbers.table.is_empty() {
+            numbers.table.clear();
+            numbers.generation += 1;
+        }
+        Some(numbers)
+    }
+}
+
+impl Numbers {
+    #[inline]
+    pub fn get(&self, id: SeriesId) -> Option<u32> {
+        let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
+        self.table.find(low, |known| known.low == low && known.high == high).map(|known| known.number)
+    }
+
+    /// Assigns the next number to a series that has none. Returns `None` if the numbers are exhausted.
+    pub fn give(&mut self, id: SeriesId) -> Option<u32> {
+        let number = u32::try_from(self.table.len()).ok().filter(|number| *number < self.series_max)?;
+        let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
+        self.table.insert_unique(low, Numbered { high, low, number }, |known| known.low);
+        Some(number)
+    }
+}
+
+/// A receiver's copy of one sender's [`Dictionary`]. It may be incomplete.
+#[derive(Debug)]
+pub struct Mirror {
+    session: Session,
+    shards: Vec<Mutex<Reflected>>,
+    series_max: u32,
+}
+
+#[derive(Debug, Default)]
+struct Reflected {
+    generation: u32,
+    /// Series ids, indexed by number. [`SeriesId`] 0 marks an undefined number: no series has that id, and a sender
+    /// cannot define it.
+    ids: Vec<SeriesId>,
+}
+
+impl Mirror {
+    pub fn new(session: Session, shards: u32) -> Mirror {
+        let shards_max = shards as usize;
+        Mirror {
+            session,
+            shards: (0..shards_max).map(|_| Mutex::default()).collect(),
+            series_max: series_max(shards),
+        }
+    }
+
+    pub fn session(&self) -> Session {
+        self.session
+    }
+
+    /// Returns the numbers for decoding a section. For an earlier session or generation, the result resolves nothing
+    /// and ignores definitions.
+    pub(super) fn of(&self, session: Session, shard: Shard, generation: u32) -> Reflection<'_> {
+        let usable = generation > 0 && (session == self.session || planted(Mistake::KeepOldNumbers));
+        let numbers = self.shards.get(usize::from(shard.0)).filter(|_| usable).and_then(|shard| {
+            let mut numbers = shard.lock();
+            if generation > numbers.generation {
+                numbers.ids.clear();
+                numbers.generation = generation;
+            }
+            (generation == numbers.generation).then_some(numbers)
+        });
+        Reflection { numbers, series_max: self.series_max }
+    }
+}
+
+/// One shard of a [`Mirror`], locked while a section is decoded.
+pub(super) struct Reflection<'a> {
+    numbers: Option<MutexGuard<'a, Reflected>>,
+    series_max: u32,
+}
+
+impl rows::Dictionary for Reflection<'_> {
+    #[inline]
+    fn resolve(&mut self, number: u32) -> Option<SeriesId> {
+        let id = *self.numbers.as_ref()?.ids.get(number as usize)?;
+        (id != SeriesId(0)).then_some(id)
+    }
+
+    fn define(&mut self, number: u32, id: SeriesId) -> bool {
+        if number >= self.series_max || id == SeriesId(0) {
+            return false;
+        }
+        if let Some(numbers) = &mut self.numbers {
+            let at = number as usize;
+            if numbers.ids.len() <= at {
+                numbers.ids.resize(at + 1, SeriesId(0));
+            }
+            if let Some(known) = numbers.ids.get_mut(at) {
+                *known = id;
+            }
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::indexing_slicing)]
+mod tests {
+    use super::*;
+    use crate::rows::Dictionary as _;
+
+    #[test]
+    fn when_numbers_run_out_all_are_taken_back_and_a_mirror_forgets_the_old_ones() {
+        // With this many shards, each has the minimum of 64 numbers.
+        let dictionary = Dictionary::new(1 << 16);
+        let mirror = Mirror::new(Session(5), 1 << 16);
+        let shard = Shard(3);
+        for i in 1..=64u128 {
+            let mut numbers = dictionary.shard(shard, 1).unwrap();
+            assert_eq!((numbers.get(SeriesId(i)), numbers.generation), (None, 1));
+            let number = numbers.give(SeriesId(i)).unwrap();
+            assert!(mirror.of(Session(5), shard, 1).define(number, SeriesId(i)));
+        }
+        assert_eq!(mirror.of(Session(5), shard, 1).resolve(63), Some(SeriesId(64)));
+        assert_eq!(dictionary.shard(shard, 0).unwrap().give(SeriesId(65)), None);
+        let mut numbers = dictionary.shard(shard, 1).unwrap();
+        assert_eq!((numbers.generation, numbers.give(SeriesId(65))), (2, Some(0)));
+        assert!(mirror.of(Session(5), shard, 2).define(0, SeriesId(65)));
+        // A late section of the old generation resolves nothing and does not restore that generation.
+        assert_eq!(mirror.of(Session(5), shard, 1).resolve(0), None);
+        assert!(mirror.of(Session(5), shard, 1).define(1, SeriesId(9)));
+        assert_eq!(mirror.of(Session(5), shard, 2).resolve(1), None);
+        assert_eq!(mirror.of(Session(5), shard, 2).resolve(0), Some(SeriesId(65)));
+        // Another session resolves nothing either, and an out-of-range number cannot be defined.
+        assert_eq!(mirror.of(Session(4), shard, 2).resolve(0), None);
+        assert!(!mirror.of(Session(5), shard, 2).define(64, SeriesId(1)));
+    }
+
+    #[test]
+    fn a_later_start_is_a_later_session() {
+        assert!(Session::new(2, 0) > Session::new(1, u32::MAX));
+    }
+}
