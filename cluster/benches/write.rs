@@ -91,7 +91,7 @@ fn path() {
     use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
     use cluster::quorum::Consistency;
     use cluster::view::View;
-    use cluster::write::{Bounds, Context, Coordinator, Dictionary, Local, Reply, Session};
+    use cluster::write::{Bounds, Coordinator, Dictionary, Most, Reply, Session, Taken, Terms};
     use model::BatchSeries;
     use std::num::{NonZeroU8, NonZeroU32};
     use std::sync::Arc;
@@ -110,13 +110,13 @@ fn path() {
         compute(&empty, &nodes, &Policy { replication_factor, shards: SHARDS }).expect("a placement");
     let placement = empty.adopt(&target);
     let view = Arc::new(View { key: KEY, ..View::at_rest(7, NodeId(1), &nodes, 3, placement) });
-    let context = Context {
-        view: view.clone(),
+    let options = Terms {
         bounds: Bounds::ALL,
-        consistency: Consistency::Majority,
+        consistency: Some(Consistency::Majority),
         dictionary: Arc::new(Dictionary::new(SHARDS)),
         session: Session::new(1, 1),
-        timeout_ms: 1000,
+        most: Most::of_frame(16 << 20),
+        deadline_ms: 1000,
     };
     let mut seed = 7;
     let ids: Vec<SeriesId> = (0..100_000)
@@ -148,8 +148,8 @@ fn path() {
     let coordinated = best(ids.len(), || {
         frames.clear();
         for batch in &batches {
-            let mut coordinator = Coordinator::begin(context.clone(), batch, None);
-            let sends = coordinator.on_local(Ok(Local::default()));
+            let mut coordinator = Coordinator::begin(&options, view.clone(), 0, batch, None);
+            let (_, sends) = coordinator.on_local(Ok(Taken::default()));
             coordinator.on_durable(Ok(()));
             sends.iter().for_each(|send| drop(coordinator.on_reply(send.to, &reply)));
             assert_eq!(coordinator.outcome().map(|result| result.is_ok()), Some(true));

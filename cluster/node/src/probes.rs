@@ -9,7 +9,7 @@ use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::{Evidence, Reply, Report};
 use cluster_core::view::Obstacle;
-use cluster_replication::write::encode_metadata;
+use cluster_replication::write::DescribeMessage;
 use model::Timestamp;
 use model::clock::Standing;
 use std::collections::BTreeMap;
@@ -153,7 +153,7 @@ async fn probe(shared: &Shared, node: NodeId) -> Option<Reply> {
     }
     let sent_ms = shared.performer.now_ms();
     let ask =
-        Ask { to: node, kind: Kind::Describe, body: encode_metadata(&[]).into(), timeout_ms: TIMEOUT_MS };
+        Ask { to: node, kind: Kind::Describe, body: DescribeMessage::PROBE.into(), timeout_ms: TIMEOUT_MS };
     let reply = Reply::decode(&shared.performer.ask(ask).await.ok()?);
     let round_trip_ms = shared.performer.now_ms() - sent_ms;
     if let Some((time, is_confirmed)) = reply.clock.filter(|_| round_trip_ms <= CLOCK_ROUND_TRIP_MS_MAX) {

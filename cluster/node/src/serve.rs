@@ -10,7 +10,7 @@ use cluster_core::peer::{Event as Noticed, Kind, Refusal, Run};
 use cluster_core::placement::NodeId;
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
-use cluster_replication::write::{self, Received};
+use cluster_replication::write::{self, DescribeMessage, Received};
 use cluster_replication::{bootstrap, read, repair};
 use std::sync::{Arc, Weak};
 
@@ -131,10 +131,13 @@ impl Serving {
     fn describe(&self, from: NodeId, body: &[u8]) {
         let Some((view, data)) = self.ready() else { return };
         let text = |error: model::Error| error.to_string();
-        let kept = match (write::decode_exemplars(body), write::decode_metadata(body)) {
-            (Some(Ok(exemplars)), _) => data.replica.exemplify(&exemplars).map(drop).map_err(text),
-            (None, Ok(metadata)) => data.replica.describe(&metadata).map_err(text),
-            (Some(Err(malformed)), _) | (None, Err(malformed)) => Err(malformed.to_string()),
+        let kept = match DescribeMessage::decode(body) {
+            Ok(DescribeMessage::Probe) => Ok(()),
+            Ok(DescribeMessage::Exemplars(exemplars)) => {
+                data.replica.exemplify(&exemplars).map(drop).map_err(text)
+            }
+            Ok(DescribeMessage::Metadata(metadata)) => data.replica.describe(&metadata).map_err(text),
+            Err(malformed) => Err(malformed.to_string()),
         };
         if let Err(why) = kept {
             tracing::debug!(peer = %view.address_of(from), %why, "metadata or exemplars of another node were not kept");

@@ -1,4 +1,4 @@
-//! Drives one client write: its [`Request`] is stepped first on the caller's thread, and then asynchronously.
+//! Drives one client write: its [`ClientWrite`] is stepped first on the caller's thread, and then asynchronously.
 
 use super::hints;
 use super::performer::Ask;
@@ -7,7 +7,7 @@ use super::shared::Shared;
 use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
-use cluster_replication::write::{Bounds, Effect, Event, Most, Outgoing, Request, Taken, Terms, Try};
+use cluster_replication::write::{Bounds, ClientWrite, Effect, Event, Most, Outgoing, Taken, Terms, Try};
 use model::{Appended, Batch, BatchSeries, Durable, Error, HistogramRow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,12 +17,12 @@ use tokio::sync::oneshot;
 const LINGERING_BYTES_MAX: usize = 256 << 20;
 
 /// Callback that lets the simulator inspect a request at the moment it is answered.
-pub type Witness = Box<dyn FnOnce(&Request) + Send>;
+pub type Witness = Box<dyn FnOnce(&ClientWrite) + Send>;
 
 /// A client write in progress, with its placement already chosen.
 pub struct Write {
     shared: Arc<Shared>,
-    request: Request,
+    request: ClientWrite,
     /// Effects that have not been executed yet.
     effects: Vec<Effect>,
     under_way: Race<Event>,
@@ -61,7 +61,7 @@ impl Write {
         let mut effects = Vec::new();
         Write {
             shared: shared.clone(),
-            request: Request::begin(terms, batch, only, view, now, &mut effects),
+            request: ClientWrite::begin(terms, batch, only, view, now, &mut effects),
             effects,
             under_way: Race::default(),
             deadline_ms,
@@ -79,13 +79,12 @@ impl Write {
     pub fn append(mut self, witness: Option<Witness>) -> Result<Appended, Error> {
         self.witness = witness;
         self.perform();
-        let Taken { written, unknown, rejected } =
-            self.request.taken().expect("BUG: the own replica is not asked");
+        let Taken { written, unknown, rejected } = self.request.take_summary();
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
             Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),
             // A purely local write needs no task: only the client waits for it, and dropping the future cancels it.
-            None if self.request.is_own() => Box::pin(self.run()),
+            None if self.request.is_local() => Box::pin(self.run()),
             _ => {
                 let (client, answer) = oneshot::channel();
                 self.client = Some(client);
@@ -158,18 +157,18 @@ impl Write {
         {
             // The client may have disconnected; replication continues regardless.
             let _ = client.send(answer);
-            self.lingering_bytes = self.request.batches().map(|batch| bytes_of(&batch)).sum();
+            self.lingering_bytes = self.request.batches().map(bytes_of).sum();
             self.shared.lingering_bytes.fetch_add(self.lingering_bytes, Ordering::Relaxed);
         }
     }
 
     fn append_own(&mut self, of: Try) {
         let appended = self.request.append(of, &*self.shared.open_data().replica);
-        let taken = appended.map(|Appended { durable, written, unknown, rejected }| {
+        let summary = appended.map(Taken::split).map(|(summary, durable)| {
             self.under_way.push(async move { Event::Durable(of, durable.await) });
-            Taken { written, unknown, rejected }
+            summary
         });
-        self.step(Event::Appended(of, taken));
+        self.step(Event::Appended(of, summary));
     }
 
     fn send(&mut self, of: Try, Outgoing { to: node, body, after_ms }: Outgoing) {

@@ -89,20 +89,9 @@ fn range(input: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
     if range.min > range.max { Err(input.malformed()) } else { Ok(range) }
 }
 
-fn shard(input: &mut Reader<'_>) -> Result<Shard, Malformed> {
-    u16::try_from(input.varint()?).map(Shard).map_err(|_| input.malformed())
-}
-
 fn version(input: &mut Reader<'_>) -> Result<(), Malformed> {
     match input.u8()? {
         VERSION => Ok(()),
-        _ => Err(input.malformed()),
-    }
-}
-
-fn flag(input: &mut Reader<'_>) -> Result<bool, Malformed> {
-    match input.u8()? {
-        flag @ (0 | 1) => Ok(flag == 1),
         _ => Err(input.malformed()),
     }
 }
@@ -127,7 +116,7 @@ fn block(input: &mut Reader<'_>) -> Result<SealedBlock, Malformed> {
     let (window, span) = (range(input)?, range(input)?);
     let (samples, bytes, tail_bytes, seal) =
         (input.varint()?, input.varint()?, input.varint()?, input.u64()?);
-    let digest = if flag(input)? { Some(Digest(input.u128()?)) } else { None };
+    let digest = if input.bool()? { Some(Digest(input.u128()?)) } else { None };
     let fits =
         tail_bytes > 0 && tail_bytes < bytes && bytes <= BLOCK_BYTES_MAX && tail_bytes <= PIECE_BYTES_MAX;
     if !fits || span.min < window.min || span.max > window.max {
@@ -162,7 +151,7 @@ impl Request {
         let mut input = Reader::new(bytes, "question for blocks");
         version(&mut input)?;
         let epoch = input.u64()?;
-        let shard = shard(&mut input)?;
+        let shard = input.shard()?;
         let ask = match input.u8()? {
             1 => Ask::Blocks { after: None },
             2 => Ask::Blocks { after: Some(input.u128()?) },
@@ -243,7 +232,7 @@ impl Reply {
         version(&mut input)?;
         let reply = match input.u8()? {
             1 => {
-                let more = flag(&mut input)?;
+                let more = input.bool()?;
                 let blocks = input.list(block)?;
                 // Every page must advance the cursor, or listing would never end.
                 if blocks.len() > PAGE_BLOCKS
@@ -265,7 +254,7 @@ impl Reply {
             4 => Reply::Damaged,
             16 => Reply::Stale { epoch: input.u64()? },
             17 => Reply::Behind { epoch: input.u64()? },
-            18 => Reply::NotHeld { shard: shard(&mut input)? },
+            18 => Reply::NotHeld { shard: input.shard()? },
             19 => {
                 let why = input.bytes()?;
                 if why.len() > REASON_MAX {

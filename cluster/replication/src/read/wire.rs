@@ -232,7 +232,7 @@ impl Question {
             }
             b'F' => Body::Fetch { range: range(&mut r)?, groups: r.list(group)? },
             b'L' => {
-                let (number, name, damaged) = (r.u8()?, text(&mut r)?, flag(&mut r)?);
+                let (number, name, damaged) = (r.u8()?, r.string()?, r.bool()?);
                 let what = match number {
                     0 if name.is_empty() => What::Series,
                     1 if name.is_empty() => What::Names,
@@ -247,7 +247,7 @@ impl Question {
                 Body::Lookup { what, query: LabelQuery { selectors, range, limit, shards }, damaged }
             }
             b'M' => {
-                let (is_one, family) = (flag(&mut r)?, text(&mut r)?);
+                let (is_one, family) = (r.bool()?, r.string()?);
                 if !is_one && !family.is_empty() {
                     return Err(bad);
                 }
@@ -340,13 +340,13 @@ impl<'a> Chunk<'a> {
         let chunk = match r.u8()? {
             b'H' => {
                 let shards = shards(&mut r)?;
-                let one = |r: &mut Reader<'_>| Ok((shard(r)?, why(r)?));
+                let one = |r: &mut Reader<'_>| Ok((r.shard()?, why(r)?));
                 Chunk::Header { shards, refused: r.list(one)? }
             }
             b'R' => Chunk::Refused(why(&mut r)?),
             b'P' => {
                 let (equal, partly) = (shards(&mut r)?, shards(&mut r)?);
-                let range = flag(&mut r)?.then(|| range(&mut r)).transpose()?;
+                let range = r.bool()?.then(|| range(&mut r)).transpose()?;
                 Chunk::Compared(Compared { equal, partly, range })
             }
             b'D' => {
@@ -365,17 +365,19 @@ impl<'a> Chunk<'a> {
                 let mut families = Vec::new();
                 while r.end().is_err() {
                     families.push(Metadata {
-                        family: text(&mut r)?,
+                        family: r.string()?,
                         metric_type: MetricType::from_wire(u64::from(r.u8()?)),
-                        help: text(&mut r)?,
-                        unit: text(&mut r)?,
+                        help: r.string()?,
+                        unit: r.string()?,
                     });
                 }
                 Chunk::Metadata(families)
             }
             b'X' => Chunk::Exemplars(exemplar::decode(r.rest()).ok_or(bad)?),
             b'L' => Chunk::Limit { max: r.varint()?, got: r.varint()? },
-            b'E' => Chunk::End { truncated: flag(&mut r)?, count: r.varint()?, warnings: r.list(text)? },
+            b'E' => {
+                Chunk::End { truncated: r.bool()?, count: r.varint()?, warnings: r.list(Reader::string)? }
+            }
             _ => return Err(bad),
         };
         r.end()?;
@@ -406,10 +408,6 @@ fn shards(r: &mut Reader<'_>) -> Result<ShardSet, Malformed> {
     Ok(shards)
 }
 
-fn shard(r: &mut Reader<'_>) -> Result<Shard, Malformed> {
-    u16::try_from(r.varint()?).map(Shard).map_err(|_| r.malformed())
-}
-
 fn put_range(out: &mut Writer, range: TimeRange) {
     out.varint(varint::zigzag(range.min.0));
     out.varint(varint::zigzag(range.max.0));
@@ -421,7 +419,7 @@ fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
 
 /// Decodes a shard's summary. Its pieces must be in time order and must not overlap.
 fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
-    let shard = shard(r)?;
+    let shard = r.shard()?;
     let pieces = r.list(|r| Ok(Piece { range: range(r)?, digest: r.u64()? }))?;
     let follows = |a: &Piece, b: &Piece| a.range.max < b.range.min;
     if !pieces.is_sorted_by(follows) || pieces.iter().any(|piece| piece.range.min > piece.range.max) {
@@ -430,21 +428,8 @@ fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
     Ok((shard, pieces))
 }
 
-fn text(r: &mut Reader<'_>) -> Result<String, Malformed> {
-    let bytes = r.bytes()?;
-    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| r.malformed())
-}
-
-fn flag(r: &mut Reader<'_>) -> Result<bool, Malformed> {
-    match r.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(r.malformed()),
-    }
-}
-
 fn group(r: &mut Reader<'_>) -> Result<Group, Malformed> {
-    let (shard, labels) = (shard(r)?, flag(r)?);
+    let (shard, labels) = (r.shard()?, r.bool()?);
     let series = r.list(|r| r.u128().map(SeriesId))?;
     if !series.is_sorted_by(|a, b| a < b) {
         return Err(r.malformed());
@@ -492,7 +477,7 @@ fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malform
             3 => MatchOp::NotMatches,
             _ => return Err(r.malformed()),
         };
-        let (name, value) = (text(r)?, text(r)?);
+        let (name, value) = (r.string()?, r.string()?);
         room.take(name.len() + value.len()).ok_or(r.malformed())?;
         matchers.push(Matcher::new(name, op, value).map_err(|_| r.malformed())?);
     }
@@ -525,7 +510,7 @@ fn put_why(out: &mut Writer, why: &Why) {
 }
 
 fn why(r: &mut Reader<'_>) -> Result<Why, Malformed> {
-    let (code, epoch, text) = (r.u8()?, r.varint()?, text(r)?);
+    let (code, epoch, text) = (r.u8()?, r.varint()?, r.string()?);
     Ok(match code {
         0 => Why::Damaged(text),
         1 => Why::NotHeld,

@@ -130,10 +130,6 @@ fn list<'a, T>(
     if all.len() > max { Err(input.malformed()) } else { Ok(all) }
 }
 
-fn shard(input: &mut Reader<'_>) -> Result<Shard, Malformed> {
-    u16::try_from(input.varint()?).map(Shard).map_err(|_| input.malformed())
-}
-
 impl Request {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
@@ -165,8 +161,8 @@ impl Request {
     pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
         let mut input = Reader::new(bytes, "repair request");
         let epoch = input.u64()?;
-        let timeout_ms = u32::try_from(input.varint()?).map_err(|_| input.malformed())?;
-        let shard = shard(&mut input)?;
+        let timeout_ms = input.varint_u32()?;
+        let shard = input.shard()?;
         let ask = match input.u8()? {
             1 => Ask::Digests(list(&mut input, RANGES_MAX, range)?),
             2 => Ask::Series { range: range(&mut input)?, from: SeriesId(input.u128()?) },
@@ -266,7 +262,7 @@ impl Reply {
             3 => Reply::Rows { next: next(&mut input)?, rows: input.rest().to_vec() },
             16 => Reply::Stale { epoch: input.u64()? },
             17 => Reply::Behind { epoch: input.u64()? },
-            18 => Reply::NotHeld { shard: shard(&mut input)? },
+            18 => Reply::NotHeld { shard: input.shard()? },
             19 => {
                 let why = input.bytes()?;
                 if why.len() > REASON_MAX {

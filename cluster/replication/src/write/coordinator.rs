@@ -9,14 +9,15 @@
 //! Each replica of a shard moves from waiting to acknowledged or failed, and never back, so a verdict is final. The
 //! request continues after the verdict until every replica has replied or failed. Then missed rows become hints.
 
-use super::bounds::{Bounds, Clipped};
-use super::dictionary::{Dictionary, Numbers, Session};
-use super::{Header, Refused, Reply};
+use super::bounds::Clipped;
+use super::dictionary::{Dictionary, Numbers};
+use super::pieces::indices;
+use super::{Header, Refused, Reply, Taken, Terms};
 use crate::rows::{Encoder, Name};
 use bytes::Bytes;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
-use cluster_core::quorum::{Consistency, WriteQuorum};
+use cluster_core::quorum::WriteQuorum;
 use cluster_core::view::View;
 use model::{Batch, Error, Rejection, SeriesId, Shard};
 use std::cell::RefCell;
@@ -30,23 +31,6 @@ const ROUNDS_MAX: u8 = 4;
 /// Delay before resending a frame to a replica that still has an older placement.
 const BEHIND_RETRY_MS: u32 = 50;
 
-/// The parameters of one write attempt.
-#[derive(Clone)]
-pub struct Context {
-    /// The cluster view, fixed for the whole attempt.
-    pub view: Arc<View>,
-    /// The range of accepted timestamps.
-    pub bounds: Bounds,
-    /// How many replicas must acknowledge the rows.
-    pub consistency: Consistency,
-    /// This node's series numbers.
-    pub dictionary: Arc<Dictionary>,
-    /// The session in which the series numbers are valid.
-    pub session: Session,
-    /// Time remaining until the request's deadline.
-    pub timeout_ms: u32,
-}
-
 /// A frame to send to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
@@ -55,15 +39,6 @@ pub struct Outgoing {
     pub body: Bytes,
     /// Delay before sending.
     pub after_ms: u32,
-}
-
-/// The result of the local append, taken from [`model::Appended`].
-#[derive(Clone, Debug, Default)]
-pub struct Local {
-    /// Indices of the series that the local replica does not know.
-    pub unknown: Vec<u32>,
-    /// Permanently rejected rows.
-    pub rejected: Vec<Rejection>,
 }
 
 /// The quorum status of a write.
@@ -128,12 +103,16 @@ struct Peer {
 
 /// The state of one write attempt. See the module documentation.
 pub struct Coordinator {
-    context: Context,
+    /// The cluster view, fixed for the whole attempt.
+    view: Arc<View>,
+    dictionary: Arc<Dictionary>,
+    /// The header of the first frames.
+    header: Header,
     batch: Arc<Batch>,
     /// The shards that have rows in this write, in ascending order.
     shards: Vec<ShardWrite>,
     local: Vec<u32>,
-    unknown: Vec<u32>,
+    /// The rows that are out of bounds, until [`Coordinator::on_local`] reports them.
     rejected: Vec<Rejection>,
     peers: BTreeMap<NodeId, Peer>,
     /// Human-readable failure reason per node.
@@ -155,11 +134,15 @@ fn with_encoder<T>(encode: impl FnOnce(&mut Encoder) -> T) -> T {
 
 impl Coordinator {
     /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
-    pub fn begin(context: Context, batch: &Arc<Batch>, only: Option<&[u32]>) -> Coordinator {
-        let count = only.map_or(batch.series.len(), <[u32]>::len);
-        let wanted = || (0..count).map(|i| only.map_or(i as u32, |only| only[i]));
-        let Clipped { batch, rejected } = context.bounds.clip(batch, wanted());
-        let view = context.view.clone();
+    pub fn begin(
+        options: &Terms,
+        view: Arc<View>,
+        now_ms: u64,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+    ) -> Coordinator {
+        let Clipped { batch, rejected } = options.bounds.clip(batch, indices(batch, only));
+        let consistency = options.consistency.unwrap_or(view.namespace().write);
         // Count first, so that each list is allocated only once.
         let mut counts = vec![0; view.shards() as usize];
         let shard_of = |index: u32| {
@@ -168,9 +151,9 @@ impl Coordinator {
             let any = series.floats_len + series.histograms_len > 0;
             any.then(|| usize::from(series.id.shard(view.shards()).0))
         };
-        wanted().filter_map(shard_of).for_each(|shard| counts[shard] += 1);
+        indices(&batch, only).filter_map(shard_of).for_each(|shard| counts[shard] += 1);
         let mut by_shard: Vec<Vec<u32>> = counts.into_iter().map(Vec::with_capacity).collect();
-        for index in wanted() {
+        for index in indices(&batch, only) {
             if let Some(shard) = shard_of(index) {
                 by_shard[shard].push(index);
             }
@@ -187,7 +170,7 @@ impl Coordinator {
             let alike = shards.last().filter(|last| view.placement.replicas(last.shard) == replicas);
             let quorum = match alike {
                 Some(last) => last.quorum.clone(),
-                None => Arc::new(WriteQuorum::new(replicas, context.consistency)),
+                None => Arc::new(WriteQuorum::new(replicas, consistency)),
             };
             shards.push(ShardWrite {
                 shard,
@@ -198,12 +181,14 @@ impl Coordinator {
                 refused: BTreeMap::new(),
             });
         }
+        let timeout_ms = u32::try_from(options.deadline_ms.saturating_sub(now_ms)).unwrap_or(u32::MAX);
         Coordinator {
-            context,
+            header: Header { epoch: view.epoch(), timeout_ms, session: options.session, round: 1 },
+            view,
+            dictionary: options.dictionary.clone(),
             batch,
             shards,
             local,
-            unknown: Vec::new(),
             rejected,
             peers: BTreeMap::new(),
             failures: BTreeMap::new(),
@@ -217,31 +202,28 @@ impl Coordinator {
         (&self.batch, &self.local)
     }
 
-    /// Records the result of the local append and returns the frames for the peers.
+    /// Records the result of the local append. Returns that result with the unknown series and rejections of all
+    /// shards, and the frames for the peers.
     ///
     /// Must be called before anything is sent, even if there was nothing to append locally.
-    pub fn on_local(&mut self, result: Result<Local, &Error>) -> Vec<Outgoing> {
-        let me = self.context.view.me;
+    pub fn on_local(&mut self, result: Result<Taken, Error>) -> (Taken, Vec<Outgoing>) {
+        let me = self.view.me;
         let appended = result.is_ok();
-        match result {
-            Ok(local) => {
-                // Series that the local replica rejects or does not know go back to the caller and are not replicated.
-                let refused = local.rejected.iter().map(|rejection| rejection.series);
-                let gone: BTreeSet<u32> = local.unknown.iter().copied().chain(refused).collect();
-                if !gone.is_empty() {
-                    for shard in self.shards.iter_mut().filter(|shard| shard.copy(me).is_some()) {
-                        shard.series.retain(|index| !gone.contains(index));
-                    }
-                }
-                self.unknown = local.unknown;
-                self.rejected.extend(local.rejected);
+        let mut summary =
+            result.inspect_err(|error| self.on_failed(me, &error.to_string())).unwrap_or_default();
+        // Series that the local replica rejects or does not know go back to the caller and are not replicated.
+        let refused = summary.rejected.iter().map(|rejection| rejection.series);
+        let gone: BTreeSet<u32> = summary.unknown.iter().copied().chain(refused).collect();
+        if !gone.is_empty() {
+            for shard in self.shards.iter_mut().filter(|shard| shard.copy(me).is_some()) {
+                shard.series.retain(|index| !gone.contains(index));
             }
-            Err(error) => self.on_failed(me, &error.to_string()),
         }
+        summary.rejected.splice(..0, std::mem::take(&mut self.rejected));
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
             // Without a local result, a series is known only if its labels are validated or it has a number.
-            let Some(numbers) = self.context.dictionary.shard(shard.shard, 0) else { continue };
-            let (batch, unknown) = (&self.batch, &mut self.unknown);
+            let Some(numbers) = self.dictionary.shard(shard.shard, 0) else { continue };
+            let (batch, unknown) = (&self.batch, &mut summary.unknown);
             shard.series.retain(|&index| {
                 let series = &batch.series[index as usize];
                 let known = series.checked || numbers.get(series.id).is_some();
@@ -252,30 +234,20 @@ impl Coordinator {
             });
         }
         self.shards.retain(|shard| !shard.series.is_empty());
-        if !self.unknown.is_empty() {
+        if !summary.unknown.is_empty() {
             // Unknown series are resubmitted, and their rejections are reported then.
-            let unknown: BTreeSet<u32> = self.unknown.iter().copied().collect();
-            self.rejected.retain(|rejection| !unknown.contains(&rejection.series));
+            let unknown: BTreeSet<u32> = summary.unknown.iter().copied().collect();
+            summary.rejected.retain(|rejection| !unknown.contains(&rejection.series));
         }
-        self.frames()
-    }
-
-    /// Returns the indices of the series that must be resubmitted with validated labels.
-    pub fn unknown(&self) -> &[u32] {
-        &self.unknown
-    }
-
-    /// Returns the rows that were rejected locally, before replication.
-    pub fn rejected(&self) -> &[Rejection] {
-        &self.rejected
+        (summary, self.frames())
     }
 
     /// Encodes each shard once and assembles a frame for each peer.
     fn frames(&mut self) -> Vec<Outgoing> {
-        let me = self.context.view.me;
+        let me = self.view.me;
         let mut whole = Vec::with_capacity(Header::BYTES + self.batch.timestamps.len() * 12);
-        self.header(1).encode(&mut whole);
-        let Coordinator { context, batch, shards, .. } = self;
+        self.header.encode(&mut whole);
+        let Coordinator { dictionary, batch, shards, .. } = self;
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
         with_encoder(|encoder| {
             for shard in shards.iter_mut() {
@@ -283,7 +255,7 @@ impl Coordinator {
                 let others = shard.copies.iter().filter(|(node, _)| *node != me);
                 others.for_each(|(node, _)| *nodes.entry(*node).or_default() += 1);
                 if shard.copies.iter().any(|(node, _)| *node != me) {
-                    section(encoder, &context.dictionary, shard.shard, batch, &shard.series, &mut whole);
+                    section(encoder, dictionary, shard.shard, batch, &shard.series, &mut whole);
                 }
                 shard.section = from..whole.len();
             }
@@ -307,14 +279,9 @@ impl Coordinator {
         sends
     }
 
-    fn header(&self, round: u8) -> Header {
-        let Context { view, session, timeout_ms, .. } = &self.context;
-        Header { epoch: view.epoch(), timeout_ms: *timeout_ms, session: *session, round }
-    }
-
     /// Records whether the local rows became durable.
     pub fn on_durable(&mut self, result: Result<(), &Error>) {
-        let me = self.context.view.me;
+        let me = self.view.me;
         match result {
             Ok(()) => self.settle(me, Progress::Acknowledged, |_| true),
             Err(error) => self.on_failed(me, &error.to_string()),
@@ -362,7 +329,7 @@ impl Coordinator {
         unknown: &[u32],
         refused: &[Refused],
     ) -> Option<Outgoing> {
-        let (batch, shards) = (self.batch.clone(), self.context.view.shards());
+        let (batch, shards) = (self.batch.clone(), self.view.shards());
         let shard_of = |index: u32| batch.series[index as usize].id.shard(shards);
         let sent = match (&self.peers.get(&from)?.sent, missing.len() + unknown.len() + refused.len()) {
             // In the common case the reply has no positions to translate.
@@ -405,9 +372,9 @@ impl Coordinator {
             return None;
         }
         let mut body = Vec::new();
-        self.header(round).encode(&mut body);
+        Header { round, ..self.header }.encode(&mut body);
         let by_labels: BTreeSet<u32> = unknown.iter().copied().collect();
-        let shards = self.context.view.shards();
+        let shards = self.view.shards();
         let mut again: BTreeMap<Shard, BTreeSet<u32>> = BTreeMap::new();
         for &index in missing.iter().chain(unknown) {
             again.entry(self.batch.series[index as usize].id.shard(shards)).or_default().insert(index);
@@ -415,7 +382,7 @@ impl Coordinator {
         let mut sent = Vec::with_capacity(missing.len() + unknown.len());
         with_encoder(|encoder| {
             for (shard, series) in again {
-                let Some(numbers) = self.context.dictionary.shard(shard, 0) else { continue };
+                let Some(numbers) = self.dictionary.shard(shard, 0) else { continue };
                 for index in series {
                     let one = &self.batch.series[index as usize];
                     let labels = self.batch.labels(one);
@@ -469,7 +436,7 @@ impl Coordinator {
 
     /// Returns the view that this attempt uses.
     pub fn view(&self) -> &Arc<View> {
-        &self.context.view
+        &self.view
     }
 
     /// Returns the newest epoch reported by a replica that found the request stale. A retry under it may succeed.
@@ -520,7 +487,7 @@ impl Coordinator {
             })),
             Verdict::Unavailable { shards, have, need } => {
                 let address = |node: &NodeId| {
-                    let peer = self.context.view.nodes.get(node);
+                    let peer = self.view.nodes.get(node);
                     peer.map_or_else(|| node.to_string(), |peer| peer.address.clone())
                 };
                 let missing = self.failures.iter().map(|(node, why)| format!("{} ({why})", address(node)));
@@ -541,7 +508,7 @@ impl Coordinator {
             // The client retries a failed write, and the retry either reaches the peers or becomes a hint.
             return Vec::new();
         }
-        let me = self.context.view.me;
+        let me = self.view.me;
         let mut missed: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
         with_encoder(|encoder| {
             for shard in &self.shards {
@@ -561,7 +528,7 @@ impl Coordinator {
                 }
             }
         });
-        let deleted = self.context.view.deleted;
+        let deleted = self.view.deleted;
         missed.into_iter().map(|(node, sections)| Missed { node, sections, deleted }).collect()
     }
 }

@@ -1,14 +1,41 @@
-//! Metric metadata, which is broadcast to all nodes when it is new or has changed.
+//! The messages in `Describe` frames, which share one frame kind for compatibility with older releases.
 //!
 //! ```text
-//! metadata := count ( text type:u8 text text )*        family, type, help, unit; text: varint length, UTF-8
+//! probe     := 00                                       the encoding of no metadata
+//! exemplars := 80 00 …                                  see `exemplars`; no valid count begins like this
+//! metadata  := count ( text type:u8 text text )*        family, type, help, unit; text: varint length, UTF-8
 //! ```
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use super::exemplars::MARK;
 use cluster_core::wire::{Malformed, Reader, Writer};
-use model::{Metadata, MetricType};
+use model::{Exemplar, Metadata, MetricType, exemplar};
 use std::collections::BTreeMap;
+
+/// The body of a `Describe` frame.
+#[derive(Debug, PartialEq)]
+pub enum DescribeMessage {
+    /// A [probe](cluster_core::probe).
+    Probe,
+    Exemplars(Vec<Exemplar>),
+    /// Metric metadata, which is broadcast to all nodes when it is new or has changed.
+    Metadata(Vec<Metadata>),
+}
+
+impl DescribeMessage {
+    /// The encoding of [`DescribeMessage::Probe`].
+    pub const PROBE: &[u8] = &[0];
+
+    /// Decodes a message. Its first bytes determine its type.
+    pub fn decode(body: &[u8]) -> Result<DescribeMessage, Malformed> {
+        match body.strip_prefix(MARK) {
+            Some(body) => exemplar::decode(body).map(Self::Exemplars).ok_or(Malformed { what: "exemplars" }),
+            None if body == Self::PROBE => Ok(Self::Probe),
+            None => decode_metadata(body).map(Self::Metadata),
+        }
+    }
+}
 
 /// Encodes the body of a metadata message.
 pub fn encode_metadata(metadata: &[Metadata]) -> Vec<u8> {
@@ -43,16 +70,12 @@ pub fn in_frames(mut metadata: &[Metadata], bytes_max: usize) -> impl Iterator<I
 /// Decodes the output of [`encode_metadata`]. An unrecognized metric type becomes [`MetricType::Unknown`].
 pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<Metadata>, Malformed> {
     let mut input = Reader::new(bytes, "metadata");
-    let text = |input: &mut Reader<'_>| {
-        let text = std::str::from_utf8(input.bytes()?);
-        text.map(str::to_owned).map_err(|_| input.malformed())
-    };
     let all = input.list(|input| {
         Ok(Metadata {
-            family: text(input)?,
+            family: input.string()?,
             metric_type: MetricType::from_wire(u64::from(input.u8()?)),
-            help: text(input)?,
-            unit: text(input)?,
+            help: input.string()?,
+            unit: input.string()?,
         })
     })?;
     input.end()?;

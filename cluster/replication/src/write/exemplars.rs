@@ -11,11 +11,10 @@
 
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use cluster_core::wire::Malformed;
 use model::{Exemplar, exemplar};
 use std::collections::BTreeMap;
 
-const MARK: &[u8] = &[0x80, 0];
+pub(super) const MARK: &[u8] = &[0x80, 0];
 
 /// Groups exemplars by the nodes that hold their series.
 pub fn by_node(view: &View, exemplars: &[Exemplar]) -> BTreeMap<NodeId, Vec<Exemplar>> {
@@ -38,17 +37,11 @@ pub fn encode_exemplars(exemplars: &[Exemplar], bytes_max: usize) -> impl Iterat
     })
 }
 
-/// Decodes a body written by [`encode_exemplars`]. Returns `None` if the body is ordinary metadata.
-pub fn decode_exemplars(body: &[u8]) -> Option<Result<Vec<Exemplar>, Malformed>> {
-    let body = body.strip_prefix(MARK)?;
-    Some(exemplar::decode(body).ok_or(Malformed { what: "exemplars" }))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::indexing_slicing)]
 mod tests {
     use super::*;
-    use crate::write::{decode_metadata, encode_metadata};
+    use crate::write::{DescribeMessage, decode_metadata, encode_metadata};
     use cluster_testing::{labels, view};
 
     fn exemplars() -> Vec<Exemplar> {
@@ -66,13 +59,16 @@ mod tests {
         let all = exemplars();
         let bodies: Vec<Vec<u8>> = encode_exemplars(&all, 1000).collect();
         assert!(bodies.len() > 1 && bodies.iter().all(|body| body.len() <= 1000));
-        let decoded = bodies.iter().flat_map(|body| decode_exemplars(body).unwrap().unwrap());
+        let decoded = bodies.iter().flat_map(|body| match DescribeMessage::decode(body) {
+            Ok(DescribeMessage::Exemplars(exemplars)) => exemplars,
+            other => panic!("{other:?}"),
+        });
         assert_eq!(decoded.collect::<Vec<_>>(), all);
         for body in &bodies {
             (0..body.len()).for_each(|len| assert!(decode_metadata(&body[..len]).is_err(), "{len}"));
-            assert!(decode_exemplars(&body[..body.len() - 1]).unwrap().is_err());
+            assert!(DescribeMessage::decode(&body[..body.len() - 1]).is_err());
         }
-        assert!(decode_exemplars(&encode_metadata(&[])).is_none());
+        assert_eq!(DescribeMessage::decode(&encode_metadata(&[])), Ok(DescribeMessage::Probe));
     }
 
     #[test]

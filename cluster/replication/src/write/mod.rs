@@ -8,7 +8,7 @@
 //!                        unknown series id     ─► rows are resent with labels
 //! ```
 //!
-//! A [`Request`] replicates one batch, with a new [`Coordinator`] for each placement under which it is attempted. One
+//! A [`ClientWrite`] replicates one batch in pieces, with a new [`Coordinator`] for each attempt at a piece. One
 //! [`Receiver`] handles the frames of all senders. None of these types does I/O: the node moves bytes between them.
 //!
 //! A frame contains the rows ([`crate::rows`]) of all shards that its receiver holds. It refers to a series by a short
@@ -23,9 +23,11 @@
 //! * A replica creates a series only under an id that it computed from the labels itself.
 
 mod bounds;
+mod client;
 mod coordinator;
 mod describe;
 mod dictionary;
+mod event;
 mod exemplars;
 mod frame;
 mod pieces;
@@ -35,11 +37,12 @@ mod request;
 mod tests;
 
 pub use bounds::Bounds;
-pub use coordinator::{Context, Coordinator, Local, Missed, Outgoing, Verdict};
-pub use describe::{Described, decode_metadata, encode_metadata, in_frames};
+pub use client::ClientWrite;
+pub use coordinator::{Coordinator, Missed, Outgoing, Verdict};
+pub use describe::{DescribeMessage, Described, decode_metadata, encode_metadata, in_frames};
 pub use dictionary::{Dictionary, Mirror, Session};
-pub use exemplars::{by_node, decode_exemplars, encode_exemplars};
+pub use event::{Effect, Event, Taken, Terms, Try};
+pub use exemplars::{by_node, encode_exemplars};
 pub use frame::{Header, Refused, Reply};
 pub use pieces::{Most, Piece, encode_sections, pieces};
 pub use receiver::{Received, Receiver};
-pub use request::{Effect, Event, Request, Taken, Terms, Try};

@@ -46,6 +46,12 @@ const ROW_BYTES: usize = 19;
 /// Worst-case bytes per start timestamp.
 const START_BYTES: usize = 10;
 
+/// Returns the series indices in `only`, or all indices of the batch.
+pub(super) fn indices<'a>(batch: &Batch, only: Option<&'a [u32]>) -> impl Iterator<Item = u32> + use<'a> {
+    let count = only.map_or(batch.series.len(), <[u32]>::len);
+    (0..count).map(move |i| only.map_or(i as u32, |only| only[i]))
+}
+
 fn series_bytes(series: &BatchSeries) -> usize {
     SERIES_BYTES + ID_BYTES.max(series.labels_len as usize)
 }
@@ -100,8 +106,7 @@ impl Size {
 /// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `most`.
 /// Returns `None` if they fit without splitting. A piece exceeds the limits only if a single histogram does.
 pub fn pieces(batch: &Batch, only: Option<&[u32]>, most: &Most) -> Option<Vec<Piece>> {
-    let count = only.map_or(batch.series.len(), <[u32]>::len);
-    let wanted = || (0..count).map(|i| only.map_or(i as u32, |only| only[i]));
+    let wanted = || indices(batch, only);
     let sizes = wanted().map(|index| Size::of(batch, &batch.series[index as usize]));
     if sizes.fold(Size::default(), Size::and).fits(most) {
         return None;
@@ -198,9 +203,8 @@ impl Cutter<'_> {
 /// by id.
 pub fn encode_sections(batch: &Batch, only: Option<&[u32]>, shards: u32) -> Vec<u8> {
     let mut by_shard: BTreeMap<Shard, Vec<&BatchSeries>> = BTreeMap::new();
-    let count = only.map_or(batch.series.len(), <[u32]>::len);
-    for index in (0..count).map(|i| only.map_or(i, |only| only[i] as usize)) {
-        let series = &batch.series[index];
+    for index in indices(batch, only) {
+        let series = &batch.series[index as usize];
         by_shard.entry(series.id.shard(shards)).or_default().push(series);
     }
     let (mut encoder, mut out) = (Encoder::default(), Vec::new());

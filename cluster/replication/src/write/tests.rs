@@ -35,6 +35,7 @@ struct Cluster {
 
 struct Request {
     coordinator: Coordinator,
+    summary: Taken,
     local: Option<Durable>,
     frames: Vec<(NodeId, Bytes)>,
     replies: Vec<(NodeId, Vec<u8>)>,
@@ -60,31 +61,31 @@ impl Cluster {
         &self.nodes[&NodeId(node)].replica
     }
 
-    fn context(&self, consistency: Consistency) -> Context {
-        Context {
-            view: self.nodes[&ME].view.clone(),
+    fn options(&self, consistency: Consistency) -> Terms {
+        Terms {
+            consistency: Some(consistency),
             bounds: Bounds::ALL,
-            consistency,
             dictionary: self.dictionary.clone(),
             session: Session::new(1, 5),
-            timeout_ms: 1000,
+            most: Most::of_frame(1 << 20),
+            deadline_ms: 1000,
         }
     }
 
-    fn begin(&self, context: Context, batch: &Arc<Batch>, only: Option<&[u32]>) -> Request {
-        let mut coordinator = Coordinator::begin(context, batch, only);
-        let (local, outgoing) = match coordinator.local() {
-            (_, []) => (None, coordinator.on_local(Ok(Local::default()))),
-            (batch, indices) => match self.nodes[&ME].replica.append_replicated(batch, Some(indices), 0) {
-                Ok(appended) => {
-                    let local = Local { unknown: appended.unknown, rejected: appended.rejected };
-                    (Some(appended.durable), coordinator.on_local(Ok(local)))
+    fn begin(&self, options: Terms, batch: &Arc<Batch>, only: Option<&[u32]>) -> Request {
+        let mut coordinator = Coordinator::begin(&options, self.nodes[&ME].view.clone(), 0, batch, only);
+        let (result, local) = match coordinator.local() {
+            (_, []) => (Ok(Taken::default()), None),
+            (batch, indices) => {
+                match self.nodes[&ME].replica.append_replicated(batch, Some(indices), 0).map(Taken::split) {
+                    Ok((summary, durable)) => (Ok(summary), Some(durable)),
+                    Err(error) => (Err(error), None),
                 }
-                Err(error) => (None, coordinator.on_local(Err(&error))),
-            },
+            }
         };
+        let (summary, outgoing) = coordinator.on_local(result);
         let frames = outgoing.into_iter().map(|one| (one.to, one.body)).collect();
-        Request { coordinator, local, frames, replies: Vec::new() }
+        Request { coordinator, summary, local, frames, replies: Vec::new() }
     }
 
     fn deliver(&mut self, to: NodeId, frame: &Bytes) {
@@ -141,16 +142,16 @@ impl Cluster {
 
     /// Writes a batch as `ingest` does: unknown series are resubmitted with validated labels.
     fn write(&mut self, batch: &Arc<Batch>, consistency: Consistency) -> Vec<Verdict> {
-        let mut first = self.begin(self.context(consistency), batch, None);
+        let mut first = self.begin(self.options(consistency), batch, None);
         self.settle(&mut first);
         let mut verdicts = vec![first.coordinator.verdict()];
-        let unknown = first.coordinator.unknown().to_vec();
+        let unknown = first.summary.unknown.to_vec();
         if !unknown.is_empty() {
             let mut checked = Batch::clone(batch);
             unknown.iter().for_each(|&index| checked.series[index as usize].checked = true);
-            let mut second = self.begin(self.context(consistency), &Arc::new(checked), Some(&unknown));
+            let mut second = self.begin(self.options(consistency), &Arc::new(checked), Some(&unknown));
             self.settle(&mut second);
-            assert_eq!(second.coordinator.unknown(), [0u32; 0]);
+            assert_eq!(second.summary.unknown, [0u32; 0]);
             verdicts.push(second.coordinator.verdict());
         }
         verdicts
@@ -194,14 +195,14 @@ fn new_series_come_by_labels_then_known_ones_by_number_in_twelve_bytes_a_row() {
     assert_eq!(cluster.write(&unchecked(&all, 1), Consistency::Majority), [acknowledged(), acknowledged()]);
     for timestamp in [1_700_000_000_000, 1_700_000_015_000] {
         let batch = unchecked(&all, timestamp);
-        let mut request = cluster.begin(cluster.context(Consistency::All), &batch, None);
+        let mut request = cluster.begin(cluster.options(Consistency::All), &batch, None);
         assert_eq!(request.frames.len(), 2);
         assert_eq!(request.frames[0].1.as_ptr(), request.frames[1].1.as_ptr(), "one body for both");
         let bytes = request.frames[0].1.len() as f64 / 400.0;
         assert!(bytes < 12.0, "{bytes} bytes a row");
         cluster.settle(&mut request);
         assert_eq!(request.coordinator.verdict(), acknowledged());
-        assert!(request.coordinator.unknown().is_empty());
+        assert!(request.summary.unknown.is_empty());
     }
     let content = cluster.replica(1).content();
     assert_eq!(content.len(), 1200);
@@ -224,7 +225,7 @@ fn a_replica_that_lost_its_numbers_or_the_series_asks_and_gets_the_rows() {
     assert_eq!(cluster.replica(3).content().len(), 50);
     // The next write needs no resend.
     let batch = unchecked(&all, 3);
-    let mut request = cluster.begin(cluster.context(Consistency::All), &batch, None);
+    let mut request = cluster.begin(cluster.options(Consistency::All), &batch, None);
     for (to, frame) in std::mem::take(&mut request.frames) {
         cluster.deliver(to, &frame);
         let (_, reply, _) = &cluster.nodes[&to].replies[0];
@@ -245,19 +246,19 @@ fn a_node_without_replicas_of_a_shard_tells_what_it_cannot_place() {
     assert_eq!(rows, 100 * 2 * 3);
     // After a restart, node 1 has no series numbers, so it knows no series of the shards that it does not hold.
     cluster.dictionary = Arc::new(Dictionary::new(SHARDS));
-    let request = cluster.begin(cluster.context(Consistency::All), &unchecked(&all, 3), None);
+    let request = cluster.begin(cluster.options(Consistency::All), &unchecked(&all, 3), None);
     let view = &cluster.nodes[&ME].view;
     let held = view.held_by(ME);
     let foreign = all.iter().filter(|labels| !held.contains(KEY.id(labels.as_bytes()).shard(SHARDS))).count();
     assert!(foreign > 0);
-    assert_eq!(request.coordinator.unknown().len(), foreign);
+    assert_eq!(request.summary.unknown.len(), foreign);
 }
 
 #[test]
 fn an_epoch_that_differs_a_foreign_shard_and_malformed_bytes_change_nothing() {
     let mut cluster = Cluster::new(3, 3);
     let rows = batch(&[(labels("up", &[]), vec![(1, 1.0)])]);
-    let request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     let frame = request.frames[0].1.clone();
     let node = cluster.nodes.get_mut(&NodeId(2)).expect("there");
     let receive = |view: &View, frame: &[u8]| {
@@ -284,7 +285,7 @@ fn an_epoch_that_differs_a_foreign_shard_and_malformed_bytes_change_nothing() {
 fn a_node_that_is_known_to_be_removed_gives_nobody_rows_although_the_placement_is_the_same() {
     let mut cluster = Cluster::new(3, 3);
     let rows = batch(&[(labels("up", &[]), vec![(1, 1.0)])]);
-    let request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     let frame = request.frames[0].1.clone();
     let node = cluster.nodes.get_mut(&NodeId(2)).expect("there");
     let mut view = View::clone(&node.view);
@@ -305,12 +306,12 @@ fn what_is_out_of_bounds_reaches_nobody() {
     let mut cluster = Cluster::new(3, 3);
     let (up, down) = (labels("up", &[]), labels("down", &[]));
     let rows = batch(&[(up, vec![(5, 5.0), (50, 50.0), (7, 7.0), (500, 500.0)]), (down, vec![(500, 1.0)])]);
-    let context = Context { bounds: Bounds { oldest: 10, newest: 100 }, ..cluster.context(Consistency::All) };
-    let mut request = cluster.begin(context, &rows, None);
+    let options = Terms { bounds: Bounds { oldest: 10, newest: 100 }, ..cluster.options(Consistency::All) };
+    let mut request = cluster.begin(options, &rows, None);
     cluster.settle(&mut request);
     assert_eq!(request.coordinator.verdict(), acknowledged());
     let rejected: Vec<_> =
-        request.coordinator.rejected().iter().map(|r| (r.series, r.timestamp, r.rows, r.reason)).collect();
+        request.summary.rejected.iter().map(|r| (r.series, r.timestamp, r.rows, r.reason)).collect();
     assert_eq!(
         rejected,
         [
@@ -332,15 +333,15 @@ fn one_full_replica_does_not_matter_and_two_refuse_for_good() {
     let rows = |name| batch(&[(labels(name, &[]), vec![(1, 1.0)])]);
     assert_eq!(cluster.write(&rows("a"), Consistency::Majority), [acknowledged()]);
     cluster.replica(3).limit_series(Some(1));
-    let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows("b"), None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows("b"), None);
     cluster.settle(&mut request);
     let Verdict::Acknowledged { rejected } = request.coordinator.verdict() else { panic!("not decided") };
     assert_eq!((rejected.len(), rejected[0].reason), (1, RejectReason::SeriesLimit));
     assert!(matches!(request.coordinator.outcome(), Some(Err(Error::Limit { .. }))));
     // A local rejection is reported immediately, and no frame is sent.
     cluster.replica(1).limit_series(Some(0));
-    let request = cluster.begin(cluster.context(Consistency::Majority), &rows("c"), None);
-    assert_eq!(request.coordinator.rejected().len(), 1);
+    let request = cluster.begin(cluster.options(Consistency::Majority), &rows("c"), None);
+    assert_eq!(request.summary.rejected.len(), 1);
     assert!(request.frames.is_empty());
 }
 
@@ -349,7 +350,7 @@ fn without_a_majority_the_shards_are_named_and_what_was_missed_becomes_a_hint() 
     let mut cluster = Cluster::new(3, 3);
     let rows = batch(&[(labels("up", &[]), vec![(1, 1.0)])]);
     let shard = rows.series[0].id.shard(SHARDS);
-    let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     request.frames.retain(|(to, _)| *to != NodeId(3));
     cluster.settle(&mut request);
     assert_eq!(request.coordinator.verdict(), acknowledged());
@@ -360,7 +361,7 @@ fn without_a_majority_the_shards_are_named_and_what_was_missed_becomes_a_hint() 
     assert_eq!(missed.len(), 1);
     assert_eq!(missed[0].node, NodeId(3));
 
-    let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     request.coordinator.on_failed(NodeId(2), "connection refused");
     request.frames.clear();
     cluster.settle(&mut request);
@@ -380,7 +381,7 @@ fn without_a_majority_the_shards_are_named_and_what_was_missed_becomes_a_hint() 
 fn a_replica_that_has_not_heard_of_the_placement_is_asked_again_and_a_newer_one_is_told() {
     let mut cluster = Cluster::new(3, 3);
     let rows = batch(&[(labels("up", &[]), vec![(1, 1.0)])]);
-    let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     let behind = Reply::BehindEpoch { epoch: 0 }.encode(1);
     let again = request.coordinator.on_reply(NodeId(2), &behind).expect("once more");
     assert!(again.after_ms > 0 && again.to == NodeId(2) && again.body == request.frames[0].1);
@@ -402,7 +403,7 @@ fn a_reply_that_makes_no_sense_is_a_failure_of_its_sender() {
         vec![1, 99],
     ];
     for lie in lies {
-        let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+        let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
         assert_eq!(request.coordinator.on_reply(NodeId(2), &lie), None);
         assert!(!request.coordinator.waiting().contains(&NodeId(2)));
         request.frames.clear();
@@ -410,7 +411,7 @@ fn a_reply_that_makes_no_sense_is_a_failure_of_its_sender() {
         assert_eq!(request.coordinator.verdict(), Verdict::Waiting, "the others decide");
     }
     // The coordinator gives up on a replica that keeps asking for resends.
-    let mut request = cluster.begin(cluster.context(Consistency::Majority), &rows, None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows, None);
     for round in 1..20 {
         let asks = Reply::Appended { missing: vec![0], unknown: vec![], refused: vec![] };
         request.coordinator.on_reply(NodeId(2), &asks.encode(round));
@@ -425,7 +426,7 @@ fn a_reply_that_comes_twice_counts_once() {
     cluster.write(&unchecked(&all, 1), Consistency::All);
     cluster.nodes.get_mut(&NodeId(2)).expect("there").replica = Memory::new(SHARDS);
     let rows = unchecked(&all, 2);
-    let mut request = cluster.begin(cluster.context(Consistency::All), &rows, None);
+    let mut request = cluster.begin(cluster.options(Consistency::All), &rows, None);
     for (to, frame) in std::mem::take(&mut request.frames) {
         cluster.deliver(to, &frame);
     }
@@ -491,9 +492,9 @@ proptest! {
         let mut rows = Arc::unwrap_or_clone(unchecked(&all, 2));
         rows.series.iter_mut().for_each(|one| one.checked = checked);
         let rows = Arc::new(rows);
-        let mut request = cluster.begin(cluster.context(consistency), &rows, None);
+        let mut request = cluster.begin(cluster.options(consistency), &rows, None);
         let taken: Vec<u32> =
-            (0..6).filter(|index| !request.coordinator.unknown().contains(index)).collect();
+            (0..6).filter(|index| !request.summary.unknown.contains(index)).collect();
         prop_assert!(!checked || taken.len() == 6);
         let mut decided = false;
         for step in steps {

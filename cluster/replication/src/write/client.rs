@@ -1,0 +1,241 @@
+//! State machine for one [`Sink::append`](model::Sink::append): splits the batch into pieces that fit into a frame,
+//! holds back the cluster's first write, and replicates the pieces in order ([`PieceWrite`]).
+//!
+//! ```text
+//!                                    ┌─ first write ─► ProposeHasData ─► Changed ─┐
+//!                                    │                                            ▼
+//! begin ─► Append (every piece) ─► Appended ─────────────────────────► piece 0, piece 1, … ─► Answer
+//! ```
+//!
+//! The state machine does no I/O. The placement may change or the deadline may pass between any two events.
+//!
+//! Invariant: nothing is sent or acknowledged until the control plane has recorded that the cluster has data. Before
+//! that, the placement may be replaced entirely.
+
+use super::request::{Conditions, Decision, PieceWrite};
+use super::{Effect, Event, Taken, Terms, Try, pieces};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::machine::{Machine, Now};
+use cluster_core::view::View;
+use model::{Appended, Batch, Error, Replica, SeriesId};
+use std::sync::Arc;
+
+/// The state of one client write. See the module documentation.
+pub struct ClientWrite {
+    conditions: Conditions,
+    pieces: Vec<PieceWrite>,
+    /// For each piece, the indices of its series in the client's batch. Empty if the batch was not split.
+    origins: Vec<Vec<u32>>,
+    /// The combined result of the pieces' first local appends.
+    summary: Taken,
+    /// Number of pieces with a result. Pieces are sent one at a time, so that a write takes no more space in the peer
+    /// queues than a single piece.
+    decided: usize,
+    /// The worst result of any piece so far.
+    outcome: Result<(), Error>,
+    gate: Gate,
+}
+
+/// Whether frames may be sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Gate {
+    /// The local appends are still running.
+    Appending,
+    /// Waiting for the control plane to record that the cluster has data.
+    Proposing,
+    Open,
+    /// The whole write has failed.
+    Failed,
+}
+
+impl Machine for ClientWrite {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        self.conditions.now_ms = now.ms;
+        match event {
+            _ if self.gate == Gate::Failed => {}
+            // The event belongs to an abandoned attempt.
+            Event::Appended(of, _)
+            | Event::Durable(of, _)
+            | Event::Reply(of, ..)
+            | Event::Failed { of, .. }
+                if self.pieces[of.piece].attempt() != of => {}
+            Event::Appended(of, result) => match self.pieces[of.piece].on_appended(result) {
+                Err(error) => self.fail(error, effects),
+                Ok(summary) if self.gate == Gate::Appending => {
+                    self.on_first_append(of.piece, summary, effects)
+                }
+                Ok(summary) => self.drive(of.piece, effects, |piece, conditions, effects| {
+                    piece.resume(&summary, conditions, effects)
+                }),
+            },
+            Event::Durable(of, result) => {
+                self.pieces[of.piece].on_durable(result);
+                self.drive(of.piece, effects, PieceWrite::advance);
+            }
+            Event::Reply(of, node, reply) => {
+                effects
+                    .extend(self.pieces[of.piece].on_reply(node, &reply).map(|next| Effect::Send(of, next)));
+                self.drive(of.piece, effects, PieceWrite::advance);
+            }
+            Event::Failed { of, node, why, is_busy } => {
+                self.pieces[of.piece].on_failed(node, &why, is_busy);
+                self.drive(of.piece, effects, PieceWrite::advance);
+            }
+            Event::Changed(view) => {
+                self.conditions.view = view;
+                if self.gate == Gate::Proposing && self.conditions.view.has_data {
+                    self.open(effects);
+                }
+                (0..self.pieces.len()).for_each(|at| self.pieces[at].on_view(&self.conditions, effects));
+            }
+            Event::Crowded => self.conditions.is_crowded = true,
+            Event::NotNoted => self.on_proposal_failed(effects),
+            Event::Late => {
+                self.conditions.is_late = true;
+                self.on_proposal_failed(effects);
+                (0..self.pieces.len()).for_each(|at| self.drive(at, effects, PieceWrite::advance));
+            }
+        }
+    }
+}
+
+impl ClientWrite {
+    /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
+    pub fn begin(
+        options: Terms,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+        view: Arc<View>,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> ClientWrite {
+        let split = pieces(batch, only, &options.most);
+        let conditions = Conditions { options, view, now_ms: now.ms, is_late: false, is_crowded: false };
+        let mut begin = |at, batch, only| PieceWrite::begin(at, batch, only, &conditions, effects);
+        let (pieces, origins) = match split {
+            None => (vec![begin(0, batch.clone(), only.map(<[u32]>::to_vec))], Vec::new()),
+            Some(split) => split
+                .into_iter()
+                .enumerate()
+                .map(|(at, piece)| (begin(at, piece.batch, None), piece.series))
+                .unzip(),
+        };
+        let (summary, gate) = (Taken::default(), Gate::Appending);
+        ClientWrite { conditions, pieces, origins, summary, decided: 0, outcome: Ok(()), gate }
+    }
+
+    /// Appends an attempt's local rows to `replica`.
+    ///
+    /// # Errors
+    /// Fails like [`model::Sink::append`].
+    pub fn append(&self, of: Try, replica: &dyn Replica) -> Result<Appended, Error> {
+        self.pieces[of.piece].append(replica)
+    }
+
+    /// Adds a piece's result to the summary, and starts replication once all local appends are done.
+    fn on_first_append(&mut self, at: usize, mut summary: Taken, effects: &mut Vec<Effect>) {
+        if let Some(origins) = self.origins.get(at) {
+            let rejected = summary.rejected.iter_mut().map(|rejection| &mut rejection.series);
+            summary.unknown.iter_mut().chain(rejected).for_each(|index| *index = origins[*index as usize]);
+        }
+        self.summary.written.floats += summary.written.floats;
+        self.summary.written.histograms += summary.written.histograms;
+        self.summary.unknown.append(&mut summary.unknown);
+        self.summary.rejected.append(&mut summary.rejected);
+        if !self.pieces.iter().all(PieceWrite::is_held) {
+            return;
+        }
+        // A write with only rejected rows or metadata stores nothing, so it must not pin the placement.
+        let is_first = !self.conditions.view.has_data && self.pieces.iter().any(PieceWrite::stores_rows);
+        if !is_first || planted(Mistake::SkipNote) {
+            return self.open(effects);
+        }
+        self.gate = Gate::Proposing;
+        match self.conditions.is_late {
+            true => self.on_proposal_failed(effects),
+            false => effects.push(Effect::Note),
+        }
+    }
+
+    fn open(&mut self, effects: &mut Vec<Effect>) {
+        self.gate = Gate::Open;
+        self.drive(0, effects, PieceWrite::release);
+    }
+
+    fn on_proposal_failed(&mut self, effects: &mut Vec<Effect>) {
+        if self.gate == Gate::Proposing {
+            let reason = "the control plane has no leader that takes note of the first data";
+            self.fail(Error::Busy { reason, retry_after_s: 1 }, effects);
+        }
+    }
+
+    /// Steps a piece. If that decides the piece, releases the next piece or responds to the client.
+    fn drive(
+        &mut self,
+        at: usize,
+        effects: &mut Vec<Effect>,
+        step: impl FnOnce(&mut PieceWrite, &Conditions, &mut Vec<Effect>) -> Decision,
+    ) {
+        let Some(outcome) = step(&mut self.pieces[at], &self.conditions, effects) else { return };
+        self.decided += 1;
+        // A retryable error takes precedence over a permanent one, so that the client resends the whole write.
+        let is_worse = matches!((&self.outcome, &outcome), (Ok(()), _) | (Err(Error::Limit { .. }), Err(_)));
+        if is_worse && (at == 0 || !planted(Mistake::FirstPartOnly)) {
+            self.outcome = outcome;
+        }
+        match self.decided < self.pieces.len() {
+            true => self.drive(self.decided, effects, PieceWrite::release),
+            false => effects.push(Effect::Answer(self.outcome.clone())),
+        }
+        self.pieces[at].finish(&self.conditions, effects);
+    }
+
+    /// Fails the whole write.
+    fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
+        self.gate = Gate::Failed;
+        self.pieces.iter_mut().for_each(PieceWrite::abandon);
+        effects.push(Effect::Answer(Err(error)));
+    }
+
+    /// Takes the combined result of the local appends. The initial effects must have been performed.
+    pub fn take_summary(&mut self) -> Taken {
+        assert_ne!(self.gate, Gate::Appending, "BUG: the local appends have not finished");
+        self.summary.unknown.sort_unstable();
+        self.summary.unknown.dedup();
+        std::mem::take(&mut self.summary)
+    }
+
+    /// Returns whether all pieces are finished and no replica is pending.
+    pub fn is_over(&self) -> bool {
+        self.pieces.iter().all(PieceWrite::is_over)
+    }
+
+    /// Returns the latest view given to the write. A newer view must be delivered before any other event.
+    pub fn view(&self) -> &Arc<View> {
+        &self.conditions.view
+    }
+
+    /// Returns whether the write is waiting for [`Event::Changed`].
+    pub fn awaits_view(&self) -> bool {
+        self.gate == Gate::Proposing || self.pieces.iter().any(PieceWrite::awaits_view)
+    }
+
+    /// Returns whether no other node is involved, so that the write ends with its response.
+    pub fn is_local(&self) -> bool {
+        self.pieces.iter().all(PieceWrite::is_local)
+    }
+
+    /// Returns the batches that the write keeps in memory.
+    pub fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.pieces.iter().map(PieceWrite::batch)
+    }
+
+    /// Returns the view of the latest attempt to write a series.
+    pub fn view_of(&self, id: SeriesId) -> Option<&Arc<View>> {
+        let contains = |piece: &&PieceWrite| piece.batch().series.iter().any(|series| series.id == id);
+        self.pieces.iter().find(contains).map(PieceWrite::view)
+    }
+}
