@@ -4,6 +4,9 @@ use crate::placement::NodeId;
 use std::net::IpAddr;
 use std::time::Duration;
 
+/// Maximum size of a frame body.
+pub const FRAME_BYTES_MAX: usize = 16 << 20;
+
 /// The type of a frame's body. It determines the lane and the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
@@ -100,7 +103,7 @@ impl Bounds {
 impl Default for Bounds {
     fn default() -> Bounds {
         Bounds {
-            frame_bytes_max: frame::BYTES_MAX,
+            frame_bytes_max: FRAME_BYTES_MAX,
             queue_frames_max: 4096,
             queue_bytes_max: 64 << 20,
             served_frames_max: 1024,

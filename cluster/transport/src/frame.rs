@@ -6,7 +6,7 @@ use super::Kind;
 use bytes::{Buf, BufMut, Bytes};
 
 /// Maximum size of a frame body. The header adds up to [`HEADER_BYTES_MAX`].
-pub const BYTES_MAX: usize = 16 << 20;
+pub const BYTES_MAX: usize = cluster_core::peer::FRAME_BYTES_MAX;
 
 /// Maximum size of a frame header: the kind or status byte, and two varints.
 pub const HEADER_BYTES_MAX: usize = 1 + 10 + 5;

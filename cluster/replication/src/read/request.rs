@@ -163,7 +163,7 @@ impl Local {
 }
 
 /// Creates the readers for one attempt.
-type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
+pub(super) type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
 
 /// The state machine for one client read, across all its attempts.
 pub struct Request<R> {

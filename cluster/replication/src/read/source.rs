@@ -4,10 +4,10 @@
 //! then read on a separate thread, while the calling thread processes responses as they arrive.
 
 use super::coordinator::Why;
+use super::executor::{Executor, Inbox, Mailbox, block_on, queue};
 use super::lookup::Lookup;
-use super::request::{Effect, Event, Local, Options, Reader, Request, Shared, Token};
+use super::request::{Begin, Effect, Event, Options, Reader, Request, Shared, Token};
 use super::select::Select;
-use super::serve::Stop;
 use super::set::Set;
 use super::wire::{Body, Chunk, Question, What};
 use cluster_core::machine::{Machine, Now};
@@ -17,16 +17,13 @@ use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
     Source, TimeRange, Timestamp,
 };
-use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 /// Sends requests to other nodes.
-pub trait Asker: Send + Sync {
+pub trait Asker: Send + Sync + 'static {
     /// Sends a request without blocking. The response goes to `inbox`. Dropping the returned guard cancels the request.
     fn ask(&self, to: NodeId, request: Vec<u8>, timeout_ms: u64, inbox: Inbox) -> Box<dyn Any + Send>;
 
@@ -35,64 +32,6 @@ pub trait Asker: Send + Sync {
 
     /// Reports that the replicas of `shards` differed within `range`, so that repair can prioritize them.
     fn differed(&self, _shards: &ShardSet, _range: TimeRange) {}
-}
-
-/// Receives the chunks of one response. Never blocks; queued bytes are bounded by [`Options::fetch_bytes_max`].
-pub struct Inbox {
-    mailbox: Mailbox,
-    token: Token,
-    ended: bool,
-}
-
-/// The sending end of one read's event channel.
-#[derive(Clone)]
-struct Mailbox {
-    to: Sender<Event>,
-    queued: Arc<AtomicU64>,
-    bytes_max: u64,
-}
-
-impl Mailbox {
-    fn new(bytes_max: u64) -> (Mailbox, Receiver<Event>) {
-        let (to, from) = channel();
-        (Mailbox { to, queued: Arc::default(), bytes_max }, from)
-    }
-
-    fn inbox(&self, token: Token) -> Inbox {
-        Inbox { mailbox: self.clone(), token, ended: false }
-    }
-}
-
-impl Inbox {
-    /// Queues a chunk of the response. Returns [`Stop`] if the reader is gone or the queue is full.
-    pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
-        let Mailbox { to, queued, bytes_max } = &self.mailbox;
-        if queued.load(Ordering::Relaxed) > *bytes_max {
-            self.fail("more came than could be taken");
-            return Err(Stop);
-        }
-        queued.fetch_add(chunk.len() as u64, Ordering::Relaxed);
-        to.send(Event::Chunk(self.token, chunk)).map_err(|_| Stop)
-    }
-
-    /// Ends the response. The reader treats this as a failure unless the response was already complete.
-    pub fn fail(&mut self, why: impl Into<String>) {
-        self.end(Event::Failed(self.token, why.into()));
-    }
-
-    fn end(&mut self, last: Event) {
-        if !std::mem::replace(&mut self.ended, true) {
-            // The reader may already be gone.
-            let _ = self.mailbox.to.send(last);
-        }
-    }
-}
-
-impl Drop for Inbox {
-    fn drop(&mut self) {
-        // Ignored if the response was complete.
-        self.fail("the connection ended");
-    }
 }
 
 /// A [`Source`] that reads the whole cluster through one node.
@@ -119,30 +58,26 @@ impl<A: Asker> ClusterSource<A> {
         ClusterSource { view, replica, asker, shared, options }
     }
 
-    /// Creates the request for `selections`, with one reader per selection.
-    pub fn begin_selects(&self, selections: &[Selection]) -> Request<Select> {
-        let kept = |selection: &Selection| {
-            let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
-            Selection { range, shards, ..selection.clone() }
-        };
-        let selections: Vec<Selection> = selections.iter().map(kept).collect();
-        Request::new(
-            Box::new(move |view, plan, bounds| {
-                let select =
-                    |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
-                selections.iter().map(select).collect()
-            }),
-            self.options.clone(),
-            self.shared.clone(),
-            self.asker.now_ms(),
-        )
-    }
-
-    /// Returns the series read for `selections`, and reports differing replicas to repair.
+    /// Reads the series of each selection, and reports differing replicas to repair.
     ///
     /// # Errors
     /// Fails if too few replicas responded or a limit was exceeded.
-    pub fn finish_selects(&self, selections: &[Selection], readers: Vec<Select>) -> Result<Vec<Set>, Error> {
+    pub async fn select_on(
+        &self,
+        executor: impl Executor,
+        selections: &[Selection],
+    ) -> Result<Vec<Set>, Error> {
+        let clip = |selection: &Selection| {
+            let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
+            Selection { range, shards, ..selection.clone() }
+        };
+        let clipped: Vec<Selection> = selections.iter().map(clip).collect();
+        let begin: Begin<Select> = Box::new(move |view, plan, bounds| {
+            let select =
+                |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
+            clipped.iter().map(select).collect()
+        });
+        let readers = self.run(executor, begin).await;
         let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
         for (set, selection) in sets.iter().zip(selections) {
             if !set.differing().is_empty() {
@@ -152,72 +87,51 @@ impl<A: Asker> ClusterSource<A> {
         Ok(sets)
     }
 
-    /// Creates the request for a lookup of series, label names or label values. It has exactly one reader.
-    pub fn begin_lookup(&self, what: What, query: &LabelQuery) -> Request<Lookup> {
+    /// Looks up series, label names or label values.
+    pub async fn lookup_on(&self, executor: impl Executor, what: What, query: &LabelQuery) -> Lookup {
         let (range, shards) = self.kept(query.range, query.shards.as_ref());
         let query = LabelQuery { range, shards, ..query.clone() };
-        Request::new(
-            Box::new(move |view, plan, bounds| {
-                vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
-            }),
-            self.options.clone(),
-            self.shared.clone(),
-            self.asker.now_ms(),
-        )
+        let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
+            vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
+        });
+        self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
     }
 
-    /// Performs a request's effects until the request finishes.
-    fn run<R: Reader>(&self, mut request: Request<R>) -> Vec<R> {
-        let (mailbox, events) = Mailbox::new(self.options.fetch_bytes_max);
-        std::thread::scope(|scope| {
-            let (mut effects, mut asked) = (Vec::new(), Vec::new());
-            while let Some(wake_at_ms) = request.wake_at_ms() {
-                // Process queued events before a tick, so that a replica that has responded is not taken for slow.
-                let first = match wake_at_ms.saturating_sub(self.asker.now_ms()) {
-                    0 => events.try_recv().ok(),
-                    wait_ms => events.recv_timeout(Duration::from_millis(wait_ms)).ok(),
-                };
-                let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
-                for event in std::iter::once(first).chain(events.try_iter()) {
-                    if let Event::Chunk(_, bytes) = &event {
-                        mailbox.queued.fetch_sub(bytes.len() as u64, Ordering::Relaxed);
+    /// Performs a read's effects until it finishes, and returns the readers of its last attempt.
+    async fn run<R: Reader>(&self, mut executor: impl Executor, begin: Begin<R>) -> Vec<R> {
+        let mut request = Request::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
+        let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
+        let (mut effects, mut asked) = (Vec::new(), Vec::new());
+        while let Some(wake_at_ms) = request.wake_at_ms() {
+            // Process queued events before a tick, so that a replica that has responded is not taken for slow.
+            let first = executor.receive(wake_at_ms.saturating_sub(self.asker.now_ms())).await;
+            let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
+            for event in std::iter::once(first).chain(std::iter::from_fn(|| executor.try_receive())) {
+                mailbox.release(&event);
+                request.step(Now::at(self.asker.now_ms()), event, &mut effects);
+            }
+            let mut reads = Vec::new();
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Ask { token, peer, request, timeout_ms } => {
+                        asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
                     }
-                    request.step(Now::at(self.asker.now_ms()), event, &mut effects);
-                }
-                let mut own = Vec::new();
-                for effect in effects.drain(..) {
-                    match effect {
-                        Effect::Ask { token, peer, request, timeout_ms } => {
-                            asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
-                        }
-                        Effect::Work(local) => own.push(local),
-                        Effect::Cancel => asked.clear(),
+                    Effect::Work(local) => {
+                        let (replica, asker) = (self.replica.clone(), self.asker.clone());
+                        let mut inbox = mailbox.inbox(local.token);
+                        reads.push(move || {
+                            let last = local.perform(&*replica, &|| asker.now_ms(), |chunk| inbox.put(chunk));
+                            inbox.end(last);
+                        });
                     }
-                }
-                if !own.is_empty() {
-                    let work = self.own_work(own, &mailbox);
-                    // Read on this thread if no peer was asked, or if spawning a thread fails.
-                    if asked.is_empty()
-                        || std::thread::Builder::new().spawn_scoped(scope, work.clone()).is_err()
-                    {
-                        work();
-                    }
+                    Effect::Cancel => executor.cancel(std::mem::take(&mut asked)),
                 }
             }
-        });
-        request.finish()
-    }
-
-    /// Returns a closure that performs the local reads and can run on any thread.
-    fn own_work(&self, all: Vec<Local>, mailbox: &Mailbox) -> impl Fn() + Clone + Send {
-        let all = Arc::new(Mutex::new(all));
-        move || {
-            for local in all.lock().drain(..) {
-                let mut inbox = mailbox.inbox(local.token);
-                let last = local.perform(&*self.replica, &|| self.asker.now_ms(), |chunk| inbox.put(chunk));
-                inbox.end(last);
+            if !reads.is_empty() {
+                executor.read_local(reads, !asked.is_empty());
             }
         }
+        request.finish()
     }
 
     /// Clips `range` to the retention period. Also returns the shards to ask: none if the clipped range is empty.
@@ -230,7 +144,7 @@ impl<A: Asker> ClusterSource<A> {
     }
 
     fn lookup(&self, what: What, query: &LabelQuery) -> Lookup {
-        self.run(self.begin_lookup(what, query)).pop().expect("BUG: a read without its reader")
+        block_on(async |executor| self.lookup_on(executor, what, query).await)
     }
 
     /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
@@ -240,7 +154,8 @@ impl<A: Asker> ClusterSource<A> {
         let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
         let deadline = self.asker.now_ms().saturating_add(wait);
         let request = Question { epoch: view.epoch(), timeout_ms: wait, body }.encode();
-        let (mailbox, from) = Mailbox::new(self.options.fetch_bytes_max);
+        let (post, from) = queue();
+        let mailbox = Mailbox::new(post, self.options.fetch_bytes_max);
         let (mut open, mut silent, mut handles) = (BTreeMap::new(), Vec::new(), Vec::new());
         let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
         for (number, (id, peer)) in (0..).zip(others) {
@@ -280,7 +195,7 @@ impl<A: Asker> ClusterSource<A> {
     }
 
     fn selects(&self, selections: &[Selection]) -> Result<Vec<Set>, Error> {
-        self.finish_selects(selections, self.run(self.begin_selects(selections)))
+        block_on(async |executor| self.select_on(executor, selections).await)
     }
 }
 

@@ -209,8 +209,7 @@ impl Reply {
             1 => Reply::StaleEpoch { epoch: input.u64()? },
             2 => Reply::BehindEpoch { epoch: input.u64()? },
             3 => {
-                let shard = input.shard()?;
-                Reply::NotHeld { shard }
+                Reply::NotHeld { shard: input.shard()? }
             }
             code @ (4 | 5) => {
                 let why = String::from_utf8_lossy(input.bytes()?);
@@ -244,7 +243,7 @@ mod tests {
                 .prop_map(|(missing, unknown, refused)| Reply::Appended { missing, unknown, refused }),
             any::<u64>().prop_map(|epoch| Reply::StaleEpoch { epoch }),
             any::<u64>().prop_map(|epoch| Reply::BehindEpoch { epoch }),
-            any::<u16>().prop_map(|shard| Reply::NotHeld { shard }),
+            any::<u16>().prop_map(|shard| Reply::NotHeld { shard: Shard(shard) }),
             "[a-z ]{0,40}".prop_map(|why| Reply::Failed { why }),
             "[a-z ]{0,40}".prop_map(|why| Reply::Never { why }),
         ]

@@ -8,7 +8,7 @@ mod read;
 
 pub use calls::Packet;
 pub use host::Host;
-pub use read::perform_read;
+pub use read::ReadExecutor;
 
 use super::network::Machine;
 use super::program::Program;

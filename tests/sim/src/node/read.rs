@@ -1,66 +1,47 @@
-//! Drives a read in an async task, as `ClusterSource` does on a blocking thread.
+//! Runs the cluster's read loop in an async task instead of on a blocking thread.
 
-use cluster_core::machine::{Machine, Now};
-use cluster_core::peer::Kind;
-use cluster_node::Node;
-use cluster_node::performer::{Ask, EachChunk, Performer, Thread};
-use cluster_replication::read::request::{Effect, Event, Reader};
-use cluster_replication::read::{Request, Stop};
-use model::Replica;
-use std::ops::ControlFlow;
+use super::Host;
+use cluster_node::performer::{Performer, Thread};
+use cluster_replication::read::request::Event;
+use cluster_replication::read::{Executor, Post, Stop};
+use std::any::Any;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// Performs the request's effects until it completes.
-pub async fn perform_read<R: Reader>(
-    performer: &(dyn Performer + 'static),
-    node: &Node,
-    replica: Arc<dyn Replica>,
-    mut request: Request<R>,
-) -> Vec<R> {
-    let (mailbox, mut events) = mpsc::unbounded_channel();
-    let mut effects = Vec::new();
-    while let Some(wake_at_ms) = request.wake_at_ms() {
-        let event = performer.within(wake_at_ms.saturating_sub(performer.now_ms()), events.recv()).await;
-        let now_ms = performer.now_ms();
-        request.step(
-            Now::at(now_ms),
-            event.flatten().unwrap_or_else(|| Event::Tick(node.view())),
-            &mut effects,
-        );
-        for effect in effects.drain(..) {
-            let (mailbox, replica) = (mailbox.clone(), replica.clone());
-            let post = move |event| mailbox.send(event).map_err(|_| Stop);
-            match effect {
-                Effect::Ask { token, peer, request, timeout_ms } => {
-                    let post_end = post.clone();
-                    let each: EachChunk = Box::new(move |chunk| {
-                        let _ = post(match chunk {
-                            Ok(chunk) => Event::Chunk(token, chunk.into()),
-                            Err(error) => Event::Failed(token, error.to_string()),
-                        });
-                        ControlFlow::Continue(())
-                    });
-                    let streaming = performer
-                        .stream(Ask { to: peer, kind: Kind::Read, body: request.into(), timeout_ms }, each);
-                    performer.spawn(Box::pin(async move {
-                        streaming.await;
-                        let _ = post_end(Event::Failed(token, "the answer ended".to_owned()));
-                    }));
-                }
-                Effect::Work(local) => {
-                    let token = local.token;
-                    let work = move || {
-                        _ = post(
-                            local.perform(&*replica, &|| now_ms, |chunk| post(Event::Chunk(token, chunk))),
-                        )
-                    };
-                    performer.work(Thread::Any, Box::new(work));
-                }
-                // Cancel nothing, to model responses that are already in flight.
-                Effect::Cancel => {}
-            }
-        }
+pub struct ReadExecutor {
+    host: Host,
+    post: Post,
+    events: UnboundedReceiver<Event>,
+    /// Guards of cancelled requests. They are kept, to model responses that are already in flight.
+    cancelled: Vec<Box<dyn Any + Send>>,
+}
+
+impl ReadExecutor {
+    pub fn new(host: &Host) -> ReadExecutor {
+        let (sender, events) = unbounded_channel();
+        let post: Post = Arc::new(move |event| sender.send(event).map_err(|_| Stop));
+        ReadExecutor { host: host.clone(), post, events, cancelled: Vec::new() }
     }
-    request.finish()
+}
+
+impl Executor for ReadExecutor {
+    fn sender(&self) -> Post {
+        self.post.clone()
+    }
+
+    async fn receive(&mut self, timeout_ms: u64) -> Option<Event> {
+        <dyn Performer>::within(&self.host, timeout_ms, self.events.recv()).await.flatten()
+    }
+
+    fn try_receive(&mut self) -> Option<Event> {
+        self.events.try_recv().ok()
+    }
+
+    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, _: bool) {
+        reads.into_iter().for_each(|read| self.host.work(Thread::Any, Box::new(read)));
+    }
+
+    fn cancel(&mut self, guards: Vec<Box<dyn Any + Send>>) {
+        self.cancelled.extend(guards);
+    }
 }

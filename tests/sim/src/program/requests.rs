@@ -7,7 +7,7 @@ use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
 use crate::clients::{Answer, Operation, Request};
 use crate::drills::NAMESPACE;
-use crate::node::{Host, Process, perform_read};
+use crate::node::{Host, Process, ReadExecutor};
 use crate::values::Row;
 use crate::world::Out;
 use cluster_core::quorum::Consistency;
@@ -155,16 +155,12 @@ impl Api {
         let Some(what) = &wanted.what else {
             let selections = [Selection { matchers, range, series_max: 100_000, shards: None }];
             let Some(source) = source else { return replica.select(&selections[0]).map(Found::Samples) };
-            let readers = perform_read(host, node, replica.clone(), source.begin_selects(&selections)).await;
-            return Ok(Found::Samples(Box::new(source.finish_selects(&selections, readers)?.remove(0))));
+            let mut sets = source.select_on(ReadExecutor::new(host), &selections).await?;
+            return Ok(Found::Samples(Box::new(sets.remove(0))));
         };
         let query = LabelQuery { selectors: vec![matchers], range, limit: None, shards: None };
         let lookup = match source {
-            Some(source) => {
-                perform_read(host, node, replica.clone(), source.begin_lookup(what.clone(), &query))
-                    .await
-                    .pop()
-            }
+            Some(source) => Some(source.lookup_on(ReadExecutor::new(host), what.clone(), &query).await),
             None => None,
         };
         let texts = |series: Limited<Labels>| series.items.iter().map(ToString::to_string).collect();

@@ -1,0 +1,144 @@
+//! The environment of a read: its event queue, and the threads on which it waits and reads the local replica.
+
+use super::request::{Event, Token};
+use super::serve::Stop;
+use parking_lot::Mutex;
+use std::any::Any;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use std::task::{Context, Poll, Waker};
+use std::thread::{Builder, Scope};
+use std::time::Duration;
+
+/// Appends an event to a read's queue. Fails if the read has ended.
+pub type Post = Arc<dyn Fn(Event) -> Result<(), Stop> + Send + Sync>;
+
+/// Runs one read, and makes no decisions. Implemented by [`Blocking`] and by the simulator.
+pub trait Executor {
+    /// Returns the sending end of the event queue.
+    fn sender(&self) -> Post;
+
+    /// Returns the next event, or `None` if none arrives within `timeout_ms`.
+    fn receive(&mut self, timeout_ms: u64) -> impl Future<Output = Option<Event>> + Send;
+
+    /// Returns the next event if one is queued.
+    fn try_receive(&mut self) -> Option<Event>;
+
+    /// Runs blocking reads of the local replica. `awaits_peers` is true if responses may arrive meanwhile.
+    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, awaits_peers: bool);
+
+    /// Cancels requests to peers by dropping their guards.
+    fn cancel(&mut self, _guards: Vec<Box<dyn Any + Send>>) {}
+}
+
+/// The executor that blocks the query's thread. Its futures are never pending.
+pub(super) struct Blocking<'scope, 'env> {
+    scope: &'scope Scope<'scope, 'env>,
+    post: Post,
+    events: Receiver<Event>,
+}
+
+/// Runs `read` on this thread, and waits for its local reads.
+pub(super) fn block_on<T>(read: impl AsyncFnOnce(Blocking<'_, '_>) -> T) -> T {
+    std::thread::scope(|scope| {
+        let (post, events) = queue();
+        let read = pin!(read(Blocking { scope, post, events }));
+        match read.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => panic!("BUG: a blocking read has yielded"),
+        }
+    })
+}
+
+pub(super) fn queue() -> (Post, Receiver<Event>) {
+    let (sender, events) = channel();
+    (Arc::new(move |event| sender.send(event).map_err(|_| Stop)), events)
+}
+
+impl Executor for Blocking<'_, '_> {
+    fn sender(&self) -> Post {
+        self.post.clone()
+    }
+
+    fn receive(&mut self, timeout_ms: u64) -> impl Future<Output = Option<Event>> + Send {
+        std::future::ready(self.events.recv_timeout(Duration::from_millis(timeout_ms)).ok())
+    }
+
+    fn try_receive(&mut self) -> Option<Event> {
+        self.events.try_recv().ok()
+    }
+
+    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, awaits_peers: bool) {
+        let reads = Arc::new(Mutex::new(reads));
+        let work = move || reads.lock().drain(..).for_each(|read| read());
+        if !awaits_peers || Builder::new().spawn_scoped(self.scope, work.clone()).is_err() {
+            work();
+        }
+    }
+}
+
+/// Receives the chunks of one response. Never blocks; queued bytes are bounded by `limits.query_fetch_bytes_max`.
+pub struct Inbox {
+    mailbox: Mailbox,
+    token: Token,
+    ended: bool,
+}
+
+/// The sending end of one read's event queue, with a limit on the queued bytes.
+#[derive(Clone)]
+pub(super) struct Mailbox {
+    post: Post,
+    queued: Arc<AtomicU64>,
+    bytes_max: u64,
+}
+
+impl Mailbox {
+    pub fn new(post: Post, bytes_max: u64) -> Mailbox {
+        Mailbox { post, queued: Arc::default(), bytes_max }
+    }
+
+    pub fn inbox(&self, token: Token) -> Inbox {
+        Inbox { mailbox: self.clone(), token, ended: false }
+    }
+
+    /// Accounts for an event that has left the queue.
+    pub fn release(&self, event: &Event) {
+        if let Event::Chunk(_, bytes) = event {
+            self.queued.fetch_sub(bytes.len() as u64, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Inbox {
+    /// Queues a chunk of the response. Returns [`Stop`] if the reader is gone or the queue is full.
+    pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
+        let Mailbox { post, queued, bytes_max } = &self.mailbox;
+        if queued.load(Ordering::Relaxed) > *bytes_max {
+            self.fail("more came than could be taken");
+            return Err(Stop);
+        }
+        queued.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        post(Event::Chunk(self.token, chunk))
+    }
+
+    /// Ends the response. The reader treats this as a failure unless the response was already complete.
+    pub fn fail(&mut self, why: impl Into<String>) {
+        self.end(Event::Failed(self.token, why.into()));
+    }
+
+    pub(super) fn end(&mut self, last: Event) {
+        if !std::mem::replace(&mut self.ended, true) {
+            // The reader may already be gone.
+            let _ = (self.mailbox.post)(last);
+        }
+    }
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        // Ignored if the response was complete.
+        self.fail("the connection ended");
+    }
+}
