@@ -32,11 +32,19 @@ pub(super) struct Autopilot {
     moves_due_ms: u64,
     /// Applied index at which the state was last found to need no adoption of a new placement.
     settled_at: Option<u64>,
+    /// Peer starts that are not registered yet: (time first seen, start count, boot id).
+    unregistered: BTreeMap<NodeId, (u64, u64, u128)>,
+}
+
+impl Autopilot {
+    pub fn on_start(&mut self, now_ms: u64, node: NodeId, starts: u64, boot: u128) {
+        self.unregistered.insert(node, (now_ms, starts, boot));
+    }
 }
 
 impl Controller {
     pub(super) fn drive_autopilot(&mut self) {
-        let busy = self.proposals.values().any(|proposal| proposal.owner == Owner::Own);
+        let busy = self.pending.count_proposals(|owner| owner == Owner::Own) > 0;
         if !busy && let Some(command) = self.next_command() {
             self.propose(command, Owner::Own, Some(self.now_ms + self.options.propose_timeout_ms));
         }
@@ -44,8 +52,7 @@ impl Controller {
     }
 
     pub(super) fn drive_voters(&mut self) {
-        let changes = self.waiting.values().any(|waiting| *waiting == Waiting::Change);
-        if self.leads() && !changes {
+        if self.leads() && !self.pending.is_changing_voters() {
             self.next_change();
         }
     }
@@ -56,7 +63,7 @@ impl Controller {
         let (id, record) = state.records(Table::Tombstones).first_key_value()?;
         let epoch = state.placement().epoch();
         let accepted = |node: &NodeId| match *node == self.file.node {
-            true => self.accepted() >= epoch && self.report.disk_total > 0,
+            true => self.accepted() >= epoch && self.status.report.disk_total > 0,
             false => self
                 .watch
                 .last_beat(*node)
@@ -70,17 +77,19 @@ impl Controller {
     fn next_command(&mut self) -> Option<Command> {
         let state = self.state.as_ref()?;
         // Any node may propose `NoteData` and `NoteStart`. Only the leader proposes the other commands.
-        if self.report.has_data && !state.has_data() {
+        if self.status.report.has_data && !state.has_data() {
             return Some(Command::NoteData);
         }
         let is_news = |node: &NodeId, starts: &u64| {
             let known = state.nodes().get(node).filter(|node| node.state != NodeState::Gone);
             known.is_some_and(|known| known.profile.starts < *starts)
         };
-        self.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
+        self.autopilot.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
         // Wait one heartbeat interval, because a live node registers itself, with its full profile.
         let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + self.options.heartbeat_ms;
-        if let Some((node, (_, starts, boot))) = self.unregistered.iter().find(|(_, start)| dead(start)) {
+        if let Some((node, (_, starts, boot))) =
+            self.autopilot.unregistered.iter().find(|(_, start)| dead(start))
+        {
             return Some(Command::NoteStart { node: *node, starts: *starts, boot: *boot });
         }
         if !self.leads() {
@@ -233,7 +242,7 @@ impl Controller {
     fn next_step(&self, placement: &Placement, shard: Shard) -> Option<Change> {
         let since = placement.changed(shard);
         let copied = |node: &NodeId| match *node == self.file.node {
-            true => self.copies.complete.contains(&(shard, since)),
+            true => self.status.copies.complete.contains(&(shard, since)),
             false => self.watch.has_copied(*node, shard, since),
         };
         // Ignore the last report of a node that is down.
@@ -331,9 +340,7 @@ impl Controller {
         if takes_vote && !member.is_settled() {
             return;
         }
-        self.count += 1;
-        let token = self.count;
-        self.waiting.insert(token, Waiting::Change);
+        let token = self.pending.begin(Waiting::Change);
         self.with_member(|member| member.change(step.change, token));
     }
 }

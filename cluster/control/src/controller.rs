@@ -2,29 +2,24 @@
 
 use super::autopilot::Autopilot;
 use super::event::*;
-use super::file::{Directory, NodeFile, Phase};
-use super::health::{Beat, Copies, Sighting, Tidings, Watch};
+use super::file::{NodeFile, Phase};
+use super::health::Watch;
+use super::heartbeat::OwnStatus;
 use super::jobs::Watching;
+use super::join::Joining;
 use super::meeting::Meeting;
 use super::message::{Answer, Call};
-use super::proposal::{Proposal, Purpose, Waiting};
-use super::search::Search;
+use super::proposal::{Pending, Waiting};
+use super::publish::Publisher;
 use super::start::{How, Start};
 use crate::raft::{self, Durable, Member, Membership};
 use cluster_core::faults::{Mistake, planted};
-use cluster_core::jobs::CopyProgress;
-use cluster_core::jobs::Outlook;
 use cluster_core::machine::{Machine, Now};
-use cluster_core::placement::{Domain, NodeId, NodeState, Phase as MovePhase};
-use cluster_core::state::{Cluster, Command, FEATURES, Fault, Outcome, Profile, Refusal, Request, State};
+use cluster_core::placement::{Domain, NodeId, NodeState};
+use cluster_core::state::{Command, FEATURES, Fault, Outcome, Profile, Refusal, Request, State};
 use cluster_core::stop::{Reason, Stop};
-use cluster_core::view::{Health, View};
-use model::Shard;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-
-/// Number of pending Raft operations, local and forwarded, at which forwarded proposals are rejected as busy.
-const WAITING_MAX: usize = 1024;
+use cluster_core::wire::Malformed;
+use std::collections::{BTreeSet, VecDeque};
 
 /// This process's configuration and boot id.
 #[derive(Clone, Debug)]
@@ -56,47 +51,22 @@ pub struct Controller {
     pub(super) options: Options,
     pub(super) file: NodeFile,
     pub(super) profile: Profile,
-    /// Used only if this node creates the cluster.
-    make: Make,
-    /// The `--join` addresses, excluding this node's own.
-    pub(super) join: Vec<String>,
-    pub(super) search: Search,
     pub(super) state: Option<State>,
     pub(super) member: Option<Member>,
-    /// The recovered Raft log of a joining node, held until the node has a member id.
-    log: Option<Durable>,
+    /// Whether the log must be compacted because it contains the selectors of a completed deletion.
+    must_compact: bool,
+    pub(super) joining: Joining,
+    pub(super) meeting: Meeting,
+    pub(super) status: OwnStatus,
     pub(super) watch: Watch,
+    pub(super) pending: Pending,
     pub(super) autopilot: Autopilot,
     pub(super) watching: Watching,
-    /// Peer starts that are not registered yet: (time first seen, start count, boot id).
-    pub(super) unregistered: BTreeMap<NodeId, (u64, u64, u128)>,
-    pub(super) report: NodeReport,
-    /// Status of the shard copies that this node is receiving.
-    pub(super) copies: Copies,
-    pub(super) proposals: BTreeMap<u64, Proposal>,
-    pub(super) waiting: BTreeMap<u64, Waiting>,
-    /// Pending calls by id: (purpose, time sent).
-    pub(super) calls: BTreeMap<u64, (Purpose, u64)>,
-    pub(super) count: u64,
+    pub(super) publisher: Publisher,
     pub(super) now_ms: u64,
     /// Latest wall-clock time, in Unix milliseconds.
     pub(super) wall_ms: u64,
-    next_beat_ms: u64,
-    /// The `--join` addresses that have not yet been checked for belonging to another cluster.
-    probes: Vec<String>,
-    next_probe_ms: u64,
-    pub(super) meeting: Meeting,
-    pub(super) view: Option<Arc<View>>,
-    stays_under: Option<u64>,
-    pub(super) stale: bool,
-    /// Applied index of the last published view.
-    pub(super) shown: u64,
-    /// Whether the log must be compacted because it contains the selectors of a completed deletion.
-    must_compact: bool,
-    said: String,
     pub(super) out: Vec<Effect>,
-    /// Whether the node is shutting down. It then transfers leadership, and peers prefer other replicas.
-    leaving: bool,
     stopped: bool,
 }
 
@@ -123,23 +93,22 @@ impl Machine for Controller {
             Event::Local { token, id, command } => self.propose_local(token, id, command),
             Event::Create { token, cluster } => self.create_when_asked(token, cluster),
             Event::Read { token } => self.read(token),
-            Event::Report(report) => self.report = report,
-            Event::Copied(complete) => self.copies.complete = complete,
-            Event::Copying(progress) => self.copies.progress = progress,
-            Event::Leave => {
-                self.leaving = true;
-                self.next_beat_ms = self.now_ms;
-            }
+            Event::Report(report) => self.status.report = report,
+            Event::Copied(complete) => self.status.copies.complete = complete,
+            Event::Copying(progress) => self.status.copies.progress = progress,
+            Event::Leave => self.status.leave(),
             Event::Seen(node) => self.watch.seen(self.now_ms, node),
             Event::Unwelcome(why) => self.stop(why),
-            Event::Probed { node, evidence } => self.stale |= self.watch.probed(node, evidence),
+            Event::Probed { node, evidence } => {
+                if self.watch.probed(node, evidence) {
+                    self.publisher.invalidate();
+                }
+            }
             Event::Lost(node) => {
                 self.watch.lost(self.now_ms, node);
-                self.stale = true;
+                self.publisher.invalidate();
             }
-            Event::Started { node, starts, boot } => {
-                self.unregistered.insert(node, (self.now_ms, starts, boot));
-            }
+            Event::Started { node, starts, boot } => self.autopilot.on_start(self.now_ms, node, starts, boot),
         }
         self.settle();
         out.append(&mut self.out);
@@ -171,47 +140,25 @@ impl Controller {
             options,
             file,
             profile,
-            make,
-            join,
-            search: Search::default(),
             state: None,
             member: None,
-            log: None,
+            must_compact: false,
+            joining: Joining::new(join, make),
+            meeting: Meeting::default(),
+            status: OwnStatus::default(),
             watch: Watch::default(),
+            pending: Pending::default(),
             autopilot: Autopilot::default(),
             watching: Watching::default(),
-            unregistered: BTreeMap::new(),
-            report: NodeReport::default(),
-            copies: Copies::default(),
-            proposals: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            count: 0,
+            publisher: Publisher::default(),
             now_ms,
             wall_ms: 0,
-            next_beat_ms: now_ms,
-            probes: Vec::new(),
-            next_probe_ms: now_ms,
-            meeting: Meeting::default(),
-            view: None,
-            stays_under: None,
-            stale: true,
-            shown: 0,
-            must_compact: false,
-            said: String::new(),
             out: Vec::new(),
-            leaving: false,
             stopped: false,
         };
         match how {
             How::Create => controller.create(file)?,
-            How::Join => {
-                controller.log = Some(log);
-                // If no cluster is known yet, `seek` finds one first.
-                if !file.waits() {
-                    controller.propose_join();
-                }
-            }
+            How::Join => controller.begin_join(log),
             How::Open => {
                 let (member, effects) = Member::open(log, options.raft).ok_or_else(|| {
                     Stop::other("BUG: a Raft log with a state cannot be opened without one")
@@ -226,7 +173,7 @@ impl Controller {
                 }
                 // A crash may have prevented the node file from being updated.
                 controller.remember_member();
-                controller.probes = controller.join.clone();
+                controller.joining.check_addresses();
                 controller.propose_start();
             }
         }
@@ -235,53 +182,9 @@ impl Controller {
         Ok(controller)
     }
 
-    /// Creates the cluster described by `file`, after persisting `file` if it has changed.
-    fn create(&mut self, file: NodeFile) -> Result<(), Refusal> {
-        let Make { shards, replication_factor } = self.make;
-        let cluster = Cluster { id: file.cluster, shards, origin: None };
-        let has_data = file.phase == Phase::Adopting;
-        let own = (file.disk, file.incarnation);
-        let state =
-            State::create(cluster, replication_factor, file.node, own, self.profile.clone(), has_data)?;
-        if self.file != file {
-            self.file = file;
-            self.out.push(Effect::Remember(file));
-        }
-        self.joined(&state);
-        let identity = raft::Identity { member: 1, ..self.file.identity() };
-        let (member, effects) = Member::create(identity, state.encode(), self.options.raft);
-        self.member = Some(member);
-        self.perform(effects);
-        Ok(())
-    }
-
-    /// Creates a cluster at the request of a user or the operator. Allowed only while the node is still searching: a
-    /// node that has identified itself to a cluster may already be a member of it.
-    fn create_when_asked(&mut self, token: u64, cluster: u128) {
-        let own = self.file.cluster;
-        let result = if self.state.is_some() {
-            let text = format!("this node is a member of cluster {own:032x} already");
-            Err(Refusal::new(Fault::Conflict, text))
-        } else if !self.file.waits() {
-            let text = format!(
-                "this node is joining cluster {own:032x} and may be a member of it already; wait until it is, or start it with an empty data directory"
-            );
-            Err(Refusal::new(Fault::Conflict, text))
-        } else {
-            self.log = None;
-            self.create(NodeFile { phase: Phase::Creating, cluster, ..self.file }).map(|()| Outcome::Done)
-        };
-        self.out.push(Effect::Done { token, result: result.map_err(ControlError::Refused) });
-    }
-
     /// Returns this node's copy of the replicated state, or `None` while it is joining.
     pub fn state(&self) -> Option<&State> {
         self.state.as_ref()
-    }
-
-    /// Returns the view of the last [`Effect::View`].
-    pub fn view(&self) -> Option<&Arc<View>> {
-        self.view.as_ref()
     }
 
     /// Returns whether this node believes that it is the leader.
@@ -316,66 +219,6 @@ impl Controller {
         self.file.node
     }
 
-    /// Returns the health of each node. A follower combines the leader's table with its own observations.
-    pub fn health(&self) -> Vec<(NodeId, Sighting)> {
-        let leads = self.leads();
-        let told = |id: NodeId| self.watch.told_of(id).copied().unwrap_or_default();
-        let sighting = |id: &NodeId| match leads {
-            _ if *id == self.file.node => {
-                let heard = if leads { self.watch.heard_of(*id) } else { told(*id).heard };
-                Sighting { health: Health::Up, age_ms: 0, beat: self.beat(), heard }
-            }
-            true => self.watch.sighting(self.now_ms, *id, &self.options),
-            false => {
-                let told = told(*id);
-                Sighting { health: self.watch.health(self.now_ms, *id, false, &self.options), ..told }
-            }
-        };
-        let nodes = self.state.iter().flat_map(State::nodes);
-        nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| (*id, sighting(id))).collect()
-    }
-
-    /// Returns the copy progress of moving shards, as reported by their destinations. Empty on a follower.
-    pub fn copies(&self) -> BTreeMap<Shard, CopyStatus> {
-        let placement = self.state.as_ref().filter(|_| self.leads()).map(State::placement);
-        let of = |shard: Shard| {
-            let MovePhase::Copying(node) = placement?.phase(shard) else { return None };
-            let copy = match node == self.file.node {
-                true => self.copies.progress.iter().find(|copy| copy.shard == shard).copied(),
-                false => self.watch.copy_of(node, shard),
-            };
-            let CopyProgress { bytes_done, bytes_total, .. } = copy?;
-            Some((shard, CopyStatus { node, bytes_done, bytes_total }))
-        };
-        placement.into_iter().flat_map(|placement| placement.moving()).filter_map(of).collect()
-    }
-
-    fn beat(&self) -> Beat {
-        let state = self.state.as_ref();
-        Beat {
-            starts: self.profile.starts,
-            boot: self.profile.boot,
-            applied: state.map_or(0, State::applied),
-            epoch: self.accepted(),
-            leaving: self.leaving,
-            report: self.report,
-        }
-    }
-
-    fn tidings(&self) -> Tidings {
-        Tidings { copies: self.copies.clone(), sees: self.watch.sees(self.now_ms, &self.options) }
-    }
-
-    /// Returns the placement epoch that this node has accepted. It never decreases.
-    pub(super) fn accepted(&self) -> u64 {
-        self.stays_under.or(self.view.as_ref().map(|view| view.epoch())).unwrap_or(0)
-    }
-
-    /// Reports that the node could not accept the last view and remains at `epoch`. Pass `None` once it has accepted.
-    pub fn stay_under(&mut self, epoch: Option<u64>) {
-        self.stays_under = epoch;
-    }
-
     fn tick(&mut self) {
         self.watch.tick();
         let voters = self.voters();
@@ -388,77 +231,9 @@ impl Controller {
         self.expire_calls();
         self.ping(&voters);
         self.introduce();
-        let own = self.state.as_ref().and_then(|state| state.nodes().get(&self.file.node));
-        if self.leaving || own.is_some_and(|own| own.state == NodeState::Draining) {
-            self.hand_over();
-        }
-        if self.now_ms >= self.next_beat_ms {
-            self.next_beat_ms = self.now_ms + self.options.heartbeat_ms;
-            self.send_beat();
-        }
-        if self.now_ms >= self.next_probe_ms && !self.probes.is_empty() {
-            self.next_probe_ms = self.now_ms + self.options.retry_ms;
-            let address = self.probes.remove(0);
-            let body = Call::Heartbeat(self.beat(), self.tidings()).encode(self.file.cluster);
-            self.call(Target::Address(address.clone()), body, Purpose::Probe(address));
-        }
+        self.drive_heartbeats();
+        self.check_join_address();
         self.drive_autopilot();
-    }
-
-    /// Pings the voters and the peers that have been silent briefly; any response counts. An open connection proves
-    /// nothing, because it can outlive a frozen process by seconds.
-    fn ping(&mut self, voters: &BTreeSet<NodeId>) {
-        let nodes = self.state.iter().flat_map(State::nodes);
-        let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let due =
-            others.filter(|(id, _)| self.watch.is_to_be_asked(**id, voters.contains(id), &self.options));
-        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
-        }
-    }
-
-    /// Transfers leadership to a healthy, caught-up voter, if there is one.
-    fn hand_over(&mut self) {
-        let (Some(member), Some(state)) = (&self.member, &self.state) else { return };
-        if !member.leads() {
-            return;
-        }
-        let voters = &member.membership().voters;
-        let fit = |(id, node): &(&NodeId, &cluster_core::state::Node)| {
-            **id != self.file.node
-                && node.state == NodeState::Up
-                && voters.contains(&node.member)
-                && member.is_caught_up(node.member)
-                && self.watch.sighting(self.now_ms, **id, &self.options).health == Health::Up
-        };
-        if let Some((_, node)) = state.nodes().iter().find(fit) {
-            let to = node.member;
-            self.with_member(|member| member.hand_over(to));
-        }
-    }
-
-    fn send_beat(&mut self) {
-        let (_, leader) = self.leader();
-        match leader {
-            Some(leader) if leader == self.file.node => {
-                let nodes = self.state.iter().flat_map(|state| state.nodes().iter());
-                let there = nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| *id);
-                self.watch.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>(), &self.options);
-                self.look_ahead();
-                self.tell_health();
-            }
-            Some(leader) if self.calls.values().all(|(purpose, _)| *purpose != Purpose::Heartbeat) => {
-                let body = Call::Heartbeat(self.beat(), self.tidings()).encode(self.file.cluster);
-                self.call(Target::Node(leader), body, Purpose::Heartbeat);
-            }
-            _ => {}
-        }
-    }
-
-    fn tell_health(&mut self) {
-        let table = Arc::new(self.health());
-        self.out.push(Effect::Health(table));
-        self.out.push(Effect::Outlook(self.watching.outlook.clone()));
     }
 
     fn receive(&mut self, from: NodeId, bytes: &[u8]) {
@@ -528,33 +303,8 @@ impl Controller {
                 self.respond(id, Answer::NotLeader(None))
             }
             Call::Heartbeat(beat, tidings) => self.receive_beat(from, id, beat, tidings),
-            Call::Propose(_) if self.waiting.len() >= WAITING_MAX => self.respond(id, Answer::Busy),
+            Call::Propose(_) if self.pending.is_full() => self.respond(id, Answer::Busy),
             Call::Propose(request) => self.submit(request, Waiting::Request { id, joins: claim.is_some() }),
-        }
-    }
-
-    fn receive_beat(&mut self, from: Option<NodeId>, id: u64, beat: Beat, tidings: Tidings) {
-        let node = from.and_then(|from| Some((from, self.state.as_ref()?.nodes().get(&from)?)));
-        // A heartbeat from an unidentified or unknown node is only a probe.
-        let Some((from, node)) = node else {
-            return self.respond(id, Answer::Health(Vec::new(), Outlook::default()));
-        };
-        let known = &node.profile;
-        let stop = if node.state == NodeState::Gone {
-            Some(removed(from))
-        } else if beat.starts < known.starts || (beat.starts == known.starts && beat.boot != known.boot) {
-            Some(replaced(from, beat.starts, known.starts))
-        } else {
-            None
-        };
-        match stop {
-            Some(refusal) => self.respond(id, Answer::Stop(refusal)),
-            None => {
-                self.watch.beat(self.now_ms, from, beat, tidings);
-                let table = self.health();
-                let outlook = Outlook::clone(&self.watching.outlook);
-                self.respond(id, Answer::Health(table, outlook));
-            }
         }
     }
 
@@ -568,29 +318,12 @@ impl Controller {
         (leader != self.file.node).then(|| (leader, node.profile.address.clone()))
     }
 
-    pub(super) fn tell(&mut self, table: Vec<(NodeId, Sighting)>, outlook: Outlook) {
-        self.watch.adopt_table(table);
-        self.watching.outlook = Arc::new(outlook);
-        self.tell_health();
-    }
-
-    /// Stops the node because a `--join` address belongs to another cluster.
-    pub(super) fn foreign(&mut self, address: &str, cluster: u128) {
-        self.stop_for(Reason::Foreign, format!(
-            "the data directory belongs to cluster {:032x}, and --join names another ({address}, of cluster {cluster:032x}); take --join away to go on \
-             with the former, or start with an empty data directory to join the latter",
-            self.file.cluster
-        ));
-    }
-
     fn read(&mut self, token: u64) {
         if self.member.is_none() {
             let result = Err(ControlError::NoLeader("this node has not joined yet".into()));
             return self.out.push(Effect::Done { token, result });
         }
-        self.count += 1;
-        let key = self.count;
-        self.waiting.insert(key, Waiting::Read { token });
+        let key = self.pending.begin(Waiting::Read { token });
         self.with_member(|member| member.read(key));
     }
 
@@ -602,7 +335,7 @@ impl Controller {
         }
     }
 
-    fn perform(&mut self, effects: Vec<raft::Effect>) {
+    pub(super) fn perform(&mut self, effects: Vec<raft::Effect>) {
         let mut queue = VecDeque::from(effects);
         while let Some(effect) = queue.pop_front().filter(|_| !self.stopped) {
             match effect {
@@ -615,25 +348,24 @@ impl Controller {
                 raft::Effect::Commit { index, command, token } => self.commit(index, &command, token),
                 raft::Effect::Restore { state, .. } => self.restore(&state),
                 raft::Effect::Read { token } => {
-                    if let Some(Waiting::Read { token }) = self.waiting.remove(&token) {
+                    if let Some(Waiting::Read { token }) = self.pending.end(token) {
                         self.publish();
                         self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
                     }
                 }
                 raft::Effect::Dropped { token, why } => self.dropped(token, why),
                 raft::Effect::Changed { token, .. } => {
-                    token.map(|token| self.waiting.remove(&token));
-                    self.stale = true;
+                    token.map(|token| self.pending.end(token));
+                    self.publisher.invalidate();
                 }
                 raft::Effect::Leader { leader, .. } => {
-                    self.stale = true;
+                    self.publisher.invalidate();
                     if leader == self.member.as_ref().map(|member| member.identity().member) {
                         self.watch.lead(self.now_ms);
                     }
-                    // Retry idle proposals immediately now that there is a leader.
-                    let idle =
-                        self.proposals.values_mut().filter(|proposal| leader.is_some() && proposal.idle());
-                    idle.for_each(|proposal| proposal.next_ms = self.now_ms);
+                    if leader.is_some() {
+                        self.pending.retry_at(self.now_ms);
+                    }
                 }
                 raft::Effect::SnapshotWanted { index } => {
                     if let (Some(member), Some(state)) = (&mut self.member, &self.state) {
@@ -645,19 +377,28 @@ impl Controller {
     }
 
     fn restore(&mut self, bytes: &[u8]) {
-        match State::decode(bytes) {
-            // Keep a newer state that was received outside the log.
-            Ok(state)
-                if !planted(Mistake::ViewGoesBack)
-                    && self.state.as_ref().is_some_and(|own| own.applied() > state.applied()) => {}
-            Ok(state) => {
-                self.state = Some(state);
-                self.stale = true;
-            }
-            Err(why) => self.stop_for(Reason::Other, format!(
-                "the cluster's state cannot be read ({why}); upgrade this node to the version of the others"
-            )),
+        let Some(state) = self.decode_state(bytes) else { return };
+        // Keep a newer state that was received outside the log.
+        if planted(Mistake::ViewGoesBack)
+            || self.state.as_ref().is_none_or(|own| own.applied() <= state.applied())
+        {
+            self.set_state(state);
         }
+    }
+
+    /// Decodes a state from the leader, and stops the node if that fails.
+    pub(super) fn decode_state(&mut self, bytes: &[u8]) -> Option<State> {
+        let stop = |why: &Malformed| {
+            self.stop(Stop::other(format!(
+                "the cluster's state cannot be read ({why}); upgrade this node to the version of the others"
+            )));
+        };
+        State::decode(bytes).inspect_err(stop).ok()
+    }
+
+    pub(super) fn set_state(&mut self, state: State) {
+        self.state = Some(state);
+        self.publisher.invalidate();
     }
 
     fn commit(&mut self, index: u64, command: &[u8], token: Option<u64>) {
@@ -677,76 +418,13 @@ impl Controller {
             return;
         }
         let result = state.apply(index, &request);
-        self.stale = true;
+        self.publisher.invalidate();
         self.must_compact |= matches!(request.command, Command::Delete { .. });
         // The leader's reply may be lost or late, so a proposer also finds its result in the log.
-        for proposal in self.proposals.values_mut().filter(|proposal| proposal.awaits(request.token)) {
-            proposal.answer = Some((index, result.clone()));
-        }
-        if let Some(waiting) = token.and_then(|token| self.waiting.remove(&token)) {
+        self.pending.on_commit(request.token, index, &result);
+        if let Some(waiting) = token.and_then(|token| self.pending.end(token)) {
             self.report_result(waiting, index, result);
         }
-    }
-
-    /// Handles the leader's acceptance of a join. May be called again until the first Raft snapshot arrives.
-    pub(super) fn taken_in(&mut self, number: u64, state: &[u8]) {
-        let state = match State::decode(state) {
-            Ok(state) => state,
-            Err(why) => {
-                return self.stop_for(Reason::Other, format!(
-                    "the cluster's state cannot be read ({why}); upgrade this node to the version of the others"
-                ));
-            }
-        };
-        if self.is_taken_in() {
-            return;
-        }
-        let cluster = state.cluster().id;
-        if self.file.cluster != 0 && self.file.cluster != cluster {
-            return self.foreign("a node there", cluster);
-        }
-        if self.file.origin.is_some() && self.file.epoch > state.placement().epoch() {
-            return self.stop_for(Reason::Other, format!(
-                "this copy has placement {}, which is newer than the fork's ({}); copy all directories again while no \
-                 job or deletion is running",
-                self.file.epoch,
-                state.placement().epoch()
-            ));
-        }
-        self.file.cluster = cluster;
-        if self.file.origin != state.cluster().origin {
-            self.file.origin = state.cluster().origin;
-            self.out.push(Effect::Remember(self.file));
-        }
-        if self.member.is_none() {
-            self.joined(&state);
-        }
-        self.state = Some(state);
-        self.stale = true;
-        let Some(log) = self.log.take() else { return };
-        let identity = raft::Identity { member: number, ..self.file.identity() };
-        if log.identity().is_some_and(|found| found != identity) {
-            return self.stop_for(Reason::Foreign, format!(
-                "the Raft log in cluster/raft is that of {:?}, and this node was taken in as {identity:?}; remove the node from the \
-                 cluster and let it join with an empty data directory",
-                log.identity()
-            ));
-        }
-        let opened = Member::open(log, self.options.raft);
-        let (member, effects) = opened.unwrap_or_else(|| Member::join(identity, self.options.raft));
-        self.member = Some(member);
-        self.perform(effects);
-    }
-
-    /// Returns whether the Raft member has delivered a snapshot, so that the node can recover from its own log.
-    pub(super) fn is_taken_in(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.delivered() > 0)
-    }
-
-    fn joined(&mut self, state: &State) {
-        let Cluster { id, shards, origin } = state.cluster();
-        let (node, disk) = (self.file.node, self.file.disk);
-        self.out.push(Effect::Joined(Directory { cluster: origin.unwrap_or(id), node, disk, shards }));
     }
 
     fn remember_member(&mut self) {
@@ -792,14 +470,6 @@ impl Controller {
         }
     }
 
-    /// Emits a progress message, unless it repeats the previous one.
-    pub(super) fn say(&mut self, text: String) {
-        if self.said != text {
-            self.said.clone_from(&text);
-            self.out.push(Effect::Progress(text));
-        }
-    }
-
     pub(super) fn stop_for(&mut self, reason: Reason, why: String) {
         self.stop(Stop::new(reason, why));
     }
@@ -812,14 +482,14 @@ impl Controller {
     }
 }
 
-fn removed(node: NodeId) -> Refusal {
+pub(super) fn removed(node: NodeId) -> Refusal {
     let text = format!(
         "node {node} was removed from the cluster for ever; to join again, start it with an empty data directory and --join"
     );
     Refusal::new(Fault::Directory(Reason::Removed), text)
 }
 
-fn replaced(node: NodeId, own: u64, registered: u64) -> Refusal {
+pub(super) fn replaced(node: NodeId, own: u64, registered: u64) -> Refusal {
     let text = format!(
         "this is start {own} of node {node}, and another process has registered start {registered}: two use copies of one data directory, \
          or this one is an old copy; start it with an empty directory and --join, or as a separate cluster with --fork"

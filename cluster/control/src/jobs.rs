@@ -191,7 +191,7 @@ impl Controller {
 
     fn data_bytes(&self, node: NodeId) -> u64 {
         match node == self.file.node {
-            true => self.report.data_bytes,
+            true => self.status.report.data_bytes,
             false => self.watch.last_beat(node).map_or(0, |beat| beat.report.data_bytes),
         }
     }

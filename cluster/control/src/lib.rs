@@ -31,14 +31,15 @@ mod event;
 mod file;
 pub mod fork;
 mod health;
+mod heartbeat;
 mod jobs;
+mod join;
 pub mod loss;
 mod meeting;
 mod message;
 mod proposal;
 mod publish;
 pub mod raft;
-mod search;
 mod start;
 mod submit;
 

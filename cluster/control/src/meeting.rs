@@ -21,7 +21,7 @@ impl Controller {
     /// Handles a Raft message from an unknown node by registering again, because the response carries the current
     /// state. The sender may be the leader, in which case this node cannot learn about it from the log.
     pub(super) fn meet(&mut self) {
-        let asks = self.proposals.values().any(|proposal| proposal.owner == Owner::Register);
+        let asks = self.pending.count_proposals(|owner| owner == Owner::Register) > 0;
         if !asks && self.now_ms >= self.meeting.ask_ms {
             self.meeting.ask_ms = self.now_ms + MEET_MS;
             self.propose_start();
@@ -33,8 +33,7 @@ impl Controller {
         let Ok(told) = State::decode(bytes) else { return };
         let is_news = |own: &State| own.cluster() == told.cluster() && own.applied() < told.applied();
         if self.state.as_ref().is_some_and(is_news) {
-            self.state = Some(told);
-            self.stale = true;
+            self.set_state(told);
         }
     }
 

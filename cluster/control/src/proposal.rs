@@ -10,9 +10,12 @@ use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, Fault, Outcome, Refusal, Request};
 use cluster_core::view::Health;
+use std::collections::BTreeMap;
 
 /// Maximum number of pending proposals from this node.
 const PROPOSALS_MAX: usize = 256;
+/// Number of pending Raft operations, local and forwarded, at which forwarded proposals are rejected as busy.
+const WAITING_MAX: usize = 1024;
 /// Delay before repeating a join that was accepted but not followed by a snapshot, or was temporarily rejected.
 const JOIN_AGAIN_MS: u64 = 5_000;
 /// Delay before following a redirect to the leader.
@@ -32,20 +35,20 @@ pub(super) enum Owner {
 }
 
 /// A pending proposal from this node.
-pub(super) struct Proposal {
-    pub request: Request,
-    pub owner: Owner,
+struct Proposal {
+    request: Request,
+    owner: Owner,
     /// Time at which the proposal fails, or `None` to retry indefinitely.
     deadline_ms: Option<u64>,
     /// Earliest time of the next attempt.
-    pub next_ms: u64,
+    next_ms: u64,
     way: Way,
     /// The leader, as reported by a peer. The next attempt goes there.
     hint: Option<Target>,
     tries: usize,
     /// The command's log index and result. A success is reported once this node has applied that index, or at the
     /// deadline.
-    pub answer: Option<(u64, Result<Outcome, Refusal>)>,
+    answer: Option<(u64, Result<Outcome, Refusal>)>,
     why: String,
 }
 
@@ -58,13 +61,8 @@ enum Way {
 
 impl Proposal {
     /// Returns whether the proposal is waiting for its next attempt.
-    pub fn idle(&self) -> bool {
+    fn idle(&self) -> bool {
         self.way == Way::Idle && self.answer.is_none()
-    }
-
-    /// Returns whether a local caller waits for the result of the request with this token.
-    pub fn awaits(&self, token: u128) -> bool {
-        matches!(self.owner, Owner::Local(_)) && self.request.token == token
     }
 }
 
@@ -90,9 +88,65 @@ pub(super) enum Waiting {
     Change,
 }
 
+/// The controller's unfinished operations. Their keys come from one counter.
+#[derive(Default)]
+pub(super) struct Pending {
+    proposals: BTreeMap<u64, Proposal>,
+    waiting: BTreeMap<u64, Waiting>,
+    /// The purpose of each call, and the time at which it was sent.
+    calls: BTreeMap<u64, (Purpose, u64)>,
+    count: u64,
+}
+
+impl Pending {
+    /// Registers an operation of the Raft member, and returns its token.
+    pub fn begin(&mut self, waiting: Waiting) -> u64 {
+        self.count += 1;
+        self.waiting.insert(self.count, waiting);
+        self.count
+    }
+
+    pub fn end(&mut self, token: u64) -> Option<Waiting> {
+        self.waiting.remove(&token)
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.waiting.len() >= WAITING_MAX
+    }
+
+    pub fn is_changing_voters(&self) -> bool {
+        self.waiting.values().any(|waiting| *waiting == Waiting::Change)
+    }
+
+    pub fn count_proposals(&self, matches: impl Fn(Owner) -> bool) -> usize {
+        self.proposals.values().filter(|proposal| matches(proposal.owner)).count()
+    }
+
+    pub fn has_call(&self, matches: impl Fn(&Purpose) -> bool) -> bool {
+        self.calls.values().any(|(purpose, _)| matches(purpose))
+    }
+
+    /// Moves the next attempt of all idle proposals to `at_ms`.
+    pub fn retry_at(&mut self, at_ms: u64) {
+        self.proposals
+            .values_mut()
+            .filter(|proposal| proposal.idle())
+            .for_each(|proposal| proposal.next_ms = at_ms);
+    }
+
+    /// Passes a committed result to the local callers that wait for the request with this token.
+    pub fn on_commit(&mut self, token: u128, index: u64, result: &Result<Outcome, Refusal>) {
+        for proposal in self.proposals.values_mut() {
+            if matches!(proposal.owner, Owner::Local(_)) && proposal.request.token == token {
+                proposal.answer = Some((index, result.clone()));
+            }
+        }
+    }
+}
+
 impl Controller {
     pub(super) fn propose_local(&mut self, token: u64, id: Option<u128>, command: Command) {
-        if self.proposals.len() >= PROPOSALS_MAX {
+        if self.pending.proposals.len() >= PROPOSALS_MAX {
             return self.out.push(Effect::Done { token, result: Err(ControlError::Busy) });
         }
         let noted = command == Command::NoteData && self.state.as_ref().is_some_and(|state| state.has_data());
@@ -100,7 +154,7 @@ impl Controller {
             return self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
         }
         self.propose(command, Owner::Local(token), Some(self.now_ms + self.options.propose_timeout_ms));
-        if let (Some(id), Some(proposal)) = (id, self.proposals.get_mut(&self.count))
+        if let (Some(id), Some(proposal)) = (id, self.pending.proposals.get_mut(&self.pending.count))
             && !planted(Mistake::IgnoreCommandId)
         {
             proposal.request.token = id;
@@ -115,13 +169,13 @@ impl Controller {
             cluster: self.file.cluster,
             profile: self.profile.clone(),
         };
-        self.say(format!("asking to be taken in by {}", self.join.join(", ")));
+        self.say(format!("asking to be taken in by {}", self.joining.addresses.join(", ")));
         self.propose(command, Owner::Join, None);
     }
 
     /// Directs the next attempt of the proposal just created to `target`.
     pub(super) fn ask_first(&mut self, target: Target) {
-        if let Some(proposal) = self.proposals.get_mut(&self.count) {
+        if let Some(proposal) = self.pending.proposals.get_mut(&self.pending.count) {
             proposal.hint = Some(target);
         }
     }
@@ -133,9 +187,9 @@ impl Controller {
     }
 
     pub(super) fn propose(&mut self, command: Command, owner: Owner, deadline_ms: Option<u64>) {
-        self.count += 1;
+        self.pending.count += 1;
         // The token is unique, because the boot id is random and the counter only increases.
-        let token = self.profile.boot.wrapping_add(u128::from(self.count));
+        let token = self.profile.boot.wrapping_add(u128::from(self.pending.count));
         let proposal = Proposal {
             request: Request { token, command },
             owner,
@@ -147,14 +201,14 @@ impl Controller {
             answer: None,
             why: "no leader is known".into(),
         };
-        self.proposals.insert(self.count, proposal);
+        self.pending.proposals.insert(self.pending.count, proposal);
     }
 
     /// Sends the proposals that are due, and completes those that are finished or have timed out.
     pub(super) fn drive_proposals(&mut self) {
-        let keys: Vec<u64> = self.proposals.keys().copied().collect();
+        let keys: Vec<u64> = self.pending.proposals.keys().copied().collect();
         for key in keys {
-            let Some(proposal) = self.proposals.get(&key) else { continue };
+            let Some(proposal) = self.pending.proposals.get(&key) else { continue };
             let applied = self.state.as_ref().map_or(0, |state| state.applied());
             let late = proposal.deadline_ms.is_some_and(|deadline| self.now_ms >= deadline);
             // A rejected command changed nothing, so there is no need to wait until it is applied locally.
@@ -168,7 +222,7 @@ impl Controller {
     }
 
     fn end(&mut self, key: u64) {
-        let Some(proposal) = self.proposals.remove(&key) else { return };
+        let Some(proposal) = self.pending.proposals.remove(&key) else { return };
         let result = match proposal.answer {
             Some((_, answer)) => answer.map_err(ControlError::Refused),
             None => Err(self.no_leader(proposal.why)),
@@ -202,14 +256,14 @@ impl Controller {
         let leads = self.leads();
         let target = if leads { None } else { self.target(key) };
         let retry_ms = self.options.retry_ms;
-        let Some(proposal) = self.proposals.get_mut(&key) else { return };
+        let Some(proposal) = self.pending.proposals.get_mut(&key) else { return };
         proposal.next_ms = self.now_ms + retry_ms;
         if proposal.owner == Owner::Own && matches!(proposal.request.command, Command::MoveShards { .. }) {
             // Moves must apply to the exact state they were computed from. A node removal does not change the epoch, so
             // a move committed after it could assign a shard to that node. Drop the proposal; the autopilot replans.
             proposal.tries += 1;
             if proposal.tries > 1 || !self.member.as_ref().is_some_and(Member::is_settled) {
-                return drop(self.proposals.remove(&key));
+                return drop(self.pending.proposals.remove(&key));
             }
         }
         if leads {
@@ -243,9 +297,9 @@ impl Controller {
             }
             None => Vec::new(),
         };
-        let proposal = self.proposals.get_mut(&key)?;
+        let proposal = self.pending.proposals.get_mut(&key)?;
         if matches!(proposal.owner, Owner::Join | Owner::Register) {
-            all.extend(self.join.iter().cloned().map(Target::Address));
+            all.extend(self.joining.addresses.iter().cloned().map(Target::Address));
         }
         let hint = proposal.hint.take();
         // Try the known leader only on every other attempt, because it may be long gone.
@@ -258,9 +312,9 @@ impl Controller {
     }
 
     pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
-        self.count += 1;
-        let (id, timeout_ms) = (self.count, self.options.call_timeout_ms);
-        self.calls.insert(id, (purpose, self.now_ms));
+        self.pending.count += 1;
+        let (id, timeout_ms) = (self.pending.count, self.options.call_timeout_ms);
+        self.pending.calls.insert(id, (purpose, self.now_ms));
         self.out.push(Effect::Call { to, id, body, timeout_ms });
     }
 
@@ -270,7 +324,7 @@ impl Controller {
             let timeouts = if matches!(purpose, Purpose::Heartbeat | Purpose::Greeting(_)) { 2 } else { 5 };
             sent_ms + timeouts * self.options.call_timeout_ms <= self.now_ms
         };
-        let late = self.calls.iter().filter(|(_, call)| is_late(call));
+        let late = self.pending.calls.iter().filter(|(_, call)| is_late(call));
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
             self.failed(id, "no answer in time".into());
@@ -278,7 +332,7 @@ impl Controller {
     }
 
     pub(super) fn failed(&mut self, id: u64, why: String) {
-        match self.calls.remove(&id) {
+        match self.pending.calls.remove(&id) {
             Some((Purpose::Proposal(key), _)) => self.again(key, self.options.retry_ms, why),
             Some((Purpose::Search(address), _)) => self.found_none(address, why),
             Some((Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_), _)) | None => {}
@@ -286,21 +340,21 @@ impl Controller {
     }
 
     fn again(&mut self, key: u64, after_ms: u64, why: String) {
-        let Some(proposal) = self.proposals.get_mut(&key) else { return };
+        let Some(proposal) = self.pending.proposals.get_mut(&key) else { return };
         proposal.way = Way::Idle;
         proposal.next_ms = self.now_ms + after_ms;
         proposal.why.clone_from(&why);
         if proposal.owner == Owner::Join {
             self.say(format!(
                 "waiting to be taken in by {}: {why}; trying again every {} ms",
-                self.join.join(", "),
+                self.joining.addresses.join(", "),
                 self.options.retry_ms
             ));
         }
     }
 
     pub(super) fn replied(&mut self, id: u64, body: &[u8]) {
-        let Some((purpose, sent_ms)) = self.calls.remove(&id) else { return };
+        let Some((purpose, sent_ms)) = self.pending.calls.remove(&id) else { return };
         if let Purpose::Greeting(node) = purpose {
             return self.watch.pinged(self.now_ms, node, sent_ms);
         }
@@ -337,7 +391,7 @@ impl Controller {
     }
 
     fn refused_as_foreign(&mut self, key: u64, cluster: u128) {
-        match self.proposals.get(&key).map(|proposal| proposal.owner) {
+        match self.pending.proposals.get(&key).map(|proposal| proposal.owner) {
             // A joining node asks only the --join addresses, so one of them belongs to another cluster.
             Some(Owner::Join) => self.foreign("a node there", cluster),
             _ => self.again(key, self.options.retry_ms, format!("it belongs to cluster {cluster:032x}")),
@@ -361,28 +415,28 @@ impl Controller {
             true => Target::Node(id),
             false => Target::Address(address),
         });
-        if let Some(proposal) = self.proposals.get_mut(&key) {
+        if let Some(proposal) = self.pending.proposals.get_mut(&key) {
             proposal.hint = hint;
         }
     }
 
     fn taken(&mut self, key: u64, index: u64, result: Result<Outcome, Refusal>, state: Option<Vec<u8>>) {
-        let Some(proposal) = self.proposals.get(&key) else { return };
+        let Some(proposal) = self.pending.proposals.get(&key) else { return };
         match (proposal.owner, result, state) {
             (Owner::Join, Ok(Outcome::Member(number)), Some(state)) => {
                 self.taken_in(number, &state);
                 // Repeat the request until a snapshot arrives, because the leader may have changed meanwhile.
                 let why = "the leader has not sent the cluster's state yet".to_owned();
                 match self.is_taken_in() {
-                    true => drop(self.proposals.remove(&key)),
+                    true => drop(self.pending.proposals.remove(&key)),
                     false => self.again(key, JOIN_AGAIN_MS, why),
                 }
             }
             (Owner::Join, Err(Refusal { fault: Fault::Limit | Fault::Conflict, text }), _) => {
                 // The rejection is temporary but is cached under the token, so retry with a new token.
-                self.proposals.remove(&key);
+                self.pending.proposals.remove(&key);
                 self.propose_join();
-                let newest = self.count;
+                let newest = self.pending.count;
                 self.again(newest, JOIN_AGAIN_MS, text);
             }
             (Owner::Register, result, Some(state)) => {
@@ -394,7 +448,7 @@ impl Controller {
     }
 
     pub(super) fn answered(&mut self, key: u64, index: u64, result: Result<Outcome, Refusal>) {
-        if let Some(proposal) = self.proposals.get_mut(&key) {
+        if let Some(proposal) = self.pending.proposals.get_mut(&key) {
             proposal.answer = Some((index, result));
         }
     }
@@ -402,7 +456,7 @@ impl Controller {
     /// Handles an operation that the Raft member rejected or whose outcome is unknown.
     pub(super) fn dropped(&mut self, token: u64, why: Dropped) {
         let retry_ms = self.options.retry_ms;
-        match self.waiting.remove(&token) {
+        match self.pending.waiting.remove(&token) {
             Some(Waiting::Proposal(key)) => match why {
                 Dropped::Size { .. } => {
                     let text = why.to_string();

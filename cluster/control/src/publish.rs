@@ -11,11 +11,42 @@ use model::Deletion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The last view and progress message that the controller has emitted.
+#[derive(Default)]
+pub(super) struct Publisher {
+    view: Option<Arc<View>>,
+    /// Whether nothing but the health of nodes can have changed since `view` was built.
+    is_current: bool,
+    /// Applied index of `view`.
+    shown: u64,
+    progress: String,
+}
+
+impl Publisher {
+    pub fn invalidate(&mut self) {
+        self.is_current = false;
+    }
+}
+
 impl Controller {
+    /// Returns the view of the last [`Effect::View`].
+    pub fn view(&self) -> Option<&Arc<View>> {
+        self.publisher.view.as_ref()
+    }
+
+    /// Emits a progress message, unless it repeats the previous one.
+    pub(super) fn say(&mut self, text: String) {
+        if self.publisher.progress != text {
+            self.publisher.progress.clone_from(&text);
+            self.out.push(Effect::Progress(text));
+        }
+    }
+
     /// Emits a new view if anything in it has changed.
     pub(super) fn publish(&mut self) {
         // The state received when joining may be newer than the first snapshot. Never publish an older one.
-        let is_news = |state: &&State| state.applied() >= self.shown || planted(Mistake::ViewGoesBack);
+        let is_news =
+            |state: &&State| state.applied() >= self.publisher.shown || planted(Mistake::ViewGoesBack);
         let Some(state) = self.state.as_ref().filter(is_news) else { return };
         let epoch = state.placement().epoch();
         if epoch < self.file.epoch {
@@ -27,14 +58,16 @@ impl Controller {
             );
             return self.say(text);
         }
-        if self.stale {
+        if !self.publisher.is_current {
             self.watch.retain(|node| state.nodes().contains_key(&node));
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
             (peer.health, peer.is_read_only, peer.is_damaged) == self.observed(*id)
                 && (peer.obstacle != Some(Obstacle::Stopping) || self.is_heard(*id))
         };
-        if !self.stale && self.view.as_ref().is_some_and(|view| view.nodes.iter().all(is_same)) {
+        if self.publisher.is_current
+            && self.publisher.view.as_ref().is_some_and(|view| view.nodes.iter().all(is_same))
+        {
             return;
         }
         let view = View {
@@ -48,7 +81,7 @@ impl Controller {
             namespaces: state.namespaces().clone(),
             jobs: state.jobs().clone(),
             deleted: state.deleted(),
-            deletions: deletions(state, self.view.as_deref()),
+            deletions: deletions(state, self.publisher.view.as_deref()),
             leader: self.leader().1,
             voters: self.voters(),
             has_data: state.has_data(),
@@ -59,14 +92,14 @@ impl Controller {
             autopilot_paused: state.settings().autopilot_paused,
             lease: state.settings().lease.as_ref().map(|lease| (lease.holder.clone(), lease.ttl_ms)),
         };
-        (self.stale, self.shown) = (false, state.applied());
-        if self.view.as_deref() != Some(&view) {
+        (self.publisher.is_current, self.publisher.shown) = (true, state.applied());
+        if self.publisher.view.as_deref() != Some(&view) {
             if epoch > self.file.epoch && !planted(Mistake::ForgetEpoch) {
                 self.file.epoch = epoch;
                 self.out.push(Effect::Remember(self.file));
             }
             let view = Arc::new(view);
-            self.view = Some(view.clone());
+            self.publisher.view = Some(view.clone());
             self.out.push(Effect::View(view));
         }
     }
@@ -85,7 +118,7 @@ impl Controller {
     /// Returns a node's health, and whether it is read-only and damaged. A probe is more recent than a heartbeat.
     fn observed(&self, node: NodeId) -> (Health, bool, bool) {
         let (health, beat) = match node == self.file.node {
-            true => (Health::Up, self.report),
+            true => (Health::Up, self.status.report),
             false => self.watch.shown(self.now_ms, node, self.leads(), &self.options),
         };
         match self.report_of(node) {

@@ -20,9 +20,7 @@ impl Controller {
         if let Command::PatchNamespace { .. } = request.command {
             request.command = self.state_after_log(state).resolve(request.command);
         }
-        self.count += 1;
-        let token = self.count;
-        self.waiting.insert(token, waiting);
+        let token = self.pending.begin(waiting);
         self.with_member(|member| member.propose(request.encode(), token));
     }
 

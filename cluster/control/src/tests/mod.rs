@@ -208,7 +208,7 @@ fn no_move_is_proposed_behind_a_change_that_is_not_applied_yet() {
     controller.watch.beat(network.now, id, beat, tidings);
     controller.now_ms += 1_000;
     controller.drive_autopilot();
-    assert_eq!(controller.proposals.len(), 1, "only the removal");
+    assert_eq!(controller.pending.count_proposals(|_| true), 1, "only the removal");
 }
 
 /// Returns a balanced four-node cluster with data after node 4 has crashed, with that node's id and the leader.

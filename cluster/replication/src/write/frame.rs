@@ -208,9 +208,7 @@ impl Reply {
             },
             1 => Reply::StaleEpoch { epoch: input.u64()? },
             2 => Reply::BehindEpoch { epoch: input.u64()? },
-            3 => {
-                Reply::NotHeld { shard: input.shard()? }
-            }
+            3 => Reply::NotHeld { shard: input.shard()? },
             code @ (4 | 5) => {
                 let why = String::from_utf8_lossy(input.bytes()?);
                 let why = shortened(&why).to_owned();

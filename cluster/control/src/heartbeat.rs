@@ -1,0 +1,196 @@
+//! Heartbeats and pings: this node's status goes to the leader, and the leader's health table comes back.
+
+use super::controller::{Controller, removed, replaced};
+use super::event::{CopyStatus, Effect, NodeReport, Target};
+use super::health::{Beat, Copies, Sighting, Tidings};
+use super::message::{Answer, Call};
+use super::proposal::Purpose;
+use cluster_core::jobs::{CopyProgress, Outlook};
+use cluster_core::placement::{NodeId, NodeState, Phase};
+use cluster_core::state::{Node, State};
+use cluster_core::view::Health;
+use model::Shard;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The status that this node reports in its heartbeats.
+#[derive(Default)]
+pub(super) struct OwnStatus {
+    pub report: NodeReport,
+    pub copies: Copies,
+    /// The epoch at which the node remains because it could not accept the last view.
+    stays_under: Option<u64>,
+    /// Whether the node is shutting down. It then transfers leadership, and peers prefer other replicas.
+    leaving: bool,
+    next_beat_ms: u64,
+}
+
+impl OwnStatus {
+    /// Announces the shutdown with the next tick.
+    pub fn leave(&mut self) {
+        (self.leaving, self.next_beat_ms) = (true, 0);
+    }
+}
+
+impl Controller {
+    /// Returns the health of each node. A follower combines the leader's table with its own observations.
+    pub fn health(&self) -> Vec<(NodeId, Sighting)> {
+        let leads = self.leads();
+        let told = |id: NodeId| self.watch.told_of(id).copied().unwrap_or_default();
+        let sighting = |id: &NodeId| match leads {
+            _ if *id == self.file.node => {
+                let heard = if leads { self.watch.heard_of(*id) } else { told(*id).heard };
+                Sighting { health: Health::Up, age_ms: 0, beat: self.beat(), heard }
+            }
+            true => self.watch.sighting(self.now_ms, *id, &self.options),
+            false => {
+                let told = told(*id);
+                Sighting { health: self.watch.health(self.now_ms, *id, false, &self.options), ..told }
+            }
+        };
+        let nodes = self.state.iter().flat_map(State::nodes);
+        nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| (*id, sighting(id))).collect()
+    }
+
+    /// Returns the copy progress of moving shards, as reported by their destinations. Empty on a follower.
+    pub fn copies(&self) -> BTreeMap<Shard, CopyStatus> {
+        let placement = self.state.as_ref().filter(|_| self.leads()).map(State::placement);
+        let of = |shard: Shard| {
+            let Phase::Copying(node) = placement?.phase(shard) else { return None };
+            let copy = match node == self.file.node {
+                true => self.status.copies.progress.iter().find(|copy| copy.shard == shard).copied(),
+                false => self.watch.copy_of(node, shard),
+            };
+            let CopyProgress { bytes_done, bytes_total, .. } = copy?;
+            Some((shard, CopyStatus { node, bytes_done, bytes_total }))
+        };
+        placement.into_iter().flat_map(|placement| placement.moving()).filter_map(of).collect()
+    }
+
+    fn beat(&self) -> Beat {
+        let state = self.state.as_ref();
+        Beat {
+            starts: self.profile.starts,
+            boot: self.profile.boot,
+            applied: state.map_or(0, State::applied),
+            epoch: self.accepted(),
+            leaving: self.status.leaving,
+            report: self.status.report,
+        }
+    }
+
+    pub(super) fn encode_heartbeat(&self) -> Vec<u8> {
+        let sees = self.watch.sees(self.now_ms, &self.options);
+        Call::Heartbeat(self.beat(), Tidings { copies: self.status.copies.clone(), sees })
+            .encode(self.file.cluster)
+    }
+
+    /// Returns the placement epoch that this node has accepted. It never decreases.
+    pub(super) fn accepted(&self) -> u64 {
+        self.status.stays_under.or(self.view().map(|view| view.epoch())).unwrap_or(0)
+    }
+
+    /// Reports that the node could not accept the last view and remains at `epoch`. Pass `None` once it has accepted.
+    pub fn stay_under(&mut self, epoch: Option<u64>) {
+        self.status.stays_under = epoch;
+    }
+
+    /// Sends the heartbeat if it is due. A leader that is stopping or draining also transfers its leadership.
+    pub(super) fn drive_heartbeats(&mut self) {
+        let own = self.state.as_ref().and_then(|state| state.nodes().get(&self.file.node));
+        if self.status.leaving || own.is_some_and(|own| own.state == NodeState::Draining) {
+            self.hand_over();
+        }
+        if self.now_ms >= self.status.next_beat_ms {
+            self.status.next_beat_ms = self.now_ms + self.options.heartbeat_ms;
+            self.send_beat();
+        }
+    }
+
+    /// Pings the voters and the peers that have been silent briefly; any response counts. An open connection proves
+    /// nothing, because it can outlive a frozen process by seconds.
+    pub(super) fn ping(&mut self, voters: &BTreeSet<NodeId>) {
+        let nodes = self.state.iter().flat_map(State::nodes);
+        let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
+        let due =
+            others.filter(|(id, _)| self.watch.is_to_be_asked(**id, voters.contains(id), &self.options));
+        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
+        }
+    }
+
+    /// Transfers leadership to a healthy, caught-up voter, if there is one.
+    fn hand_over(&mut self) {
+        let (Some(member), Some(state)) = (&self.member, &self.state) else { return };
+        if !member.leads() {
+            return;
+        }
+        let voters = &member.membership().voters;
+        let fit = |(id, node): &(&NodeId, &Node)| {
+            **id != self.file.node
+                && node.state == NodeState::Up
+                && voters.contains(&node.member)
+                && member.is_caught_up(node.member)
+                && self.watch.sighting(self.now_ms, **id, &self.options).health == Health::Up
+        };
+        if let Some((_, node)) = state.nodes().iter().find(fit) {
+            let to = node.member;
+            self.with_member(|member| member.hand_over(to));
+        }
+    }
+
+    fn send_beat(&mut self) {
+        let (_, leader) = self.leader();
+        match leader {
+            Some(leader) if leader == self.file.node => {
+                let nodes = self.state.iter().flat_map(|state| state.nodes().iter());
+                let there = nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| *id);
+                self.watch.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>(), &self.options);
+                self.look_ahead();
+                self.tell_health();
+            }
+            Some(leader) if !self.pending.has_call(|purpose| *purpose == Purpose::Heartbeat) => {
+                let body = self.encode_heartbeat();
+                self.call(Target::Node(leader), body, Purpose::Heartbeat);
+            }
+            _ => {}
+        }
+    }
+
+    fn tell_health(&mut self) {
+        let table = Arc::new(self.health());
+        self.out.push(Effect::Health(table));
+        self.out.push(Effect::Outlook(self.watching.outlook.clone()));
+    }
+
+    pub(super) fn receive_beat(&mut self, from: Option<NodeId>, id: u64, beat: Beat, tidings: Tidings) {
+        let node = from.and_then(|from| Some((from, self.state.as_ref()?.nodes().get(&from)?)));
+        // A heartbeat from an unidentified or unknown node is only a probe.
+        let Some((from, node)) = node else {
+            return self.respond(id, Answer::Health(Vec::new(), Outlook::default()));
+        };
+        let known = &node.profile;
+        let stop = if node.state == NodeState::Gone {
+            Some(removed(from))
+        } else if beat.starts < known.starts || (beat.starts == known.starts && beat.boot != known.boot) {
+            Some(replaced(from, beat.starts, known.starts))
+        } else {
+            None
+        };
+        match stop {
+            Some(refusal) => self.respond(id, Answer::Stop(refusal)),
+            None => {
+                self.watch.beat(self.now_ms, from, beat, tidings);
+                let table = self.health();
+                let outlook = Outlook::clone(&self.watching.outlook);
+                self.respond(id, Answer::Health(table, outlook));
+            }
+        }
+    }
+
+    pub(super) fn tell(&mut self, table: Vec<(NodeId, Sighting)>, outlook: Outlook) {
+        self.watch.adopt_table(table);
+        self.watching.outlook = Arc::new(outlook);
+        self.tell_health();
+    }
+}
