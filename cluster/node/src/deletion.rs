@@ -1,16 +1,12 @@
 //! Cluster-wide deletion of series.
 
-use super::performer::Ask;
 use super::{Error, Node};
-use cluster_control::{Answer, Call, ControlError};
-use cluster_core::peer::Kind;
+use cluster_control::ControlError;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
 use cluster_core::view::Health;
 use model::{Deletion, Matcher, TimeRange};
 
-/// Timeout for asking a peer for its feature version.
-const ASK_MS: u64 = 3_000;
 /// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
 const MADE_WITHIN_MS: u64 = 10_000;
 const LOOK_MS: u64 = 50;
@@ -36,7 +32,8 @@ impl Node {
             return Err(Refusal::new(Fault::Limit, text).into());
         }
         self.catch_up().await?;
-        self.agree_on_deletions().await?;
+        // A node of an older release would make the deleted samples reappear.
+        self.require_feature(DELETING, "deleting series").await?;
         let outcome = self.propose_once(id, Command::DeleteSeries { deletion }).await?;
         let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
@@ -77,30 +74,6 @@ impl Node {
         };
         let late = view.nodes.iter().filter(|(node, _)| is_late(**node));
         late.map(|(_, peer)| peer.address.clone()).collect()
-    }
-
-    /// Enables the deletion feature after checking that every node supports it. A node running an older release would
-    /// make the deleted samples reappear.
-    async fn agree_on_deletions(&self) -> Result<(), Error> {
-        if self.shared.state().await?.feature_version() >= DELETING {
-            return Ok(());
-        }
-        let view = self.view();
-        for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
-            let body = Call::Features.encode(view.cluster).into();
-            let ask = Ask { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
-            let answer = self.shared.performer.ask(ask).await.ok();
-            let knows = answer.and_then(|answer| Answer::decode(&answer).ok());
-            if !matches!(knows, Some(Answer::Features(version)) if version >= DELETING) {
-                let text = format!(
-                    "before series are deleted for the first time, all nodes must run a release that can; the node at {} did not answer that it does: start it, upgrade it, or remove it from the cluster",
-                    peer.address
-                );
-                return Err(Refusal::new(Fault::Conflict, text).into());
-            }
-        }
-        self.shared.propose(None, Command::RaiseFeatures { version: DELETING }).await?;
-        Ok(())
     }
 }
 
