@@ -69,7 +69,7 @@ impl Reply {
     /// that the sender keeps the samples and retries.
     pub fn failed(protocol: impl Into<Option<Protocol>>, error: &Error) -> Reply {
         let (status, retry_after_s) = match error {
-            Error::Busy { retry_after_s, .. } => (503, Some(*retry_after_s)),
+            Error::Busy(cause) => (503, Some(cause.retry_after_s())),
             Error::ReadOnly { .. } | Error::Unavailable { .. } | Error::Io { .. } | Error::Canceled => {
                 (503, Some(RETRY_AFTER_S))
             }

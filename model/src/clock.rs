@@ -346,10 +346,7 @@ impl Evidence {
         if !is_future || doubted || is_answered || strange.contradicts(running) {
             return Ok(());
         }
-        Err(Error::Busy {
-            reason: "the samples are from the future by this machine's clock, and it is not clear yet which clock is wrong",
-            retry_after_s: 15,
-        })
+        Err(Error::Busy(crate::Busy::ClockUncertain))
     }
 
     /// Returns each recently heard peer's id, how far its clock is ahead, and whether its clock is confirmed.

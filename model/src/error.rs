@@ -1,5 +1,6 @@
 //! Errors of sinks, sources and replicas, classified by how a caller can react.
 
+use crate::RejectReason;
 use std::path::PathBuf;
 
 /// An error of a [`Sink`](crate::Sink) or a [`Source`](crate::Source). One table in `server` maps it to HTTP statuses.
@@ -17,13 +18,8 @@ pub enum Error {
         got: u64,
     },
     /// A temporary condition, such as overload. The same request can succeed later.
-    #[error("{reason}; try again in {retry_after_s} s")]
-    Busy {
-        /// The cause, such as the queue or budget that is full.
-        reason: &'static str,
-        /// Suggested delay before retrying, in seconds.
-        retry_after_s: u32,
-    },
+    #[error("{0}; try again in {seconds} s", seconds = .0.retry_after_s())]
+    Busy(Busy),
     /// Writes are rejected until an administrator acts (disk full, disk failed). Reads still work.
     #[error("read-only: {reason}")]
     ReadOnly {
@@ -96,6 +92,54 @@ fn unavailable(shards: &[u16], have: u8, need: u8, missing: &[String]) -> String
         text.push_str(&format!("; no answer from {}{}", named.join(", "), more(missing.len())));
     }
     text
+}
+
+/// The cause of an [`Error::Busy`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Busy {
+    #[error(
+        "the samples are in the future by this machine's clock, and it is not yet known which clock is wrong"
+    )]
+    ClockUncertain,
+    #[error("the disk is behind with the write-ahead log")]
+    LogBacklog,
+    #[error("the disks did not confirm this write in time (`limits.write_timeout`)")]
+    WriteTimeout,
+    #[error("series were deleted while the rows were in transit")]
+    ConcurrentDeletion,
+    #[error("blocks are being written")]
+    Maintenance,
+    #[error("too many block imports are running")]
+    TooManyImports,
+    #[error("the import of the block has not started")]
+    ImportNotStarted,
+    /// The replica rejected rows that repair fetched.
+    #[error("{}", .0.as_str())]
+    RepairRejected(RejectReason),
+    #[error("the commit of repaired rows has not finished")]
+    RepairCommitPending,
+    #[error("the node is starting or stopping")]
+    NotServing,
+    #[error("the cluster is changing its placement")]
+    PlacementChanging,
+    #[error("the queue to another replica is full")]
+    PeerQueueFull,
+    #[error("the control plane has no leader to record the cluster's first write")]
+    NoLeaderForFirstWrite,
+    #[error("the control plane has no leader to confirm that the cluster is still empty")]
+    NoLeaderForFirstRead,
+}
+
+impl Busy {
+    /// Returns the suggested delay before a retry, in seconds.
+    pub fn retry_after_s(self) -> u32 {
+        match self {
+            Busy::RepairRejected(_) => 60,
+            Busy::ClockUncertain => 15,
+            Busy::WriteTimeout => 5,
+            _ => 1,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub use batch::{Batch, BatchSeries, HistogramRow};
 pub use clock::Clock;
 pub use deletion::Deletion;
 pub use digest::{Digest, DigestKey};
-pub use error::Error;
+pub use error::{Busy, Error};
 pub use exemplar::Exemplar;
 pub use histogram::Histogram;
 pub use id::{SeriesId, SeriesKey, Shard};

@@ -211,7 +211,7 @@ impl Shared {
             data.replica.forget(shard)
         };
         match outcome {
-            Ok(Forgotten { series: 0, blocks: 0 }) | Err(model::Error::Busy { .. }) => {}
+            Ok(Forgotten { series: 0, blocks: 0 }) | Err(model::Error::Busy(_)) => {}
             Ok(Forgotten { series, blocks }) => {
                 tracing::info!(
                     shard = shard.0,

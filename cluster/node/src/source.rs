@@ -9,7 +9,7 @@ use cluster_core::peer::{self, Kind};
 use cluster_core::placement::NodeId;
 use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
 use cluster_replication::repair;
-use model::{ShardSet, Source, TimeRange};
+use model::{Busy, ShardSet, Source, TimeRange};
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -32,10 +32,7 @@ impl Node {
         }
         match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
             Some(Ok(())) => Ok(()),
-            _ => Err(model::Error::Busy {
-                reason: "the control plane has no leader that says whether there is any data yet",
-                retry_after_s: 1,
-            }),
+            _ => Err(model::Error::Busy(Busy::NoLeaderForFirstRead)),
         }
     }
 

@@ -8,7 +8,7 @@ use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
 use cluster_replication::write::{Bounds, ClientWrite, Effect, Event, Most, Outgoing, Taken, Terms, Try};
-use model::{Appended, Batch, BatchSeries, Durable, Error, HistogramRow};
+use model::{Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
@@ -35,7 +35,7 @@ pub struct Write {
 }
 
 fn stopped() -> Error {
-    Error::Busy { reason: "the node is starting or stopping", retry_after_s: 1 }
+    Error::Busy(Busy::NotServing)
 }
 
 impl Write {

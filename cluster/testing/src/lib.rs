@@ -8,10 +8,10 @@ mod sealed;
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use model::{
-    Appended, Batch, BatchSeries, Damage, Deletion, Digest, Durable, Error, Exemplar, Forgotten, Histogram,
-    HistogramRow, LabelQuery, Labels, Limited, Matcher, Metadata, RejectReason, Rejection, Replica, Samples,
-    SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source, TimeRange,
-    Written, value::Value,
+    Appended, Batch, BatchSeries, Busy, Damage, Deletion, Digest, Durable, Error, Exemplar, Forgotten,
+    Histogram, HistogramRow, LabelQuery, Labels, Limited, Matcher, Metadata, RejectReason, Rejection,
+    Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source,
+    TimeRange, Written, value::Value,
 };
 use parking_lot::Mutex;
 use std::cmp::Ordering;
@@ -394,7 +394,7 @@ impl Replica for Memory {
     ) -> Result<Appended, Error> {
         let mut state = self.check()?;
         if deleted < state.deleted {
-            return Err(Error::Busy { reason: "series were deleted meanwhile", retry_after_s: 1 });
+            return Err(Error::Busy(Busy::ConcurrentDeletion));
         }
         let all: Vec<u32> = (0..batch.series.len() as u32).collect();
         let (mut written, mut unknown, mut rejected) = (Written::default(), Vec::new(), Vec::new());

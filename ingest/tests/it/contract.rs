@@ -623,7 +623,7 @@ fn limits_on_labels_are_400_naming_limit_value_and_key_and_the_rest_is_stored() 
 fn what_passes_is_503_with_retry_after_and_never_4xx() {
     let io = || Error::Io { op: "write", path: "wal/1".into(), message: "no space left on device".into() };
     for (failure, status, retry_after) in [
-        (Error::Busy { reason: "too many writes", retry_after_s: 7 }, 503, Some("7")),
+        (Error::Busy(model::Busy::ClockUncertain), 503, Some("15")),
         (Error::ReadOnly { reason: "the disk is full".into() }, 503, Some("5")),
         (Error::Unavailable { shards: vec![3], have: 1, need: 2, missing: vec![] }, 503, Some("5")),
         (io(), 503, Some("5")),

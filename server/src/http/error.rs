@@ -124,7 +124,7 @@ impl From<model::Error> for ApiError {
         let rejected = Rejected::of(&error);
         let error = match error {
             Limit { .. } => ApiError::new(Kind::Execution, message),
-            Busy { retry_after_s, .. } => ApiError::busy(message, retry_after_s),
+            Busy(cause) => ApiError::busy(message, cause.retry_after_s()),
             ReadOnly { .. } => ApiError::busy(message, 60),
             Unavailable { .. } => ApiError::busy(message, 5),
             Corrupt { .. } | Io { .. } => ApiError::new(Kind::Internal, message),

@@ -183,10 +183,10 @@ impl<'a> Upload<'a> {
         loop {
             let decode = |rows: &mut Batch, key| self.import.decode(rows, key);
             match self.way.store(&mut self.batch, self.stamped, decode).await {
-                Err(Failure::Sink(model::Error::Busy { retry_after_s, .. }))
-                    if Instant::now() + Duration::from_secs(retry_after_s.into()) < until =>
+                Err(Failure::Sink(model::Error::Busy(cause)))
+                    if Instant::now() + Duration::from_secs(cause.retry_after_s().into()) < until =>
                 {
-                    tokio::time::sleep(Duration::from_secs(retry_after_s.into())).await;
+                    tokio::time::sleep(Duration::from_secs(cause.retry_after_s().into())).await;
                 }
                 outcome => return outcome,
             }

@@ -192,10 +192,7 @@ impl Way<'_> {
                 Ok(stored)
             }
             Ok(Err(error)) => Err(Failure::Sink(error)),
-            Err(_) => {
-                let reason = "the disks did not confirm this write in time (`limits.write_timeout`)";
-                Err(Failure::Sink(model::Error::Busy { reason, retry_after_s: 5 }))
-            }
+            Err(_) => Err(Failure::Sink(model::Error::Busy(model::Busy::WriteTimeout))),
         }
     }
 }

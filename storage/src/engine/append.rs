@@ -155,10 +155,7 @@ impl Engine {
         self.check_writable()?;
         let log = self.log();
         if log.pending_bytes() > self.options.wal.pending_bytes_max {
-            return Err(Error::Busy {
-                reason: "the disk is behind with the write-ahead log",
-                retry_after_s: 1,
-            });
+            return Err(Error::Busy(model::Busy::LogBacklog));
         }
         Ok(log)
     }

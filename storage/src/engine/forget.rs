@@ -16,7 +16,7 @@ impl Engine {
             return Err(Error::ReadOnly { reason });
         }
         let shard = self.shard(shard)?;
-        let busy = || Error::Busy { reason: "blocks are being written", retry_after_s: 1 };
+        let busy = || Error::Busy(model::Busy::Maintenance);
         // Exclude flushes: a running flush holds head slots and blocks that are not listed yet.
         let _maintenance = self.maintenance.try_lock().ok_or_else(busy)?;
         let remove = shard.state.lock().blocks.to_vec();

@@ -77,10 +77,7 @@ impl Engine {
         let open = {
             let mut imports = self.imports.0.lock();
             if imports.len() >= IMPORTS_MAX && !imports.contains_key(&(shard, block.id)) {
-                return Err(Error::Busy {
-                    reason: "too many imports of blocks are under way",
-                    retry_after_s: 1,
-                });
+                return Err(Error::Busy(model::Busy::TooManyImports));
             }
             imports.entry((shard, block.id)).or_default().clone()
         };
@@ -178,7 +175,7 @@ impl SealedBlocks for Engine {
     }
 
     fn import(&self, shard: Shard, id: u128, at: u64, piece: &[u8]) -> Result<(), Error> {
-        let not_begun = || Error::Busy { reason: "the import of the block has not begun", retry_after_s: 1 };
+        let not_begun = || Error::Busy(model::Busy::ImportNotStarted);
         let open = self.imports.get(shard, id).ok_or_else(not_begun)?;
         let part = open.read();
         let part = part.as_ref().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
@@ -196,7 +193,7 @@ impl SealedBlocks for Engine {
         if self.find_block(shard, id)?.is_some() {
             return Ok(());
         }
-        let not_begun = || Error::Busy { reason: "the import of the block has not begun", retry_after_s: 1 };
+        let not_begun = || Error::Busy(model::Busy::ImportNotStarted);
         let open = self.imports.get(shard, id).ok_or_else(not_begun)?;
         let mut part = open.write();
         self.imports.forget(shard, id);

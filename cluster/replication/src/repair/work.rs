@@ -10,8 +10,8 @@ use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use cluster_core::wire::Malformed;
 use model::{
-    Batch, BatchSeries, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard, TimeRange,
-    merge,
+    Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard,
+    TimeRange, merge,
 };
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -269,14 +269,12 @@ fn is_inside(samples: &Samples, range: TimeRange) -> bool {
 fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error> {
     let mut appended = replica.append_replicated(&Arc::new(batch), None, deleted)?;
     if let Some(rejection) = appended.rejected.first() {
-        return Err(Error::Busy { reason: rejection.reason.as_str(), retry_after_s: 60 });
+        return Err(Error::Busy(Busy::RepairRejected(rejection.reason)));
     }
     replica.commit()?;
     match appended.durable.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => outcome,
-        Poll::Pending => {
-            Err(Error::Busy { reason: "the commit of repaired rows is still under way", retry_after_s: 1 })
-        }
+        Poll::Pending => Err(Error::Busy(Busy::RepairCommitPending)),
     }
 }
 

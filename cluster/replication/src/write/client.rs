@@ -17,7 +17,7 @@ use super::{Effect, Event, Taken, Terms, Try, pieces};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
-use model::{Appended, Batch, Error, Replica, SeriesId};
+use model::{Appended, Batch, Busy, Error, Replica, SeriesId};
 use std::sync::Arc;
 
 /// The state of one client write. See the module documentation.
@@ -167,8 +167,7 @@ impl ClientWrite {
 
     fn on_proposal_failed(&mut self, effects: &mut Vec<Effect>) {
         if self.gate == Gate::Proposing {
-            let reason = "the control plane has no leader that takes note of the first data";
-            self.fail(Error::Busy { reason, retry_after_s: 1 }, effects);
+            self.fail(Error::Busy(Busy::NoLeaderForFirstWrite), effects);
         }
     }
 

@@ -15,7 +15,7 @@ use super::{Coordinator, Effect, Outgoing, Taken, Terms, Try};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use model::{Appended, Batch, Error, Replica, Written};
+use model::{Appended, Batch, Busy, Error, Replica, Written};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl Destination {
 }
 
 fn moved() -> Error {
-    Error::Busy { reason: "the cluster is changing its placement", retry_after_s: 1 }
+    Error::Busy(Busy::PlacementChanging)
 }
 
 impl PieceWrite {
@@ -245,7 +245,7 @@ impl PieceWrite {
                         return None;
                     }
                     (Err(Error::Unavailable { .. }), _) if self.is_busy => {
-                        Err(Error::Busy { reason: "the queue to another replica is full", retry_after_s: 1 })
+                        Err(Error::Busy(Busy::PeerQueueFull))
                     }
                     (outcome, _) => outcome,
                 }

@@ -176,7 +176,7 @@ impl Noted {
     /// Rejects data from a sender whose last applied deletion, `deleted`, is older than this node's.
     pub fn admit(&self, deleted: i64) -> std::result::Result<(), Error> {
         if deleted < self.made {
-            return Err(Error::Busy { reason: "series were deleted meanwhile", retry_after_s: 1 });
+            return Err(Error::Busy(model::Busy::ConcurrentDeletion));
         }
         Ok(())
     }
