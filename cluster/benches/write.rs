@@ -91,7 +91,9 @@ fn path() {
     use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
     use cluster::quorum::Consistency;
     use cluster::view::View;
-    use cluster::write::{Bounds, Coordinator, Dictionary, Most, Reply, Session, Taken, Terms};
+    use cluster::write::{
+        AppendSummary, Bounds, Coordinator, Dictionary, FrameLimits, Reply, Session, WriteOptions,
+    };
     use model::BatchSeries;
     use std::num::{NonZeroU8, NonZeroU32};
     use std::sync::Arc;
@@ -110,12 +112,12 @@ fn path() {
         compute(&empty, &nodes, &Policy { replication_factor, shards: SHARDS }).expect("a placement");
     let placement = empty.adopt(&target);
     let view = Arc::new(View { key: KEY, ..View::at_rest(7, NodeId(1), &nodes, 3, placement) });
-    let options = Terms {
+    let options = WriteOptions {
         bounds: Bounds::ALL,
         consistency: Some(Consistency::Majority),
         dictionary: Arc::new(Dictionary::new(SHARDS)),
         session: Session::new(1, 1),
-        most: Most::of_frame(16 << 20),
+        frame_limits: FrameLimits::of_frame(16 << 20),
         deadline_ms: 1000,
     };
     let mut seed = 7;
@@ -149,7 +151,7 @@ fn path() {
         frames.clear();
         for batch in &batches {
             let mut coordinator = Coordinator::begin(&options, view.clone(), 0, batch, None);
-            let (_, sends) = coordinator.on_local(Ok(Taken::default()));
+            let (_, sends) = coordinator.on_local(Ok(AppendSummary::default()));
             coordinator.on_durable(Ok(()));
             sends.iter().for_each(|send| drop(coordinator.on_reply(send.to, &reply)));
             assert_eq!(coordinator.outcome().map(|result| result.is_ok()), Some(true));

@@ -1,11 +1,11 @@
 //! Fuzzes the decoders of bootstrap requests and responses.
 #![no_main]
 
-use cluster::bootstrap::{Reply, Request};
+use cluster::bootstrap::{Reply, BlockRequest};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // The encoding is canonical, so accepted input must re-encode to the same bytes.
-    if let Ok(request) = Request::decode(bytes) {
+    if let Ok(request) = BlockRequest::decode(bytes) {
         assert_eq!(request.encode(), bytes);
     }
     if let Ok(reply) = Reply::decode(bytes.to_vec().into()) {

@@ -98,7 +98,7 @@ fn unavailable(shards: &[u16], have: u8, need: u8, missing: &[String]) -> String
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Busy {
     #[error(
-        "the samples are in the future by this machine's clock, and it is not yet known which clock is wrong"
+        "the samples are from the future by this machine's clock, and it is not yet known which clock is wrong"
     )]
     ClockUncertain,
     #[error("the disk is behind with the write-ahead log")]

@@ -33,18 +33,12 @@ pub(super) struct Autopilot {
     /// Applied index at which the state was last found to need no adoption of a new placement.
     settled_at: Option<u64>,
     /// Peer starts that are not registered yet: (time first seen, start count, boot id).
-    unregistered: BTreeMap<NodeId, (u64, u64, u128)>,
-}
-
-impl Autopilot {
-    pub fn on_start(&mut self, now_ms: u64, node: NodeId, starts: u64, boot: u128) {
-        self.unregistered.insert(node, (now_ms, starts, boot));
-    }
+    pub unregistered: BTreeMap<NodeId, (u64, u64, u128)>,
 }
 
 impl Controller {
     pub(super) fn drive_autopilot(&mut self) {
-        let busy = self.pending.count_proposals(|owner| owner == Owner::Own) > 0;
+        let busy = self.pending.proposals().any(|(owner, _)| owner == Owner::Own);
         if !busy && let Some(command) = self.next_command() {
             self.propose(command, Owner::Own, Some(self.now_ms + self.options.propose_timeout_ms));
         }
@@ -65,7 +59,7 @@ impl Controller {
         let accepted = |node: &NodeId| match *node == self.file.node {
             true => self.accepted() >= epoch && self.status.report.disk_total > 0,
             false => self
-                .watch
+                .detector
                 .last_beat(*node)
                 .is_some_and(|beat| beat.epoch >= epoch && beat.report.disk_total > 0),
         };
@@ -149,7 +143,7 @@ impl Controller {
         let healing: BTreeSet<NodeId> =
             moves.filter(|step| !step.waits).filter_map(|step| step.from).collect();
         let member = |(id, node): (&NodeId, &Node)| {
-            let sighting = self.watch.sighting(now_ms, *id, &self.options);
+            let sighting = self.detector.sighting(now_ms, *id, &self.options);
             let is_silent = *id != self.file.node && sighting.health == Health::Down;
             let silent = is_silent.then_some(sighting.age_ms);
             loss::Member {
@@ -157,7 +151,7 @@ impl Controller {
                 domain: node.profile.zone.clone(),
                 state: node.state,
                 silent_ms: silent,
-                seen_by: silent.and_then(|_| self.watch.seen_by(now_ms, *id, &self.options)),
+                seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, *id, &self.options)),
                 follows: self.follows(*id, node),
                 is_healing: healing.contains(id),
             }
@@ -207,7 +201,7 @@ impl Controller {
             .collect();
         let goes_on = |shard: &Shard| !plan.cancel.contains(shard);
         for shard in placement.moving().filter(goes_on) {
-            changes.extend(match self.is_in_the_way(placement, shard) {
+            changes.extend(match self.blocks_its_shard(placement, shard) {
                 true => Some(Change::Cancel { shard, since: placement.changed(shard) }),
                 false => self.next_step(placement, shard),
             });
@@ -218,12 +212,12 @@ impl Controller {
     }
 
     fn is_down(&self, node: NodeId) -> bool {
-        node != self.file.node && self.watch.health(self.now_ms, node, true, &self.options) == Health::Down
+        node != self.file.node && self.detector.health(self.now_ms, node, true, &self.options) == Health::Down
     }
 
     /// Returns whether the shard is unavailable only because its move depends on a node that is down. Such a move is
     /// cancelled and can be restarted later.
-    fn is_in_the_way(&self, placement: &Placement, shard: Shard) -> bool {
+    fn blocks_its_shard(&self, placement: &Placement, shard: Shard) -> bool {
         let replicas = placement.replicas(shard);
         let works = |replicas: &[Replica]| is_available(replicas, |node| !self.is_down(node));
         let needed = placement.completing(shard);
@@ -243,7 +237,7 @@ impl Controller {
         let since = placement.changed(shard);
         let copied = |node: &NodeId| match *node == self.file.node {
             true => self.status.copies.complete.contains(&(shard, since)),
-            false => self.watch.has_copied(*node, shard, since),
+            false => self.detector.has_copied(*node, shard, since),
         };
         // Ignore the last report of a node that is down.
         let complete = placement.completing(shard).iter().all(|node| copied(node) && !self.is_down(*node));
@@ -260,7 +254,7 @@ impl Controller {
                 // awaited: once all others have accepted, only removed nodes that still run could serve such a read.
                 let accepted = |node: &NodeId| match *node == self.file.node {
                     true => self.accepted() >= since,
-                    false => self.watch.last_beat(*node).is_some_and(|beat| beat.epoch >= since),
+                    false => self.detector.last_beat(*node).is_some_and(|beat| beat.epoch >= since),
                 };
                 let old = placement.old_replicas(shard);
                 let gone = |node: &NodeId| {
@@ -290,16 +284,17 @@ impl Controller {
                 .into_iter()
                 .flatten()
                 .all(|node| busy.get(&node).is_none_or(|n| *n < MOVES_PER_NODE));
-            let is_well = |id: NodeId| state.nodes().get(&id).is_some_and(|node| self.is_well(id, node));
+            let is_healthy =
+                |id: NodeId| state.nodes().get(&id).is_some_and(|node| self.is_healthy(id, node));
             // A move that only drops a replica needs all remaining replicas to be healthy, since they must catch up.
             let there = match to {
-                Some(to) => is_well(to),
+                Some(to) => is_healthy(to),
                 None => {
                     let stay = placement.replicas(shard).iter().map(|replica| replica.node);
-                    { stay }.filter(|node| Some(*node) != from).all(is_well)
+                    { stay }.filter(|node| Some(*node) != from).all(is_healthy)
                 }
             };
-            if free && room && there && !self.is_held_back(step) {
+            if free && room && there && !self.is_paused(step) {
                 [from, to].into_iter().flatten().for_each(|node| *busy.entry(node).or_default() += 1);
                 changes.push(Change::Begin { shard, from, to });
             }
@@ -309,13 +304,13 @@ impl Controller {
     /// Returns whether a node is up, is caught up with the log, and is running as its registered process.
     fn follows(&self, id: NodeId, node: &Node) -> bool {
         let own = id == self.file.node;
-        let here = own || self.watch.last_beat(id).is_some_and(|beat| beat.boot == node.profile.boot);
-        here && self.is_well(id, node)
+        let here = own || self.detector.last_beat(id).is_some_and(|beat| beat.boot == node.profile.boot);
+        here && self.is_healthy(id, node)
     }
 
-    pub(super) fn is_well(&self, id: NodeId, node: &Node) -> bool {
+    pub(super) fn is_healthy(&self, id: NodeId, node: &Node) -> bool {
         let up =
-            id == self.file.node || self.watch.health(self.now_ms, id, true, &self.options) == Health::Up;
+            id == self.file.node || self.detector.health(self.now_ms, id, true, &self.options) == Health::Up;
         up && self.member.as_ref().is_some_and(|member| member.is_caught_up(node.member))
     }
 
@@ -329,7 +324,7 @@ impl Controller {
             gone: node.state == NodeState::Gone,
             lost: node.state == NodeState::Lost,
             leaves: node.state == NodeState::Draining && !state.placement().is_held_by(*id),
-            well: self.is_well(*id, node),
+            well: self.is_healthy(*id, node),
         };
         let candidates: Vec<Candidate> = state.nodes().iter().map(candidate).collect();
         let Some(step) = choose_voters(&candidates, member.membership(), member.identity().member) else {

@@ -3,27 +3,27 @@
 use super::autopilot::Autopilot;
 use super::event::*;
 use super::file::{NodeFile, Phase};
-use super::health::Watch;
+use super::health::FailureDetector;
 use super::heartbeat::OwnStatus;
-use super::jobs::Watching;
+use super::jobs::ProgressTracker;
 use super::join::Joining;
 use super::meeting::Meeting;
 use super::message::{Answer, Call};
 use super::proposal::{Pending, Waiting};
 use super::publish::Publisher;
-use super::start::{How, Start};
+use super::start::{Start, StartMode};
 use crate::raft::{self, Durable, Member, Membership};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::{Domain, NodeId, NodeState};
-use cluster_core::state::{Command, FEATURES, Fault, Outcome, Profile, Refusal, Request, State};
+use cluster_core::state::{Command, CommandRequest, FEATURES, Fault, Outcome, Profile, Refusal, State};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::wire::Malformed;
 use std::collections::{BTreeSet, VecDeque};
 
 /// This process's configuration and boot id.
 #[derive(Clone, Debug)]
-pub struct Me {
+pub struct NodeParams {
     /// `host:port` for connections from other nodes.
     pub address: String,
     /// `host:port` of the HTTP API.
@@ -40,7 +40,7 @@ pub struct Me {
 
 /// The parameters for creating a cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Make {
+pub struct ClusterParams {
     /// Number of shards. Must match the data directory's identity, if it has one.
     pub shards: u32,
     pub replication_factor: u8,
@@ -58,10 +58,10 @@ pub struct Controller {
     pub(super) joining: Joining,
     pub(super) meeting: Meeting,
     pub(super) status: OwnStatus,
-    pub(super) watch: Watch,
+    pub(super) detector: FailureDetector,
     pub(super) pending: Pending,
     pub(super) autopilot: Autopilot,
-    pub(super) watching: Watching,
+    pub(super) tracker: ProgressTracker,
     pub(super) publisher: Publisher,
     pub(super) now_ms: u64,
     /// Latest wall-clock time, in Unix milliseconds.
@@ -97,18 +97,20 @@ impl Machine for Controller {
             Event::Copied(complete) => self.status.copies.complete = complete,
             Event::Copying(progress) => self.status.copies.progress = progress,
             Event::Leave => self.status.leave(),
-            Event::Seen(node) => self.watch.seen(self.now_ms, node),
+            Event::Seen(node) => self.detector.seen(self.now_ms, node),
             Event::Unwelcome(why) => self.stop(why),
             Event::Probed { node, evidence } => {
-                if self.watch.probed(node, evidence) {
+                if self.detector.probed(node, evidence) {
                     self.publisher.invalidate();
                 }
             }
             Event::Lost(node) => {
-                self.watch.lost(self.now_ms, node);
+                self.detector.lost(self.now_ms, node);
                 self.publisher.invalidate();
             }
-            Event::Started { node, starts, boot } => self.autopilot.on_start(self.now_ms, node, starts, boot),
+            Event::Started { node, starts, boot } => {
+                self.autopilot.unregistered.insert(node, (self.now_ms, starts, boot));
+            }
         }
         self.settle();
         out.append(&mut self.out);
@@ -123,15 +125,15 @@ impl Controller {
     /// Fails if the cluster or node parameters are invalid, or if the Raft log has no state.
     pub fn new(
         start: Start,
-        me: Me,
-        make: Make,
+        me: NodeParams,
+        make: ClusterParams,
         log: Durable,
         options: Options,
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) -> Result<Controller, Stop> {
         let Start { file, how, join } = start;
-        let Me { address, http_address, zone, capacity, standby, boot } = me;
+        let NodeParams { address, http_address, zone, capacity, standby, boot } = me;
         let boot = boot.max(1);
         let profile = Profile { address, http_address, zone, capacity, standby, starts: file.starts, boot };
         let mut options = options;
@@ -146,10 +148,10 @@ impl Controller {
             joining: Joining::new(join, make),
             meeting: Meeting::default(),
             status: OwnStatus::default(),
-            watch: Watch::default(),
+            detector: FailureDetector::default(),
             pending: Pending::default(),
             autopilot: Autopilot::default(),
-            watching: Watching::default(),
+            tracker: ProgressTracker::default(),
             publisher: Publisher::default(),
             now_ms,
             wall_ms: 0,
@@ -157,9 +159,9 @@ impl Controller {
             stopped: false,
         };
         match how {
-            How::Create => controller.create(file)?,
-            How::Join => controller.begin_join(log),
-            How::Open => {
+            StartMode::Create => controller.create(file)?,
+            StartMode::Join => controller.begin_join(log),
+            StartMode::Open => {
                 let (member, effects) = Member::open(log, options.raft).ok_or_else(|| {
                     Stop::other("BUG: a Raft log with a state cannot be opened without one")
                 })?;
@@ -168,7 +170,7 @@ impl Controller {
                 if controller.state.is_none() && !controller.stopped {
                     return Err(Stop::new(
                         Reason::Wiped,
-                        "the Raft log in cluster/raft holds no state; put the data directory back as it was",
+                        "the Raft log in cluster/raft holds no state; restore the data directory",
                     ));
                 }
                 // A crash may have prevented the node file from being updated.
@@ -220,10 +222,10 @@ impl Controller {
     }
 
     fn tick(&mut self) {
-        self.watch.tick();
+        self.detector.tick();
         let voters = self.voters();
-        let heard = voters.iter().filter(|voter| !self.watch.is_silent(**voter, &self.options));
-        let round_trip_ms = heard.filter_map(|voter| self.watch.round_trip_ms(*voter)).max().unwrap_or(0);
+        let heard = voters.iter().filter(|voter| !self.detector.is_silent(**voter, &self.options));
+        let round_trip_ms = heard.filter_map(|voter| self.detector.round_trip_ms(*voter)).max().unwrap_or(0);
         self.with_member(|member| {
             member.set_round_trip((round_trip_ms / TICK_MS) as usize);
             member.tick()
@@ -237,7 +239,7 @@ impl Controller {
     }
 
     fn receive(&mut self, from: NodeId, bytes: &[u8]) {
-        self.watch.seen(self.now_ms, from);
+        self.detector.seen(self.now_ms, from);
         let (Some(member), Some(state)) = (&mut self.member, &self.state) else { return };
         // Dropping a message from an unknown node is safe, because Raft retransmits.
         let Some(node) = state.nodes().get(&from) else { return self.meet() };
@@ -252,7 +254,7 @@ impl Controller {
     }
 
     fn requested(&mut self, from: Option<NodeId>, id: u64, body: &[u8]) {
-        from.inspect(|from| self.watch.seen(self.now_ms, *from));
+        from.inspect(|from| self.detector.seen(self.now_ms, *from));
         let (cluster, call) = match Call::decode(body) {
             Ok(call) => call,
             Err(why) => return self.refuse(from, why.to_string()),
@@ -262,7 +264,7 @@ impl Controller {
             return self.respond(id, Answer::Foreign(own));
         }
         let claim = match &call {
-            Call::Propose(Request {
+            Call::Propose(CommandRequest {
                 command:
                     Command::AddNode { id: node, profile, .. } | Command::RegisterStart { node, profile, .. },
                 ..
@@ -272,7 +274,8 @@ impl Controller {
         if let (Some(from), Some((other, ..))) = (from, claim)
             && from != other
         {
-            return self.refuse(Some(from), format!("it speaks for node {other}, which it is not"));
+            return self
+                .refuse(Some(from), format!("the sender claims the identity of another node, {other}"));
         }
         if call == Call::Features {
             return self.respond(id, Answer::Features(FEATURES));
@@ -302,7 +305,7 @@ impl Controller {
             Call::Whose | Call::Features | Call::Identify | Call::Introduce(_) => {
                 self.respond(id, Answer::NotLeader(None))
             }
-            Call::Heartbeat(beat, tidings) => self.receive_beat(from, id, beat, tidings),
+            Call::Heartbeat(beat, details) => self.receive_beat(from, id, beat, details),
             Call::Propose(_) if self.pending.is_full() => self.respond(id, Answer::Busy),
             Call::Propose(request) => self.submit(request, Waiting::Request { id, joins: claim.is_some() }),
         }
@@ -361,7 +364,7 @@ impl Controller {
                 raft::Effect::Leader { leader, .. } => {
                     self.publisher.invalidate();
                     if leader == self.member.as_ref().map(|member| member.identity().member) {
-                        self.watch.lead(self.now_ms);
+                        self.detector.lead(self.now_ms);
                     }
                     if leader.is_some() {
                         self.pending.retry_at(self.now_ms);
@@ -402,7 +405,7 @@ impl Controller {
     }
 
     fn commit(&mut self, index: u64, command: &[u8], token: Option<u64>) {
-        let request = match Request::decode(command) {
+        let request = match CommandRequest::decode(command) {
             Ok(request) => request,
             Err(why) => {
                 return self.stop_for(Reason::Other, format!(
@@ -428,7 +431,7 @@ impl Controller {
     }
 
     fn remember_member(&mut self) {
-        let Some(member) = self.member.as_ref().filter(|_| self.is_taken_in()) else { return };
+        let Some(member) = self.member.as_ref().filter(|_| self.has_joined()) else { return };
         let raft::Identity { cluster, member, .. } = member.identity();
         if self.file.phase != Phase::Member || self.file.member != member {
             self.file = NodeFile { phase: Phase::Member, cluster, member, ..self.file };
@@ -484,15 +487,17 @@ impl Controller {
 
 pub(super) fn removed(node: NodeId) -> Refusal {
     let text = format!(
-        "node {node} was removed from the cluster for ever; to join again, start it with an empty data directory and --join"
+        "node {node} was permanently removed from the cluster; to join again, start it with an empty data directory \
+         and --join"
     );
     Refusal::new(Fault::Directory(Reason::Removed), text)
 }
 
 pub(super) fn replaced(node: NodeId, own: u64, registered: u64) -> Refusal {
     let text = format!(
-        "this is start {own} of node {node}, and another process has registered start {registered}: two use copies of one data directory, \
-         or this one is an old copy; start it with an empty directory and --join, or as a separate cluster with --fork"
+        "this is start {own} of node {node}, and another process has registered start {registered}: two processes use \
+         copies of one data directory, or this one is an old copy; start it with an empty directory and --join, or as \
+         a separate cluster with --fork"
     );
     let reason = if own < registered { Reason::Stale } else { Reason::Copied };
     Refusal::new(Fault::Directory(reason), text)

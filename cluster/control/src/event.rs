@@ -1,7 +1,7 @@
 //! The controller's options, events and effects.
 
 use super::file::{Directory, NodeFile};
-use super::health::Sighting;
+use super::health::HealthEntry;
 use crate::raft::Batch;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::jobs::Outlook;
@@ -179,7 +179,7 @@ pub enum Effect {
     /// The reason for not declaring an overdue node lost has changed. `None` if there is no longer such a node.
     Held(Option<super::loss::Brake>),
     /// The health of all nodes, for display.
-    Health(Arc<Vec<(NodeId, Sighting)>>),
+    Health(Arc<Vec<(NodeId, HealthEntry)>>),
     /// The leader's progress estimates, for display.
     Outlook(Arc<Outlook>),
     /// The result of an [`Event::Local`], [`Event::Create`] or [`Event::Read`].
@@ -209,9 +209,10 @@ pub enum ControlError {
     NoLeader(String),
     /// Too few voters are reachable to elect a leader.
     #[error(
-        "nothing can be changed: {} of the {voters} nodes that vote in the control plane do not answer ({}), and a majority lacks {need}. \
-         Start as many again with their data directories, and everything goes on. If they are lost for ever, so is what only they had \
-         acknowledged: what is left can be read with `sarsen tsdb dump --data-dir DIR` from each directory, and brought into a new cluster",
+        "nothing can be changed: {} of the {voters} voters of the control plane do not answer ({}), and a majority \
+         needs {need} more. Restart that many with their data directories. If they are permanently lost, samples that \
+         only they acknowledged are lost too; export the rest from each remaining directory with `sarsen tsdb dump \
+         --data-dir DIR`, and import it into a new cluster",
         away.len(), away.join(", ")
     )]
     NoMajority {

@@ -95,8 +95,8 @@ pub enum Error {
     Disk(#[from] disk::Error),
     /// The file is corrupt or has an unsupported format.
     #[error(
-        "{} is damaged or was written by a newer version ({what}); put it back from a backup of this very start, or remove this node from \
-         the cluster and let it join again with an empty data directory",
+        "{} is damaged or was written by a newer version ({what}); restore it from a backup taken since the node last \
+         started, or remove this node from the cluster and let it join again with an empty data directory",
         path.display()
     )]
     Damaged { path: PathBuf, what: String },
@@ -140,7 +140,7 @@ impl NodeFile {
     /// # Errors
     /// Returns a description of the problem for any other input.
     pub fn parse(text: &str) -> Result<NodeFile, String> {
-        let damaged = || "its checksum or its form is wrong".to_owned();
+        let damaged = || "invalid checksum or syntax".to_owned();
         let at = text.rfind("crc32 = ").ok_or_else(damaged)?;
         let (body, sum) = text.split_at(at);
         if sum != format!("crc32 = {:08x}\n", crc32fast::hash(body.as_bytes())) {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The heartbeat that a node sends to the leader every second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Beat {
+pub struct Heartbeat {
     /// Start count of the node's data directory.
     pub starts: u64,
     /// Random id of the process.
@@ -25,9 +25,9 @@ pub struct Beat {
     pub report: NodeReport,
 }
 
-/// Extra heartbeat data for the leader only. Unlike [`Beat`], it is not passed on to other nodes.
+/// Extra heartbeat data for the leader only. Unlike [`Heartbeat`], it is not passed on to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tidings {
+pub struct HeartbeatDetails {
     pub copies: Copies,
     /// Peers that the node has heard from recently.
     pub sees: Vec<NodeId>,
@@ -35,12 +35,12 @@ pub struct Tidings {
 
 /// A node's entry in the health table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sighting {
+pub struct HealthEntry {
     pub health: Health,
     /// Time since the node's last heartbeat.
     pub age_ms: u64,
     /// The node's last heartbeat.
-    pub beat: Beat,
+    pub beat: Heartbeat,
     pub heard: Heard,
 }
 
@@ -70,7 +70,7 @@ const MEASURE_TICKS: u64 = 20;
 
 /// This node's liveness information about all nodes.
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct FailureDetector {
     nodes: BTreeMap<NodeId, Liveness>,
     /// Time at which this node last became leader.
     since_ms: u64,
@@ -82,13 +82,13 @@ pub(super) struct Watch {
 #[derive(Default)]
 struct Liveness {
     /// Arrival time and content of the last heartbeat that this node received as leader.
-    beat: Option<(u64, Beat)>,
+    beat: Option<(u64, Heartbeat)>,
     /// Extra data of the last heartbeat.
-    tidings: Tidings,
-    /// Result of the last [`Watch::count`].
+    details: HeartbeatDetails,
+    /// Result of the last [`FailureDetector::count`].
     heard: Heard,
     /// The node's entry in the leader's latest health table.
-    told: Option<Sighting>,
+    told: Option<HealthEntry>,
     /// Time of the last direct contact, and whether the connection has been lost since.
     seen: Option<(u64, bool)>,
     /// Tick of the last direct contact.
@@ -104,7 +104,10 @@ struct Liveness {
 /// The default for a node with no information.
 static NO_SIGNS: Liveness = Liveness {
     beat: None,
-    tidings: Tidings { copies: Copies { complete: Vec::new(), progress: Vec::new() }, sees: Vec::new() },
+    details: HeartbeatDetails {
+        copies: Copies { complete: Vec::new(), progress: Vec::new() },
+        sees: Vec::new(),
+    },
     heard: Heard { by: 0, of: 0 },
     told: None,
     seen: None,
@@ -114,7 +117,7 @@ static NO_SIGNS: Liveness = Liveness {
     claim: None,
 };
 
-impl Watch {
+impl FailureDetector {
     fn of(&self, node: NodeId) -> &Liveness {
         self.nodes.get(&node).unwrap_or(&NO_SIGNS)
     }
@@ -127,28 +130,28 @@ impl Watch {
     pub fn lead(&mut self, now_ms: u64) {
         self.since_ms = now_ms;
         for signs in self.nodes.values_mut() {
-            (signs.beat, signs.tidings, signs.heard) = Default::default();
+            (signs.beat, signs.details, signs.heard) = Default::default();
         }
     }
 
-    pub fn beat(&mut self, now_ms: u64, from: NodeId, beat: Beat, tidings: Tidings) {
+    pub fn beat(&mut self, now_ms: u64, from: NodeId, beat: Heartbeat, details: HeartbeatDetails) {
         let signs = self.of_mut(from);
-        (signs.beat, signs.tidings) = (Some((now_ms, beat)), tidings);
+        (signs.beat, signs.details) = (Some((now_ms, beat)), details);
         self.seen(now_ms, from);
     }
 
-    pub fn last_beat(&self, node: NodeId) -> Option<&Beat> {
+    pub fn last_beat(&self, node: NodeId) -> Option<&Heartbeat> {
         self.of(node).beat.as_ref().map(|(_, beat)| beat)
     }
 
     /// Returns whether a node has reported its copy of a shard as complete, for the phase that began at epoch `since`.
     pub fn has_copied(&self, node: NodeId, shard: Shard, since: u64) -> bool {
-        self.of(node).tidings.copies.complete.contains(&(shard, since))
+        self.of(node).details.copies.complete.contains(&(shard, since))
     }
 
     /// Returns the progress that a node has reported for its copy of a shard.
     pub fn copy_of(&self, node: NodeId, shard: Shard) -> Option<CopyProgress> {
-        self.of(node).tidings.copies.progress.iter().find(|copy| copy.shard == shard).copied()
+        self.of(node).details.copies.progress.iter().find(|copy| copy.shard == shard).copied()
     }
 
     /// Returns the peers that this node has heard from recently.
@@ -160,12 +163,12 @@ impl Watch {
     /// Returns a peer that is up by its heartbeats and has recently heard from `node`, if any.
     pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
         let sees = |signs: &Liveness| {
-            signs.tidings.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
+            signs.details.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
         };
         self.nodes.iter().find(|(_, signs)| sees(signs)).map(|(from, _)| *from)
     }
 
-    pub fn adopt_table(&mut self, table: Vec<(NodeId, Sighting)>) {
+    pub fn adopt_table(&mut self, table: Vec<(NodeId, HealthEntry)>) {
         self.nodes.values_mut().for_each(|signs| signs.told = None);
         table.into_iter().for_each(|(node, sighting)| self.of_mut(node).told = Some(sighting));
     }
@@ -181,7 +184,7 @@ impl Watch {
     }
 
     /// Returns whether a node should be pinged on this tick: if it is silent, or to measure a voter's round trip.
-    pub fn is_to_be_asked(&self, node: NodeId, is_voter: bool, options: &Options) -> bool {
+    pub fn needs_ping(&self, node: NodeId, is_voter: bool, options: &Options) -> bool {
         let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
         (silence > 0 && silence.is_multiple_of(options.ask_after_ticks))
             || (is_voter && self.ticks.is_multiple_of(MEASURE_TICKS))
@@ -236,9 +239,9 @@ impl Watch {
     }
 
     /// Builds a node's entry for the leader's health table.
-    pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> Sighting {
+    pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> HealthEntry {
         let signs = self.of(node);
-        Sighting {
+        HealthEntry {
             health: self.by_beat(now_ms, signs, options),
             age_ms: self.age_ms(now_ms, signs),
             beat: signs.beat.map(|(_, beat)| beat).unwrap_or_default(),
@@ -257,7 +260,7 @@ impl Watch {
         by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
     }
 
-    /// Returns the result of the last [`Watch::count`] for a node.
+    /// Returns the result of the last [`FailureDetector::count`] for a node.
     pub fn heard_of(&self, node: NodeId) -> Heard {
         self.of(node).heard
     }
@@ -270,7 +273,7 @@ impl Watch {
         let listeners: Vec<NodeId> = nodes.iter().copied().filter(is_up).collect();
         let mut by: BTreeMap<NodeId, u32> = BTreeMap::new();
         for listener in &listeners {
-            let seen = if *listener == me { &own } else { &self.of(*listener).tidings.sees };
+            let seen = if *listener == me { &own } else { &self.of(*listener).details.sees };
             seen.iter().filter(|seen| *seen != listener).for_each(|seen| *by.entry(*seen).or_default() += 1);
         }
         self.nodes.values_mut().for_each(|signs| signs.heard = Heard::default());
@@ -281,11 +284,11 @@ impl Watch {
     }
 
     /// Returns a node's entry in the leader's latest health table.
-    pub fn told_of(&self, node: NodeId) -> Option<&Sighting> {
+    pub fn told_of(&self, node: NodeId) -> Option<&HealthEntry> {
         self.of(node).told.as_ref()
     }
 
-    /// Returns a node's health for the view, and its last report. Unlike [`Watch::health`], this shows a node as
+    /// Returns a node's health for the view, and its last report. Unlike [`FailureDetector::health`], this shows a node as
     /// suspect after only `silent_ticks`.
     pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
         let signs = self.of(node);
@@ -318,7 +321,7 @@ impl Watch {
 
 impl Liveness {
     /// Returns the node's last heartbeat, received directly on the leader or from the health table on a follower.
-    fn said(&self, leads: bool) -> Option<&Beat> {
+    fn said(&self, leads: bool) -> Option<&Heartbeat> {
         if leads {
             self.beat.as_ref().map(|(_, beat)| beat)
         } else {
@@ -343,16 +346,16 @@ mod tests {
     fn who_is_heard_by_how_many_counts_those_only_that_are_heard_themselves() {
         let options = Options::default();
         let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
-        let mut watch = Watch::default();
-        watch.lead(0);
-        let sees = |sees: &[NodeId]| Tidings { sees: sees.to_vec(), ..Tidings::default() };
+        let mut detector = FailureDetector::default();
+        detector.lead(0);
+        let sees = |sees: &[NodeId]| HeartbeatDetails { sees: sees.to_vec(), ..HeartbeatDetails::default() };
         // Node 4's heartbeat is stale, so its list of peers does not count.
-        watch.beat(1_000, four, Beat::default(), sees(&[one, two, three]));
-        watch.beat(20_000, two, Beat::default(), sees(&[one, three, four]));
-        watch.beat(20_000, three, Beat::default(), sees(&[one, two, three]));
-        watch.count(20_000, one, &[one, two, three, four], &options);
-        let heard = |node| (watch.heard_of(node).by, watch.heard_of(node).of);
+        detector.beat(1_000, four, Heartbeat::default(), sees(&[one, two, three]));
+        detector.beat(20_000, two, Heartbeat::default(), sees(&[one, three, four]));
+        detector.beat(20_000, three, Heartbeat::default(), sees(&[one, two, three]));
+        detector.count(20_000, one, &[one, two, three, four], &options);
+        let heard = |node| (detector.heard_of(node).by, detector.heard_of(node).of);
         assert_eq!([one, two, three, four].map(heard), [(2, 2), (2, 2), (2, 2), (1, 3)]);
-        assert_eq!(watch.sighting(20_000, four, &options).heard, Heard { by: 1, of: 3 });
+        assert_eq!(detector.sighting(20_000, four, &options).heard, Heard { by: 1, of: 3 });
     }
 }

@@ -2,7 +2,7 @@
 
 use super::controller::{Controller, removed, replaced};
 use super::event::{CopyStatus, Effect, NodeReport, Target};
-use super::health::{Beat, Copies, Sighting, Tidings};
+use super::health::{Copies, HealthEntry, Heartbeat, HeartbeatDetails};
 use super::message::{Answer, Call};
 use super::proposal::Purpose;
 use cluster_core::jobs::{CopyProgress, Outlook};
@@ -34,18 +34,18 @@ impl OwnStatus {
 
 impl Controller {
     /// Returns the health of each node. A follower combines the leader's table with its own observations.
-    pub fn health(&self) -> Vec<(NodeId, Sighting)> {
+    pub fn health(&self) -> Vec<(NodeId, HealthEntry)> {
         let leads = self.leads();
-        let told = |id: NodeId| self.watch.told_of(id).copied().unwrap_or_default();
+        let told = |id: NodeId| self.detector.told_of(id).copied().unwrap_or_default();
         let sighting = |id: &NodeId| match leads {
             _ if *id == self.file.node => {
-                let heard = if leads { self.watch.heard_of(*id) } else { told(*id).heard };
-                Sighting { health: Health::Up, age_ms: 0, beat: self.beat(), heard }
+                let heard = if leads { self.detector.heard_of(*id) } else { told(*id).heard };
+                HealthEntry { health: Health::Up, age_ms: 0, beat: self.beat(), heard }
             }
-            true => self.watch.sighting(self.now_ms, *id, &self.options),
+            true => self.detector.sighting(self.now_ms, *id, &self.options),
             false => {
                 let told = told(*id);
-                Sighting { health: self.watch.health(self.now_ms, *id, false, &self.options), ..told }
+                HealthEntry { health: self.detector.health(self.now_ms, *id, false, &self.options), ..told }
             }
         };
         let nodes = self.state.iter().flat_map(State::nodes);
@@ -59,7 +59,7 @@ impl Controller {
             let Phase::Copying(node) = placement?.phase(shard) else { return None };
             let copy = match node == self.file.node {
                 true => self.status.copies.progress.iter().find(|copy| copy.shard == shard).copied(),
-                false => self.watch.copy_of(node, shard),
+                false => self.detector.copy_of(node, shard),
             };
             let CopyProgress { bytes_done, bytes_total, .. } = copy?;
             Some((shard, CopyStatus { node, bytes_done, bytes_total }))
@@ -67,9 +67,9 @@ impl Controller {
         placement.into_iter().flat_map(|placement| placement.moving()).filter_map(of).collect()
     }
 
-    fn beat(&self) -> Beat {
+    fn beat(&self) -> Heartbeat {
         let state = self.state.as_ref();
-        Beat {
+        Heartbeat {
             starts: self.profile.starts,
             boot: self.profile.boot,
             applied: state.map_or(0, State::applied),
@@ -80,8 +80,8 @@ impl Controller {
     }
 
     pub(super) fn encode_heartbeat(&self) -> Vec<u8> {
-        let sees = self.watch.sees(self.now_ms, &self.options);
-        Call::Heartbeat(self.beat(), Tidings { copies: self.status.copies.clone(), sees })
+        let sees = self.detector.sees(self.now_ms, &self.options);
+        Call::Heartbeat(self.beat(), HeartbeatDetails { copies: self.status.copies.clone(), sees })
             .encode(self.file.cluster)
     }
 
@@ -112,8 +112,7 @@ impl Controller {
     pub(super) fn ping(&mut self, voters: &BTreeSet<NodeId>) {
         let nodes = self.state.iter().flat_map(State::nodes);
         let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let due =
-            others.filter(|(id, _)| self.watch.is_to_be_asked(**id, voters.contains(id), &self.options));
+        let due = others.filter(|(id, _)| self.detector.needs_ping(**id, voters.contains(id), &self.options));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
         }
@@ -131,7 +130,7 @@ impl Controller {
                 && node.state == NodeState::Up
                 && voters.contains(&node.member)
                 && member.is_caught_up(node.member)
-                && self.watch.sighting(self.now_ms, **id, &self.options).health == Health::Up
+                && self.detector.sighting(self.now_ms, **id, &self.options).health == Health::Up
         };
         if let Some((_, node)) = state.nodes().iter().find(fit) {
             let to = node.member;
@@ -145,9 +144,9 @@ impl Controller {
             Some(leader) if leader == self.file.node => {
                 let nodes = self.state.iter().flat_map(|state| state.nodes().iter());
                 let there = nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| *id);
-                self.watch.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>(), &self.options);
-                self.look_ahead();
-                self.tell_health();
+                self.detector.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>(), &self.options);
+                self.update_outlook();
+                self.emit_health();
             }
             Some(leader) if !self.pending.has_call(|purpose| *purpose == Purpose::Heartbeat) => {
                 let body = self.encode_heartbeat();
@@ -157,13 +156,19 @@ impl Controller {
         }
     }
 
-    fn tell_health(&mut self) {
+    fn emit_health(&mut self) {
         let table = Arc::new(self.health());
         self.out.push(Effect::Health(table));
-        self.out.push(Effect::Outlook(self.watching.outlook.clone()));
+        self.out.push(Effect::Outlook(self.tracker.outlook.clone()));
     }
 
-    pub(super) fn receive_beat(&mut self, from: Option<NodeId>, id: u64, beat: Beat, tidings: Tidings) {
+    pub(super) fn receive_beat(
+        &mut self,
+        from: Option<NodeId>,
+        id: u64,
+        beat: Heartbeat,
+        details: HeartbeatDetails,
+    ) {
         let node = from.and_then(|from| Some((from, self.state.as_ref()?.nodes().get(&from)?)));
         // A heartbeat from an unidentified or unknown node is only a probe.
         let Some((from, node)) = node else {
@@ -180,17 +185,17 @@ impl Controller {
         match stop {
             Some(refusal) => self.respond(id, Answer::Stop(refusal)),
             None => {
-                self.watch.beat(self.now_ms, from, beat, tidings);
+                self.detector.beat(self.now_ms, from, beat, details);
                 let table = self.health();
-                let outlook = Outlook::clone(&self.watching.outlook);
+                let outlook = Outlook::clone(&self.tracker.outlook);
                 self.respond(id, Answer::Health(table, outlook));
             }
         }
     }
 
-    pub(super) fn tell(&mut self, table: Vec<(NodeId, Sighting)>, outlook: Outlook) {
-        self.watch.adopt_table(table);
-        self.watching.outlook = Arc::new(outlook);
-        self.tell_health();
+    pub(super) fn tell(&mut self, table: Vec<(NodeId, HealthEntry)>, outlook: Outlook) {
+        self.detector.adopt_table(table);
+        self.tracker.outlook = Arc::new(outlook);
+        self.emit_health();
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 const COMPARED: f64 = 0.05;
 
 /// A cached plan from the current placement to the target.
-pub(super) struct Ahead {
+pub(super) struct CachedPlan {
     /// Cache key: the applied index and the nodes that were down.
     at: (u64, BTreeSet<NodeId>),
     pub plan: Plan,
@@ -26,8 +26,8 @@ pub(super) struct Ahead {
 
 /// In-memory state for tracking progress.
 #[derive(Default)]
-pub(super) struct Watching {
-    pub ahead: Option<Arc<Ahead>>,
+pub(super) struct ProgressTracker {
+    pub ahead: Option<Arc<CachedPlan>>,
     /// Overall copy rate.
     pace: Pace,
     /// Copy rate of each job.
@@ -40,21 +40,21 @@ pub(super) struct Watching {
 
 impl Controller {
     /// Returns the plan towards the target, recomputing it if the state or the set of down nodes has changed.
-    pub(super) fn ahead(&mut self) -> Option<Arc<Ahead>> {
+    pub(super) fn ahead(&mut self) -> Option<Arc<CachedPlan>> {
         let state = self.state.as_ref()?;
         let at = (state.applied(), self.away());
-        if let Some(ahead) = self.watching.ahead.as_ref().filter(|ahead| ahead.at == at) {
+        if let Some(ahead) = self.tracker.ahead.as_ref().filter(|ahead| ahead.at == at) {
             return Some(ahead.clone());
         }
         let target = state.target_without(&at.1)?;
         let plan = plan(state.placement(), &target, |_| 0);
-        let ahead = Arc::new(Ahead { at, plan, shortfall: target.shortfall() });
-        self.watching.ahead = Some(ahead.clone());
+        let ahead = Arc::new(CachedPlan { at, plan, shortfall: target.shortfall() });
+        self.tracker.ahead = Some(ahead.clone());
         Some(ahead)
     }
 
     /// Returns whether a move belongs to a paused job and therefore must not start.
-    pub(super) fn is_held_back(&self, step: &Move) -> bool {
+    pub(super) fn is_paused(&self, step: &Move) -> bool {
         let jobs = self.state.iter().flat_map(|state| state.jobs().values());
         jobs.filter(|job| job.stage == Stage::Paused).any(|job| job.kind.owns(step))
     }
@@ -95,8 +95,8 @@ impl Controller {
         let mut lost = state.nodes().iter().filter(|(_, node)| node.state == NodeState::Lost);
         let unhealed = |node: NodeId| {
             let kind = Kind::Heal(node);
-            let clashes = active.iter().any(|other| kind.clashes(other).is_some());
-            !clashes && active.len() < jobs::ACTIVE_MAX && plan.moves.iter().any(|step| kind.owns(step))
+            let conflicts = active.iter().any(|other| kind.conflicts_with(other).is_some());
+            !conflicts && active.len() < jobs::ACTIVE_MAX && plan.moves.iter().any(|step| kind.owns(step))
         };
         let (node, _) = lost.find(|(node, _)| unhealed(**node))?;
         let kind = Kind::Heal(*node);
@@ -115,7 +115,7 @@ impl Controller {
     }
 
     /// Recomputes the outlook. Called once per heartbeat interval, so that rates are sampled evenly.
-    pub(super) fn look_ahead(&mut self) {
+    pub(super) fn update_outlook(&mut self) {
         let Some(ahead) = self.ahead() else { return };
         let Some(state) = &self.state else { return };
         let sizes = jobs::sizes(state.placement(), |node| self.data_bytes(node));
@@ -123,39 +123,42 @@ impl Controller {
         // The remaining work of a move: the whole replica, minus any bytes already received.
         let under_way = self.copies();
         let left = |step: &Move| {
-            let whole = Left { copies: 1, parts: 1.0, bytes: size(step.shard) };
+            let whole = RemainingWork { copies: 1, parts: 1.0, bytes: size(step.shard) };
             let copy = under_way.get(&step.shard).filter(|copy| step.under_way && Some(copy.node) == step.to);
             let Some(copy) = copy else { return whole };
             let bytes = copy.bytes_total.unwrap_or(whole.bytes).max(copy.bytes_done);
             let left = bytes - copy.bytes_done;
             // Repair passes still have to run after the files have arrived.
             let parts = (left as f64 / bytes.max(1) as f64).max(COMPARED);
-            Left { bytes: left, parts, ..whole }
+            RemainingWork { bytes: left, parts, ..whole }
         };
-        let copies: Vec<(&Move, Left)> =
+        let copies: Vec<(&Move, RemainingWork)> =
             ahead.plan.moves.iter().filter(|step| step.to.is_some()).map(|step| (step, left(step))).collect();
         let sum = |of: &dyn Fn(&Move) -> bool| {
-            copies.iter().filter(|(step, _)| of(step)).fold(Left::default(), |sum, (_, one)| sum.plus(*one))
+            copies
+                .iter()
+                .filter(|(step, _)| of(step))
+                .fold(RemainingWork::default(), |sum, (_, one)| sum.plus(*one))
         };
-        let mut waits = self.hindrances(state, &ahead.plan, &|_| true);
+        let mut waits = self.blockers(state, &ahead.plan, &|_| true);
         waits.extend(ahead.shortfall.clone());
         let all = sum(&|_| true);
-        let active: Vec<(u64, Kind, u64, Left, String)> = state
+        let active: Vec<(u64, Kind, u64, RemainingWork, String)> = state
             .jobs()
             .iter()
             .filter(|(_, job)| job.is_active())
             .map(|(id, job)| {
                 let owns = |step: &Move| job.kind.owns(step);
-                let mut waits = self.hindrances(state, &ahead.plan, &owns);
+                let mut waits = self.blockers(state, &ahead.plan, &owns);
                 waits.extend(stays(state, &ahead, &job.kind));
                 (*id, job.kind, job.copies, sum(&owns), waits.into_iter().next().unwrap_or_default())
             })
             .collect();
         let now_ms = self.now_ms;
-        self.watching.pace.note(now_ms, all.parts);
-        self.watching.paces.retain(|id, _| active.iter().any(|(active, ..)| active == id));
+        self.tracker.pace.note(now_ms, all.parts);
+        self.tracker.paces.retain(|id, _| active.iter().any(|(active, ..)| active == id));
         let progress = active.into_iter().map(|(id, _, total, left, waits)| {
-            let pace = self.watching.paces.entry(id).or_default();
+            let pace = self.tracker.paces.entry(id).or_default();
             pace.note(now_ms, left.parts);
             Progress {
                 id,
@@ -168,36 +171,36 @@ impl Controller {
             }
         });
         let jobs = progress.collect();
-        let mut to: BTreeMap<NodeId, Left> = BTreeMap::new();
+        let mut to: BTreeMap<NodeId, RemainingWork> = BTreeMap::new();
         for (node, left) in copies.iter().filter_map(|(step, left)| Some((step.to?, left))) {
             let sum = to.entry(node).or_default();
             *sum = sum.plus(*left);
         }
-        self.watching.fillings.retain(|node, _| to.contains_key(node));
+        self.tracker.fillings.retain(|node, _| to.contains_key(node));
         let filling = to.into_iter().take(Outlook::FILLING_MAX).map(|(node, left)| {
-            let pace = self.watching.fillings.entry(node).or_default();
+            let pace = self.tracker.fillings.entry(node).or_default();
             pace.note(now_ms, left.parts);
             Filling { node, copies: left.copies, bytes: left.bytes, eta_s: pace.eta_s() }
         });
         let filling = filling.collect();
         waits.truncate(Outlook::WAITS_MAX);
-        let bytes_per_s = all.bytes_per_s(&self.watching.pace);
+        let bytes_per_s = all.bytes_per_s(&self.tracker.pace);
         let held =
             self.autopilot.held.as_ref().map_or_else(String::new, |brake| jobs::cut(brake.to_string()));
         let outlook =
             Outlook { copies: all.copies, bytes: all.bytes, bytes_per_s, jobs, waits, held, filling };
-        self.watching.outlook = Arc::new(outlook);
+        self.tracker.outlook = Arc::new(outlook);
     }
 
     fn data_bytes(&self, node: NodeId) -> u64 {
         match node == self.file.node {
             true => self.status.report.data_bytes,
-            false => self.watch.last_beat(node).map_or(0, |beat| beat.report.data_bytes),
+            false => self.detector.last_beat(node).map_or(0, |beat| beat.report.data_bytes),
         }
     }
 
     /// Returns messages that explain why moves are blocked.
-    fn hindrances(&self, state: &State, plan: &Plan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
+    fn blockers(&self, state: &State, plan: &Plan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
         let mut to: BTreeMap<NodeId, Vec<Shard>> = BTreeMap::new();
         for step in plan.moves.iter().filter(|step| owns(step)) {
             if let Some(node) = step.to {
@@ -206,8 +209,10 @@ impl Controller {
         }
         let mut waits = Vec::new();
         for (id, shards) in to {
-            let Some(node) = state.nodes().get(&id).filter(|node| !self.is_well(id, node)) else { continue };
-            let how = match self.watch.health(self.now_ms, id, true, &self.options) {
+            let Some(node) = state.nodes().get(&id).filter(|node| !self.is_healthy(id, node)) else {
+                continue;
+            };
+            let how = match self.detector.health(self.now_ms, id, true, &self.options) {
                 Health::Down => "which is down: start it again, or replace it",
                 Health::Suspect => "which has not answered for a moment",
                 Health::Up => "which does not follow the control plane yet",
@@ -220,7 +225,7 @@ impl Controller {
         }
         if let [shard, ..] = plan.stranded[..] {
             waits.push(format!(
-                "{} shards ({} and others) have no live copy to make others from: bring one of their nodes back",
+                "{} shards ({} and others) have no live copy to rebuild from; bring one of their nodes back",
                 plan.stranded.len(),
                 shard.0
             ));
@@ -231,16 +236,16 @@ impl Controller {
 
 /// The remaining work of a set of copies.
 #[derive(Clone, Copy, Default)]
-struct Left {
+struct RemainingWork {
     copies: u64,
     /// Like `copies`, but a partly fetched copy counts as a fraction.
     parts: f64,
     bytes: u64,
 }
 
-impl Left {
-    fn plus(self, other: Left) -> Left {
-        Left {
+impl RemainingWork {
+    fn plus(self, other: RemainingWork) -> RemainingWork {
+        RemainingWork {
             copies: self.copies + other.copies,
             parts: self.parts + other.parts,
             bytes: self.bytes.saturating_add(other.bytes),
@@ -262,12 +267,12 @@ impl Left {
 }
 
 /// Returns the step that ends a job, if it is done or has failed.
-fn outcome(state: &State, ahead: &Ahead, kind: &Kind) -> Option<Step> {
+fn outcome(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<Step> {
     let has_share = |node: NodeId| state.nodes().get(&node).is_some_and(|node| node.state.has_share());
     if let Kind::Add(node) = kind
         && !has_share(*node)
     {
-        return Some(Step::Fail(format!("node {node} is to be emptied, or was removed")));
+        return Some(Step::Fail(format!("node {node} is being drained or was removed")));
     }
     let placement = state.placement();
     let is_up = |node: NodeId| state.nodes().get(&node).is_some_and(|node| node.state == NodeState::Up);
@@ -288,7 +293,7 @@ fn arrives(placement: &Placement, node: NodeId) -> bool {
 }
 
 /// Returns a message if the job cannot finish because there are too few nodes.
-fn stays(state: &State, ahead: &Ahead, kind: &Kind) -> Option<String> {
+fn stays(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<String> {
     if let Kind::ReplicationFactor { .. } = kind {
         return ahead.shortfall.clone();
     }

@@ -4,7 +4,7 @@
 //! therefore unknown to all clusters, even after lost messages or a power loss, and can safely create one on request
 //! ([`super::Event::Create`]).
 
-use super::controller::{Controller, Make};
+use super::controller::{ClusterParams, Controller};
 use super::event::{ControlError, Effect, Target};
 use super::file::{Directory, NodeFile, Phase};
 use super::message::Call;
@@ -19,7 +19,7 @@ pub(super) struct Joining {
     /// The `--join` addresses, excluding this node's own.
     pub addresses: Vec<String>,
     /// Used only if this node creates the cluster.
-    make: Make,
+    make: ClusterParams,
     /// The recovered Raft log of a joining node, held until the node has a member id.
     log: Option<Durable>,
     /// Earliest time of the next call to a `--join` address.
@@ -33,7 +33,7 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    pub fn new(addresses: Vec<String>, make: Make) -> Joining {
+    pub fn new(addresses: Vec<String>, make: ClusterParams) -> Joining {
         Joining {
             addresses,
             make,
@@ -54,7 +54,7 @@ impl Joining {
 impl Controller {
     /// Creates the cluster described by `file`, after persisting `file` if it has changed.
     pub(super) fn create(&mut self, file: NodeFile) -> Result<(), Refusal> {
-        let Make { shards, replication_factor } = self.joining.make;
+        let ClusterParams { shards, replication_factor } = self.joining.make;
         let cluster = Cluster { id: file.cluster, shards, origin: None };
         let has_data = file.phase == Phase::Adopting;
         let own = (file.disk, file.incarnation);
@@ -77,11 +77,12 @@ impl Controller {
     pub(super) fn create_when_asked(&mut self, token: u64, cluster: u128) {
         let own = self.file.cluster;
         let result = if self.state.is_some() {
-            let text = format!("this node is a member of cluster {own:032x} already");
+            let text = format!("this node is already a member of cluster {own:032x}");
             Err(Refusal::new(Fault::Conflict, text))
         } else if !self.file.waits() {
             let text = format!(
-                "this node is joining cluster {own:032x} and may be a member of it already; wait until it is, or start it with an empty data directory"
+                "this node is joining cluster {own:032x} and may already be a member; wait for the join to finish, or \
+                 start it with an empty data directory"
             );
             Err(Refusal::new(Fault::Conflict, text))
         } else {
@@ -106,7 +107,7 @@ impl Controller {
             return;
         }
         if self.joining.count == 0 {
-            self.say(format!("looking for a cluster at {}", self.joining.addresses.join(", ")));
+            self.report_progress(format!("looking for a cluster at {}", self.joining.addresses.join(", ")));
         }
         // The first round over the addresses has no delay.
         let is_known = self.joining.count + 1 >= self.joining.addresses.len();
@@ -139,16 +140,16 @@ impl Controller {
         self.joining.found_none.insert(address, why);
         let tried: Vec<String> =
             self.joining.found_none.iter().map(|(address, why)| format!("{address}: {why}")).collect();
-        self.say(format!(
-            "waiting for a cluster to join, or to be told to make one (`sarsen cluster create`): {}",
+        self.report_progress(format!(
+            "waiting for a cluster to join, or for the command to create one (`sarsen cluster create`): {}",
             tried.join("; ")
         ));
     }
 
     /// Handles the leader's acceptance of a join. May be called again until the first Raft snapshot arrives.
-    pub(super) fn taken_in(&mut self, number: u64, state: &[u8]) {
+    pub(super) fn on_join_accepted(&mut self, number: u64, state: &[u8]) {
         let Some(state) = self.decode_state(state) else { return };
-        if self.is_taken_in() {
+        if self.has_joined() {
             return;
         }
         let cluster = state.cluster().id;
@@ -176,8 +177,8 @@ impl Controller {
         let identity = raft::Identity { member: number, ..self.file.identity() };
         if log.identity().is_some_and(|found| found != identity) {
             return self.stop_for(Reason::Foreign, format!(
-                "the Raft log in cluster/raft is that of {:?}, and this node was taken in as {identity:?}; remove the node from the \
-                 cluster and let it join with an empty data directory",
+                "the Raft log in cluster/raft belongs to {:?}, but this node joined as {identity:?}; remove the node \
+                 from the cluster and let it join with an empty data directory",
                 log.identity()
             ));
         }
@@ -188,7 +189,7 @@ impl Controller {
     }
 
     /// Returns whether the Raft member has delivered a snapshot, so that the node can recover from its own log.
-    pub(super) fn is_taken_in(&self) -> bool {
+    pub(super) fn has_joined(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.delivered() > 0)
     }
 
@@ -210,8 +211,9 @@ impl Controller {
     /// Stops the node because a `--join` address belongs to another cluster.
     pub(super) fn foreign(&mut self, address: &str, cluster: u128) {
         self.stop_for(Reason::Foreign, format!(
-            "the data directory belongs to cluster {:032x}, and --join names another ({address}, of cluster {cluster:032x}); take --join away to go on \
-             with the former, or start with an empty data directory to join the latter",
+            "the data directory belongs to cluster {:032x}, and --join names another ({address}, of cluster \
+             {cluster:032x}); remove --join to stay in the former, or start with an empty data directory to join the \
+             latter",
             self.file.cluster
         ));
     }

@@ -43,12 +43,12 @@ pub mod raft;
 mod start;
 mod submit;
 
-pub use controller::{Controller, Make, Me};
+pub use controller::{ClusterParams, Controller, NodeParams};
 pub use event::{ControlError, CopyStatus, Effect, Event, NodeReport, Options, TICK_MS, Target};
 pub use file::{Directory, Error, NodeFile, Phase, raft_dir};
-pub use health::{Beat, COPIES_MAX, Copies, Heard, Sighting, Tidings};
+pub use health::{COPIES_MAX, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails};
 pub use message::{Answer, Call};
-pub use start::{Flags, How, Start, decide, recover_state};
+pub use start::{Flags, Start, StartMode, decide, recover_state};
 
 #[cfg(test)]
 mod tests;

@@ -21,7 +21,7 @@ impl Controller {
     /// Handles a Raft message from an unknown node by registering again, because the response carries the current
     /// state. The sender may be the leader, in which case this node cannot learn about it from the log.
     pub(super) fn meet(&mut self) {
-        let asks = self.pending.count_proposals(|owner| owner == Owner::Register) > 0;
+        let asks = self.pending.proposals().any(|(owner, _)| owner == Owner::Register);
         if !asks && self.now_ms >= self.meeting.ask_ms {
             self.meeting.ask_ms = self.now_ms + MEET_MS;
             self.propose_start();

@@ -3,11 +3,11 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::event::NodeReport;
-use super::health::{Beat, COPIES_MAX, Copies, Heard, Sighting, Tidings};
+use super::health::{COPIES_MAX, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails};
 use cluster_core::jobs::CopyProgress;
 use cluster_core::jobs::Outlook;
 use cluster_core::placement::NodeId;
-use cluster_core::state::{Outcome, Refusal, Request, codec};
+use cluster_core::state::{CommandRequest, Outcome, Refusal, codec};
 use cluster_core::view::Health;
 use cluster_core::wire::{Malformed, Reader, Writer};
 
@@ -17,9 +17,9 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Forwards a proposal to the leader. A node joins by proposing its own addition.
-    Propose(Request),
+    Propose(CommandRequest),
     /// Reports the caller's status to the leader.
-    Heartbeat(Beat, Tidings),
+    Heartbeat(Heartbeat, HeartbeatDetails),
     /// Asks for the receiver's cluster id.
     Whose,
     /// Asks for the highest feature version that the receiver supports.
@@ -46,7 +46,7 @@ pub enum Answer {
     /// The leader cannot take the proposal now. Retryable.
     Busy,
     /// Acknowledges a heartbeat. Carries the health of every node and the progress of all work.
-    Health(Vec<(NodeId, Sighting)>, Outlook),
+    Health(Vec<(NodeId, HealthEntry)>, Outlook),
     /// Rejects a heartbeat. The sending process must stop.
     Stop(Refusal),
     /// The receiver belongs to a different cluster, with this id.
@@ -70,7 +70,7 @@ impl Call {
                 out.u8(1);
                 out.0.extend_from_slice(&request.encode());
             }
-            Call::Heartbeat(beat, Tidings { copies: Copies { complete, progress }, sees }) => {
+            Call::Heartbeat(beat, HeartbeatDetails { copies: Copies { complete, progress }, sees }) => {
                 out.u8(2);
                 put_beat(&mut out, beat);
                 out.count(complete.len());
@@ -100,13 +100,13 @@ impl Call {
     /// # Errors
     /// Fails if the input is malformed.
     pub fn decode(bytes: &[u8]) -> Result<(u128, Call), Malformed> {
-        let mut reader = Reader::new(bytes, "call of a controller");
+        let mut reader = Reader::new(bytes, "control plane request");
         if reader.u8()? != VERSION {
             return Err(reader.malformed());
         }
         let cluster = reader.u128()?;
         let call = match reader.u8()? {
-            1 => Call::Propose(Request::decode(reader.rest())?),
+            1 => Call::Propose(CommandRequest::decode(reader.rest())?),
             2 => {
                 let beat = take_beat(&mut reader)?;
                 let one = |reader: &mut Reader<'_>| Ok((reader.shard()?, reader.varint()?));
@@ -115,7 +115,7 @@ impl Call {
                     return Err(reader.malformed());
                 }
                 let sees = reader.list(|reader| Ok(NodeId(reader.u128()?)))?;
-                Call::Heartbeat(beat, Tidings { copies: Copies { complete, progress }, sees })
+                Call::Heartbeat(beat, HeartbeatDetails { copies: Copies { complete, progress }, sees })
             }
             3 => Call::Whose,
             4 => Call::Features,
@@ -195,7 +195,7 @@ impl Answer {
     /// # Errors
     /// Fails if the input is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Answer, Malformed> {
-        let mut reader = Reader::new(bytes, "answer of a controller");
+        let mut reader = Reader::new(bytes, "control plane response");
         if reader.u8()? != VERSION {
             return Err(reader.malformed());
         }
@@ -221,7 +221,7 @@ impl Answer {
                     };
                     let (age_ms, beat) = (reader.varint()?, take_beat(reader)?);
                     let heard = Heard { by: reader.varint_u32()?, of: reader.varint_u32()? };
-                    Ok((node, Sighting { health, age_ms, beat, heard }))
+                    Ok((node, HealthEntry { health, age_ms, beat, heard }))
                 })?;
                 Answer::Health(table, Outlook::take(&mut reader)?)
             }
@@ -254,8 +254,8 @@ fn take_copy(reader: &mut Reader<'_>) -> Result<CopyProgress, Malformed> {
     Ok(CopyProgress { shard, bytes_done, bytes_total })
 }
 
-fn put_beat(out: &mut Writer, beat: &Beat) {
-    let Beat { starts, boot, applied, epoch, leaving, report } = beat;
+fn put_beat(out: &mut Writer, beat: &Heartbeat) {
+    let Heartbeat { starts, boot, applied, epoch, leaving, report } = beat;
     out.varint(*starts);
     out.u128(*boot);
     out.varint(*applied);
@@ -268,8 +268,8 @@ fn put_beat(out: &mut Writer, beat: &Beat) {
     out.u8(u8::from(*has_data));
 }
 
-fn take_beat(reader: &mut Reader<'_>) -> Result<Beat, Malformed> {
-    Ok(Beat {
+fn take_beat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
+    Ok(Heartbeat {
         starts: reader.varint()?,
         boot: reader.u128()?,
         applied: reader.varint()?,

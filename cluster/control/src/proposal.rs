@@ -8,7 +8,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
-use cluster_core::state::{Command, Fault, Outcome, Refusal, Request};
+use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal};
 use cluster_core::view::Health;
 use std::collections::BTreeMap;
 
@@ -36,13 +36,13 @@ pub(super) enum Owner {
 
 /// A pending proposal from this node.
 struct Proposal {
-    request: Request,
+    request: CommandRequest,
     owner: Owner,
     /// Time at which the proposal fails, or `None` to retry indefinitely.
     deadline_ms: Option<u64>,
     /// Earliest time of the next attempt.
     next_ms: u64,
-    way: Way,
+    way: Route,
     /// The leader, as reported by a peer. The next attempt goes there.
     hint: Option<Target>,
     tries: usize,
@@ -53,7 +53,7 @@ struct Proposal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Route {
     Idle,
     Raft,
     Call,
@@ -62,7 +62,7 @@ enum Way {
 impl Proposal {
     /// Returns whether the proposal is waiting for its next attempt.
     fn idle(&self) -> bool {
-        self.way == Way::Idle && self.answer.is_none()
+        self.way == Route::Idle && self.answer.is_none()
     }
 }
 
@@ -118,8 +118,9 @@ impl Pending {
         self.waiting.values().any(|waiting| *waiting == Waiting::Change)
     }
 
-    pub fn count_proposals(&self, matches: impl Fn(Owner) -> bool) -> usize {
-        self.proposals.values().filter(|proposal| matches(proposal.owner)).count()
+    /// Returns the origin and the command of each pending proposal.
+    pub fn proposals(&self) -> impl Iterator<Item = (Owner, &Command)> {
+        self.proposals.values().map(|proposal| (proposal.owner, &proposal.request.command))
     }
 
     pub fn has_call(&self, matches: impl Fn(&Purpose) -> bool) -> bool {
@@ -169,7 +170,7 @@ impl Controller {
             cluster: self.file.cluster,
             profile: self.profile.clone(),
         };
-        self.say(format!("asking to be taken in by {}", self.joining.addresses.join(", ")));
+        self.report_progress(format!("asking to join through {}", self.joining.addresses.join(", ")));
         self.propose(command, Owner::Join, None);
     }
 
@@ -191,11 +192,11 @@ impl Controller {
         // The token is unique, because the boot id is random and the counter only increases.
         let token = self.profile.boot.wrapping_add(u128::from(self.pending.count));
         let proposal = Proposal {
-            request: Request { token, command },
+            request: CommandRequest { token, command },
             owner,
             deadline_ms,
             next_ms: self.now_ms,
-            way: Way::Idle,
+            way: Route::Idle,
             hint: None,
             tries: 0,
             answer: None,
@@ -240,7 +241,7 @@ impl Controller {
         let voters = &self.membership().voters;
         let state = self.state.as_ref();
         let is_away = |id: &NodeId| {
-            let (shown, _) = self.watch.shown(self.now_ms, *id, self.leads(), &self.options);
+            let (shown, _) = self.detector.shown(self.now_ms, *id, self.leads(), &self.options);
             *id != self.file.node && shown != Health::Up
         };
         let nodes = voters.iter().filter_map(|voter| state?.node_of_member(*voter)).filter(is_away);
@@ -267,16 +268,16 @@ impl Controller {
             }
         }
         if leads {
-            proposal.way = Way::Raft;
+            proposal.way = Route::Raft;
             let request = proposal.request.clone();
             self.submit(request, Waiting::Proposal(key));
         } else if let Some(target) = target {
-            proposal.way = Way::Call;
+            proposal.way = Route::Call;
             proposal.tries += 1;
             let mut request = proposal.request.clone();
             // An older release cannot resolve patches. Under such a leader, concurrent changes may overwrite each other.
             if let (Target::Node(node), Some(state)) = (&target, &self.state)
-                && self.watch.evidence(*node) == Some(&Evidence::Reached)
+                && self.detector.evidence(*node) == Some(&Evidence::Reached)
             {
                 request.command = state.resolve(request.command);
             }
@@ -341,12 +342,12 @@ impl Controller {
 
     fn again(&mut self, key: u64, after_ms: u64, why: String) {
         let Some(proposal) = self.pending.proposals.get_mut(&key) else { return };
-        proposal.way = Way::Idle;
+        proposal.way = Route::Idle;
         proposal.next_ms = self.now_ms + after_ms;
         proposal.why.clone_from(&why);
         if proposal.owner == Owner::Join {
-            self.say(format!(
-                "waiting to be taken in by {}: {why}; trying again every {} ms",
+            self.report_progress(format!(
+                "waiting to join through {}: {why}; trying again every {} ms",
                 self.joining.addresses.join(", "),
                 self.options.retry_ms
             ));
@@ -356,7 +357,7 @@ impl Controller {
     pub(super) fn replied(&mut self, id: u64, body: &[u8]) {
         let Some((purpose, sent_ms)) = self.pending.calls.remove(&id) else { return };
         if let Purpose::Greeting(node) = purpose {
-            return self.watch.pinged(self.now_ms, node, sent_ms);
+            return self.detector.pinged(self.now_ms, node, sent_ms);
         }
         let answer = match Answer::decode(body) {
             Ok(answer) => answer,
@@ -384,7 +385,7 @@ impl Controller {
                 self.again(key, self.options.retry_ms, "the leader is busy".into());
             }
             (Purpose::Proposal(key), _) => {
-                self.again(key, self.options.retry_ms, "an answer to another question".into());
+                self.again(key, self.options.retry_ms, "unexpected response type".into());
             }
             _ => {}
         }
@@ -401,7 +402,7 @@ impl Controller {
     fn redirected(&mut self, key: u64, leader: Option<(NodeId, String)>) {
         let after_ms = if leader.is_some() { HINT_MS } else { self.options.retry_ms };
         let why = match &leader {
-            Some((node, address)) => format!("node {node} at {address} is said to lead"),
+            Some((node, address)) => format!("node {node} at {address} is reported as the leader"),
             None => "the node that was asked knows no leader".into(),
         };
         self.again(key, after_ms, why);
@@ -424,10 +425,10 @@ impl Controller {
         let Some(proposal) = self.pending.proposals.get(&key) else { return };
         match (proposal.owner, result, state) {
             (Owner::Join, Ok(Outcome::Member(number)), Some(state)) => {
-                self.taken_in(number, &state);
+                self.on_join_accepted(number, &state);
                 // Repeat the request until a snapshot arrives, because the leader may have changed meanwhile.
                 let why = "the leader has not sent the cluster's state yet".to_owned();
-                match self.is_taken_in() {
+                match self.has_joined() {
                     true => drop(self.pending.proposals.remove(&key)),
                     false => self.again(key, JOIN_AGAIN_MS, why),
                 }

@@ -35,7 +35,7 @@ impl Controller {
     }
 
     /// Emits a progress message, unless it repeats the previous one.
-    pub(super) fn say(&mut self, text: String) {
+    pub(super) fn report_progress(&mut self, text: String) {
         if self.publisher.progress != text {
             self.publisher.progress.clone_from(&text);
             self.out.push(Effect::Progress(text));
@@ -53,13 +53,13 @@ impl Controller {
             // The later entries were lost in a power failure, or came from the leader and were never written. A node
             // must never return to an older epoch, so wait until the log catches up.
             let text = format!(
-                "waiting for placement {}: this node knew it, and finds {epoch} in its log",
+                "waiting for placement {}: this node had accepted it before, but its log only reaches {epoch}",
                 self.file.epoch
             );
-            return self.say(text);
+            return self.report_progress(text);
         }
         if !self.publisher.is_current {
-            self.watch.retain(|node| state.nodes().contains_key(&node));
+            self.detector.retain(|node| state.nodes().contains_key(&node));
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
             (peer.health, peer.is_read_only, peer.is_damaged) == self.observed(*id)
@@ -105,11 +105,11 @@ impl Controller {
     }
 
     fn is_heard(&self, node: NodeId) -> bool {
-        node == self.file.node || !self.watch.is_silent(node, &self.options)
+        node == self.file.node || !self.detector.is_silent(node, &self.options)
     }
 
     fn report_of(&self, node: NodeId) -> Option<&Report> {
-        match self.watch.evidence(node)? {
+        match self.detector.evidence(node)? {
             Evidence::Reported(report) => Some(report),
             _ => None,
         }
@@ -119,7 +119,7 @@ impl Controller {
     fn observed(&self, node: NodeId) -> (Health, bool, bool) {
         let (health, beat) = match node == self.file.node {
             true => (Health::Up, self.status.report),
-            false => self.watch.shown(self.now_ms, node, self.leads(), &self.options),
+            false => self.detector.shown(self.now_ms, node, self.leads(), &self.options),
         };
         match self.report_of(node) {
             Some(report) => (health, report.is_read_only, report.is_damaged),
@@ -170,7 +170,7 @@ impl Controller {
             return None;
         }
         let is_me = node == self.file.node;
-        let own = match self.watch.evidence(node) {
+        let own = match self.detector.evidence(node) {
             None if is_me => None,
             None | Some(Evidence::Unreachable) => Some(Obstacle::Unreachable),
             Some(Evidence::Behind) => Some(Obstacle::Behind),

@@ -41,14 +41,14 @@ pub struct Flags {
 pub struct Start {
     /// The new node file, with the start count incremented.
     pub file: NodeFile,
-    pub how: How,
+    pub how: StartMode,
     /// The `--join` addresses, excluding this node's own.
     pub join: Vec<String>,
 }
 
 /// The way in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum StartMode {
     /// Create a cluster. A data directory without an identity gets it from the node file.
     Create,
     /// Join a cluster. A data directory without an identity gets it from [`super::Effect::Joined`].
@@ -76,8 +76,9 @@ pub fn decide(
     let Some(file) = file else {
         if logged.is_some() {
             return wiped(
-                "the data directory is partly wiped: it has a Raft log and no file cluster/node, so it is not known which start \
-                 this is; put the directory back as it was, or remove this node from the cluster and let it join with an empty directory",
+                "the data directory is partly wiped: it has a Raft log and no file cluster/node, so its start count \
+                 is unknown; restore the directory, or remove this node from the cluster and let it join with an \
+                 empty directory",
             );
         }
         let (phase, cluster, node, disk) = match (directory, joins) {
@@ -86,8 +87,8 @@ pub fn decide(
             (Some(own), false) => (Phase::Adopting, own.cluster, own.node, own.disk),
             (Some(own), true) => {
                 return foreign(format!(
-                    "the data directory belongs to a cluster of its own ({:032x}) and cannot join another; start without --join to go on \
-                     with it, or with an empty data directory to join",
+                    "the data directory belongs to a cluster of its own ({:032x}) and cannot join another; start \
+                     without --join to keep that cluster, or with an empty data directory to join",
                     own.cluster
                 ));
             }
@@ -103,7 +104,7 @@ pub fn decide(
             epoch: 0,
             origin: None,
         };
-        let how = if joins { How::Join } else { How::Create };
+        let how = if joins { StartMode::Join } else { StartMode::Create };
         return Ok(Start { file, how, join });
     };
 
@@ -112,8 +113,8 @@ pub fn decide(
             || (file.phase == Phase::Joining && file.cluster == 0);
         if own.node != file.node || own.disk != file.disk || !same_cluster {
             return foreign(format!(
-                "the data directory is put together from two: its identity says node {} of cluster {:032x}, and cluster/node says node \
-                 {} of cluster {:032x}; put back the one or the other as a whole",
+                "the data directory mixes files of two nodes: its identity says node {} of cluster {:032x}, and \
+                 cluster/node says node {} of cluster {:032x}; restore one of the two directories completely",
                 own.node, own.cluster, file.node, file.cluster
             ));
         }
@@ -127,15 +128,15 @@ pub fn decide(
     });
     if !own_log {
         return foreign(format!(
-            "the Raft log in cluster/raft is that of {logged:?}, and this node is {:?}; put the data directory back as it was",
+            "the Raft log in cluster/raft belongs to {logged:?}, but this node is {:?}; restore the data directory",
             file.identity()
         ));
     }
     let how = match (file.phase, logged) {
         (Phase::Member, _) if directory.is_none() => {
             return wiped(
-                "the data directory is partly wiped: cluster/node is there and the identity file is not; put the directory back as \
-                 it was, or remove this node from the cluster and let it join with an empty directory",
+                "the data directory is partly wiped: cluster/node exists but the identity file does not; restore the \
+                 directory, or remove this node from the cluster and let it join with an empty directory",
             );
         }
         (_, Some(found)) if whole => {
@@ -144,10 +145,10 @@ pub fn decide(
                 (next.phase, next.member) = (Phase::Member, found.member);
             }
             next.cluster = found.cluster;
-            How::Open
+            StartMode::Open
         }
-        (Phase::Creating | Phase::Adopting, _) => How::Create,
-        (Phase::Joining, _) if joins => How::Join,
+        (Phase::Creating | Phase::Adopting, _) => StartMode::Create,
+        (Phase::Joining, _) if joins => StartMode::Join,
         (Phase::Joining, _) => {
             return Err(Stop::other(
                 "this node began to join a cluster and has not finished; start it with --join and the address of a node of that \
@@ -156,13 +157,13 @@ pub fn decide(
         }
         (Phase::Member, None) if flags.rejoin && joins => {
             next = NodeFile { phase: Phase::Joining, member: 0, incarnation: incarnation(dice), ..next };
-            How::Join
+            StartMode::Join
         }
         (Phase::Member, _) => {
             return wiped(
-                "the data directory is partly wiped: this node is a member and its Raft log (cluster/raft) is gone or cut off; put the \
-                 folder back as it was, or start once with --rejoin and --join and the address of another node: it joins as a new member \
-                 and keeps its samples",
+                "the data directory is partly wiped: this node is a member and its Raft log (cluster/raft) is gone or \
+                 cut off; restore the folder, or start once with --rejoin and --join and the address of another node: \
+                 it joins as a new member and keeps its samples",
             );
         }
     };

@@ -7,12 +7,12 @@ use super::message::Answer;
 use super::proposal::Waiting;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
-use cluster_core::state::{Command, Fault, Outcome, Refusal, Request, State};
+use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal, State};
 use cluster_core::stop::{Reason, copied};
 
 impl Controller {
     /// Appends a request to the log, unless its result is already known.
-    pub(super) fn submit(&mut self, mut request: Request, waiting: Waiting) {
+    pub(super) fn submit(&mut self, mut request: CommandRequest, waiting: Waiting) {
         let Some(state) = &self.state else { return };
         if let Some(result) = state.result_of(request.token) {
             return self.report_result(waiting, state.applied(), result.clone());
@@ -49,15 +49,15 @@ impl Controller {
     /// The claimant retries at first, because the last heartbeat may have come from its predecessor.
     pub(super) fn contest(&mut self, node: NodeId, starts: u64, boot: u128) -> Option<Answer> {
         let known = &self.state.as_ref()?.nodes().get(&node)?.profile;
-        let (is_me, last) = (node == self.file.node, self.watch.last_beat(node).map(|beat| beat.boot));
+        let (is_me, last) = (node == self.file.node, self.detector.last_beat(node).map(|beat| beat.boot));
         let is_silent =
-            self.watch.sighting(self.now_ms, node, &self.options).age_ms >= self.options.suspect_ms;
+            self.detector.sighting(self.now_ms, node, &self.options).age_ms >= self.options.suspect_ms;
         // The state machine rejects lower start counts.
         if starts <= known.starts || last == Some(boot) || (is_silent && !is_me) {
             return None;
         }
         let refusal = Refusal::new(Fault::Directory(Reason::Copied), copied(node, &known.address));
-        let contested_ms = self.now_ms - self.watch.claimed(self.now_ms, node, boot);
+        let contested_ms = self.now_ms - self.detector.claimed(self.now_ms, node, boot);
         Some(match is_me || (last.is_some() && contested_ms >= 2 * self.options.suspect_ms) {
             true => Answer::Taken { index: 0, result: Err(refusal), state: None },
             false => Answer::Busy,

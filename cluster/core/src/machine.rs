@@ -56,7 +56,7 @@ pub enum Event<Done, Notice> {
 
 /// An action requested by a background machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect<Local, Report> {
+pub enum Effect<Work, Report> {
     /// Sends a request to a peer. Completes with an [`Event::Answer`] or [`Event::Failed`] that has the same token.
     Ask {
         token: u64,
@@ -67,7 +67,7 @@ pub enum Effect<Local, Report> {
     /// Runs a storage operation on a blocking thread. Completes with an [`Event::Done`] that has the same token.
     Work {
         token: u64,
-        local: Local,
+        local: Work,
     },
     /// Notifies another component of the node.
     Report(Report),

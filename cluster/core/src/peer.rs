@@ -296,10 +296,10 @@ pub enum Error {
         why: String,
     },
     /// The peer is overloaded.
-    #[error("node {0} has too much to do")]
+    #[error("node {0} is overloaded")]
     PeerBusy(NodeId),
     /// The body exceeds the maximum frame size. Nothing was sent.
-    #[error("a body of {got} bytes, and a frame has at most {max}")]
+    #[error("a message of {got} bytes exceeds the frame limit of {max}")]
     TooLarge { got: usize, max: usize },
     /// A join request was rejected, or the address could not be reached.
     #[error("{address}: {why}")]

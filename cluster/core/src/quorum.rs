@@ -44,7 +44,7 @@ impl FromStr for Consistency {
             "one" => Ok(Consistency::One),
             "majority" => Ok(Consistency::Majority),
             "all" => Ok(Consistency::All),
-            _ => Err(format!("{text:?} is no consistency; it is `one`, `majority` or `all`")),
+            _ => Err(format!("{text:?} is not a consistency level; use `one`, `majority` or `all`")),
         }
     }
 }

@@ -141,7 +141,7 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
     let peer = view.nodes.get(&id)?;
     Some(match (peer.state, Problem::of(peer)) {
         (NodeState::Lost, _) => {
-            "was away for too long: its copies are made on others, and it is welcome when it is back"
+            "was away for too long: its copies are rebuilt on other nodes, and it gets a share again when it returns"
                 .to_owned()
         }
         (_, Some(Problem::Down)) => "is down; when it is back, it gets what it missed".to_owned(),
@@ -160,7 +160,7 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
             format!("takes no writes; `sarsen status --url http://{}` says why", peer.http_address)
         }
         (_, Some(Problem::Damaged)) => {
-            "has damaged samples on its disk, which are brought from other copies if there are any".to_owned()
+            "has damaged samples on its disk, which are repaired from other copies if there are any".to_owned()
         }
         (_, Some(problem)) => problem.predicates().0.to_owned(),
         (_, None) if open_nodes(view).contains(&id) => {
@@ -295,8 +295,9 @@ fn outage(view: &View, copies: &[Copies]) -> Option<(Safety, String)> {
     let refusing = copies.iter().filter(|c| !c.takes_writes).count();
     if refusing > 0 {
         let text = format!(
-            "writes of {refusing} of {total} shards are refused, since {}. Queries are answered, and nothing that was acknowledged is \
-             lost. A full disk is the usual reason: writes go on by themselves when there is more room than `limits.disk_free_min`",
+            "writes of {refusing} of {total} shards are refused, since {}. Queries are answered, and nothing that was \
+             acknowledged is lost. The usual cause is a full disk: writes resume when the free space exceeds \
+             `limits.disk_free_min`",
             describe(view, Problem::blocks_writes)?
         );
         return Some((Safety::ReadOnly, text));
@@ -330,7 +331,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
             _ if members < wanted => {
                 format!("{members} of {wanted} nodes are there; add nodes with `sarsen server --join`")
             }
-            (None, 0) => "copies are to be made".to_owned(),
+            (None, 0) => "copies are waiting to be made".to_owned(),
             (None, 1) => "copies are being made, of 1 shard now".to_owned(),
             (None, n) => format!("copies are being made, of {n} shards now"),
         };
@@ -346,8 +347,11 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
         ));
     }
     if let Some(nodes) = describe(view, |problem| problem == Problem::Damaged) {
-        let other =
-            if fewest == 1 { "there is no other copy of them" } else { "other copies bring them back" };
+        let other = if fewest == 1 {
+            "there is no other copy to repair them from"
+        } else {
+            "they are being repaired from other copies"
+        };
         return Some(format!("reads and writes work; {nodes}, and {other}"));
     }
     if wanted < 3 || members == 1 {
@@ -460,7 +464,7 @@ mod tests {
              node 2 (10.0.0.2:7421) is down; when it is back, it gets what it missed"
         );
         // Two nodes have joined but have no replicas yet.
-        assert!(verdict_text(view(3, 1, 3, &[])).ends_with("copies are to be made"));
+        assert!(verdict_text(view(3, 1, 3, &[])).ends_with("copies are waiting to be made"));
         let mut growing = view(3, 1, 3, &[]);
         let begin = [0, 1].map(|n| Change::Begin { shard: Shard(n), from: None, to: Some(NodeId(2)) });
         growing.placement = growing.placement.change(&begin).unwrap();
@@ -530,7 +534,7 @@ mod tests {
         let (safety, text) = changed(|peer| peer.is_damaged = true);
         assert_eq!(safety, Safety::Degraded);
         assert!(
-            text.contains("node 2 (10.0.0.2:7421) has damaged samples, and other copies bring"),
+            text.contains("node 2 (10.0.0.2:7421) has damaged samples, and they are being repaired"),
             "{text}"
         );
     }

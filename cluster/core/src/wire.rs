@@ -8,7 +8,7 @@ use model::{Shard, varint};
 
 /// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed {what}; it was written by another program, or damaged on the way")]
+#[error("malformed {what}; it was written by another program, or is corrupt")]
 pub struct Malformed {
     /// Name of the structure being decoded.
     pub what: &'static str,

@@ -1,6 +1,6 @@
 //! The event loop that drives a background state machine: repair, bootstrap or hint delivery.
 
-use super::performer::{Ask, Thread};
+use super::performer::{PeerRequest, Thread};
 use super::race::Race;
 use super::shared::{Data, Shared};
 use cluster_core::machine::{Effect, Event, Level, Machine, Now};
@@ -13,9 +13,9 @@ pub(super) const NOTICES_MAX: usize = 1024;
 
 /// Connects a background state machine to the node.
 pub(super) trait Background:
-    Machine<Event = Event<Self::Done, Self::Notice>, Effect = Effect<Self::Local, Self::Report>> + Send
+    Machine<Event = Event<Self::Done, Self::Notice>, Effect = Effect<Self::Work, Self::Report>> + Send
 {
-    type Local: Send + 'static;
+    type Work: Send + 'static;
     type Done: Send + 'static;
     type Notice: Send + 'static;
     type Report: Send;
@@ -28,7 +28,7 @@ pub(super) trait Background:
     const THREAD: Thread = Thread::Any;
 
     /// Executes a storage operation for the machine. Blocks.
-    fn perform(shared: &Shared, data: &Data, local: Self::Local) -> Self::Done;
+    fn perform(shared: &Shared, data: &Data, local: Self::Work) -> Self::Done;
 
     /// Forwards a report to the rest of the node. The machine is paused meanwhile, so reports stay in order.
     fn report(shared: &Arc<Shared>, data: &Data, report: Self::Report) -> impl Future<Output = ()> + Send;
@@ -52,12 +52,12 @@ pub(super) async fn run<M: Background>(
     views.mark_changed();
     let mut tick_ms = performer.now_ms();
     let mut tick = performer.wake_at(tick_ms);
-    let (mut under_way, mut effects) = (Race::default(), Vec::new());
+    let (mut pending, mut effects) = (Race::default(), Vec::new());
     loop {
         let event = tokio::select! { biased;
             Ok(()) = views.changed() => Event::View(shared.known_view()),
             () = &mut tick => Event::Tick,
-            Some(event) = under_way.next() => event,
+            Some(event) = pending.next() => event,
             Some(notice) = notices.recv() => Event::Notice(notice),
         };
         let (now, is_tick) = (shared.now(), matches!(event, Event::Tick));
@@ -66,10 +66,14 @@ pub(super) async fn run<M: Background>(
         for effect in effects.drain(..) {
             match effect {
                 Effect::Ask { token, peer, request, timeout_ms } => {
-                    let ask =
-                        Ask { to: peer, kind: M::KIND, body: request.into(), timeout_ms: timeout_ms.into() };
+                    let ask = PeerRequest {
+                        to: peer,
+                        kind: M::KIND,
+                        body: request.into(),
+                        timeout_ms: timeout_ms.into(),
+                    };
                     let answer = performer.ask(ask);
-                    under_way.push(async move {
+                    pending.push(async move {
                         match answer.await {
                             Ok(reply) => Event::Answer { token, reply },
                             Err(error) => Event::Failed { token, why: error.to_string() },
@@ -81,7 +85,7 @@ pub(super) async fn run<M: Background>(
                     let done =
                         performer.run(M::THREAD, move || M::perform(&shared, shared.open_data(), local));
                     // If the operation panics there is no result, and the machine gets a tick instead.
-                    under_way.push(async move {
+                    pending.push(async move {
                         done.await.map_or(Event::Tick, |done| Event::Done { token, done })
                     });
                 }

@@ -5,7 +5,9 @@ use super::performer::Thread;
 use super::shared::{Data, Shared};
 use cluster_core::machine::Now;
 use cluster_core::peer::Kind;
-use cluster_replication::bootstrap::{Bootstrap, Done, Filled, Local, Notice, Progress, Report, perform};
+use cluster_replication::bootstrap::{
+    Bootstrap, BootstrapWork, Done, Filled, Notice, Progress, Report, perform,
+};
 use cluster_replication::repair;
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ const BUSY_TICK_MS: u64 = 50;
 const IDLE_TICK_MS: u64 = 500;
 
 impl Background for Bootstrap {
-    type Local = Local;
+    type Work = BootstrapWork;
     type Done = Done;
     type Notice = Notice;
     type Report = Report;
@@ -22,7 +24,7 @@ impl Background for Bootstrap {
     const NAME: &str = "bootstrap";
     const KIND: Kind = Kind::Bootstrap;
 
-    fn perform(_: &Shared, data: &Data, local: Local) -> Done {
+    fn perform(_: &Shared, data: &Data, local: BootstrapWork) -> Done {
         perform(&*data.replica, local)
     }
 
@@ -35,10 +37,11 @@ impl Background for Bootstrap {
                         blocks,
                         bytes,
                         missed,
-                        "a copy has the blocks of others"
+                        "copied the blocks of a shard from peers"
                     ),
                     Some(why) => {
-                        tracing::warn!(shard = shard.0, blocks, bytes, %why, "a copy could not be filled with blocks; its rows are fetched instead")
+                        tracing::warn!(shard = shard.0, blocks, bytes, %why, "cannot copy the blocks of a shard; \
+                             fetching its rows instead")
                     }
                 }
                 // The send fails only if the node is stopping.

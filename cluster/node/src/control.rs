@@ -7,7 +7,7 @@
 //! ```
 
 use super::Error;
-use super::performer::{Ask, Moment, Thread};
+use super::performer::{Moment, PeerRequest, Thread};
 use super::serve::Respond;
 use super::shared::{Health, Shared};
 use bytes::Bytes;
@@ -169,7 +169,7 @@ impl Control {
         self.step(Event::Tick).await;
         let now_ms = self.shared.performer.now_ms();
         if now_ms >= self.looked_ms + LOOK_MS {
-            self.shared.note_safety(now_ms - std::mem::replace(&mut self.looked_ms, now_ms));
+            self.shared.count_under_replication(now_ms - std::mem::replace(&mut self.looked_ms, now_ms));
             self.requests.retain(|_, (until_ms, _)| *until_ms > now_ms);
             if let Some(view) = self.unaccepted.clone() {
                 self.accept(view).await;
@@ -254,7 +254,8 @@ impl Control {
                 Effect::Outlook(outlook) => *self.shared.outlook.lock() = outlook,
                 Effect::Held(None) => {}
                 Effect::Held(Some(brake)) => {
-                    tracing::warn!(why = %brake, "a node has been away for longer than node_loss_grace, and its copies are not made elsewhere");
+                    tracing::warn!(why = %brake, "a node has been away for longer than node_loss_grace, but its \
+                         copies are not being rebuilt");
                 }
                 Effect::Health(nodes) => {
                     *self.shared.health.lock() = Health { nodes, copies: self.controller.copies().into() };
@@ -269,7 +270,7 @@ impl Control {
                     self.shared.control_refused();
                     if self.logged.len() < LOGGED_MAX && self.logged.insert((from, why.clone())) {
                         let peer = from.zip(self.shared.view()).map(|(from, view)| view.address_of(from));
-                        tracing::warn!(peer = peer.unwrap_or_default(), %why, "refused what a peer sent");
+                        tracing::warn!(peer = peer.unwrap_or_default(), %why, "rejected a control plane message from a peer");
                     }
                 }
                 Effect::Fatal(stop) => self.end(stop),
@@ -322,7 +323,8 @@ impl Control {
         let is_new = self.unaccepted.take().is_none();
         if let Err(error) = self.shared.accept_view(view.clone()).await {
             if is_new {
-                tracing::error!(%error, "series cannot be deleted on this node, which stays behind its cluster until they are; free some space");
+                tracing::error!(%error, "cannot apply a series deletion, so this node keeps its old placement; free \
+                     some disk space");
             }
             self.unaccepted = Some(view);
         }
@@ -334,13 +336,13 @@ impl Control {
         let Shared { performer, process, inputs, .. } = &*self.shared;
         let (inputs, is_joining) = (inputs.clone(), self.controller.view().is_none());
         let reply = match to {
-            Target::Node(to) => performer.ask(Ask { to, kind: Kind::Control, body, timeout_ms }),
+            Target::Node(to) => performer.ask(PeerRequest { to, kind: Kind::Control, body, timeout_ms }),
             Target::Address(address) => performer.ask_address(address, *process, body, timeout_ms),
         };
         performer.spawn(Box::pin(async move {
             let event = match reply.await {
                 Ok(body) => Event::Reply { id, body: body.into() },
-                Err(error) => match for_good(&error).filter(|_| is_joining) {
+                Err(error) => match permanent_rejection(&error).filter(|_| is_joining) {
                     Some(reason) => Event::Unwelcome(Stop::new(reason, error.to_string())),
                     None => Event::Failed { id, why: error.to_string() },
                 },
@@ -375,7 +377,7 @@ async fn report(shared: Arc<Shared>) {
 }
 
 /// Returns the reason to stop if `error` is a permanent rejection of a join with the current settings.
-fn for_good(error: &peer::Error) -> Option<Reason> {
+fn permanent_rejection(error: &peer::Error) -> Option<Reason> {
     let peer::Error::Join { reason: Some(refusal), .. } = error else { return None };
     match refusal {
         Refusal::Token => Some(Reason::Token),

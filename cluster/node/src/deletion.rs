@@ -27,8 +27,9 @@ impl Node {
     ) -> Result<Vec<String>, Error> {
         let deletion = Deletion { number: 0, selectors, range }.encode();
         if deletion.len() > RECORD_BYTES_MAX {
-            let text =
-                format!("the selectors of one deletion have at most {RECORD_BYTES_MAX} bytes; send several");
+            let text = format!(
+                "the selectors of one deletion must have at most {RECORD_BYTES_MAX} bytes; split the request"
+            );
             return Err(Refusal::new(Fault::Limit, text).into());
         }
         self.catch_up().await?;

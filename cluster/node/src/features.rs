@@ -1,6 +1,6 @@
 //! The cluster's feature version, which gates commands and messages that older releases do not understand.
 
-use super::performer::Ask;
+use super::performer::PeerRequest;
 use super::{Error, Node};
 use cluster_control::{Answer, Call};
 use cluster_core::peer::Kind;
@@ -21,7 +21,7 @@ impl Node {
         let view = self.view();
         for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
             let body = Call::Features.encode(view.cluster).into();
-            let ask = Ask { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
+            let ask = PeerRequest { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
             let answer = self.shared.performer.ask(ask).await.ok();
             let knows = answer.and_then(|answer| Answer::decode(&answer).ok());
             if !matches!(knows, Some(Answer::Features(known)) if known >= version) {

@@ -21,7 +21,7 @@ const LISTENS_MS: u64 = 3_000;
 
 impl Shared {
     /// Whether the cluster may be accidental: no other node's address is configured, and it has one node and no data.
-    fn may_be_mistaken(&self, view: &View) -> bool {
+    fn may_be_accidental(&self, view: &View) -> bool {
         let options = &self.options;
         let own =
             |address: &String| *address == options.listen || Some(address) == options.advertise.as_ref();
@@ -32,7 +32,7 @@ impl Shared {
     pub async fn await_callers(&self) -> Result<(), ()> {
         // No other node can know a port that the operating system has just assigned.
         let is_known = self.options.advertise.is_some() || !self.options.listen.ends_with(":0");
-        if is_known && self.view().is_some_and(|view| self.may_be_mistaken(&view)) {
+        if is_known && self.view().is_some_and(|view| self.may_be_accidental(&view)) {
             let since_ms = self.reachable_ms.get().copied().unwrap_or_else(|| self.performer.now_ms());
             self.performer.wake_at(since_ms + LISTENS_MS).await;
         }
@@ -41,23 +41,26 @@ impl Shared {
 
     /// Handles a request addressed to a node of another cluster. Stops this node if its cluster may be accidental, and
     /// otherwise logs an error once.
-    pub fn mistaken(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
+    pub fn on_misdirected_call(&self, from: IpAddr, cluster: Option<u128>, node: NodeId) {
         let Some(view) = self.view() else { return };
         let cluster = cluster.map_or("another cluster".to_owned(), |id| format!("cluster {id:032x}"));
-        let known = format!("{from} calls this address for node {node} of {cluster}");
-        if self.may_be_mistaken(&view) {
+        let known = format!("{from} connects to this address and expects node {node} of {cluster}");
+        if self.may_be_accidental(&view) {
             let id = view.cluster;
             self.fail(Stop::new(
                 Reason::Wiped,
                 format!(
-                    "{known}, and this start has founded another one ({id:032x}) in an empty data directory. Nothing was written to it. If this is that node, its directory was lost or not mounted: \
-                     put the directory back. If it is lost for good, remove the node there (`sarsen cluster remove {node} --lost`) and start with --join and an empty directory. For a database of \
-                     its own, choose another address with --cluster-listen"
+                    "{known}, but this process has created another cluster ({id:032x}) in an empty data directory. \
+                     Nothing was written to it. If this is that node, its directory was lost or not mounted: put the \
+                     directory back. If it is permanently lost, remove the node from that cluster (`sarsen cluster \
+                     remove {node} --lost`) and start with --join and an empty directory. For a database of its own, \
+                     choose another address with --cluster-listen"
                 ),
             ));
         } else if !self.claimed.swap(true, Ordering::Relaxed) {
             tracing::error!(
-                "{known}: two clusters claim it. What is written here does not reach the other one; stop this node and put the directory back, or give one of them another address"
+                "{known}: two clusters claim this address. Writes to this node do not reach the other cluster; stop \
+                 this node and put the directory back, or give one of them another address"
             );
         }
     }

@@ -10,7 +10,7 @@ use super::shared::{Data, Shared};
 use cluster_core::machine::Now;
 use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
-use cluster_replication::hints::delivery::{Delivery, Done, Local, perform};
+use cluster_replication::hints::delivery::{Delivery, Done, HintWork, perform};
 use cluster_replication::hints::{Counts, Replayed, Store};
 use cluster_replication::write::Missed;
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ impl Hints {
         let Err(error) = result else { return };
         let why = error.to_string();
         if std::mem::replace(&mut *self.logged.lock(), why.clone()) != why {
-            tracing::error!(%why, "hints cannot be kept; repair brings what they would have brought");
+            tracing::error!(%why, "cannot store hints; repair will deliver the missed writes instead");
         }
     }
 }
@@ -122,7 +122,7 @@ pub(super) fn keep(shared: &Arc<Shared>, missed: Missed) {
 }
 
 impl Background for Delivery {
-    type Local = Local;
+    type Work = HintWork;
     type Done = Done;
     type Notice = Infallible;
     type Report = Infallible;
@@ -131,7 +131,7 @@ impl Background for Delivery {
     const KIND: Kind = Kind::Write;
     const THREAD: Thread = Thread::Hints;
 
-    fn perform(shared: &Shared, data: &Data, local: Local) -> Done {
+    fn perform(shared: &Shared, data: &Data, local: HintWork) -> Done {
         let _watched = shared.watch(Self::NAME);
         let done = perform(&data.hints.store, shared.now().wall, local);
         data.hints.log_failure(&done.loaded);

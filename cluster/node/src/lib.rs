@@ -46,12 +46,12 @@ pub use status::Status;
 pub use tasks::Task;
 pub use write::{Witness, Write};
 
-use cluster_control::{ControlError, Event, Sighting};
+use cluster_control::{ControlError, Event, HealthEntry};
 use cluster_core::jobs;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
-use cluster_core::state::{Command, Outcome, Request};
+use cluster_core::state::{Command, CommandRequest, Outcome};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::{Health, View};
 use cluster_replication::bootstrap::Notice;
@@ -158,7 +158,7 @@ impl Node {
     /// Like [`Node::propose`]. If the same command was recently proposed with the same `id`, on any node, it changes
     /// nothing and returns the first result.
     pub async fn propose_once(&self, id: Option<&[u8]>, command: Command) -> Result<Outcome, Error> {
-        let intent = || Request { token: 0, command: command.intent() }.encode();
+        let intent = || CommandRequest { token: 0, command: command.intent() }.encode();
         let id = id.map(|id| self.view().key.id(&[&intent(), id].concat()).0);
         self.shared.propose(id, command).await.map_err(|error| match error {
             Error::Control(ControlError::Refused(_) | ControlError::Busy) => error,
@@ -208,7 +208,7 @@ impl Node {
                 health.iter().map(|(node, seen)| (*node, seen.beat.report.data_bytes)).collect();
             let sizes = jobs::sizes(state.placement(), |node| known.get(&node).copied().unwrap_or(0));
             let size = |shard: model::Shard| sizes.get(usize::from(shard.0)).copied().unwrap_or(0);
-            let is_away = |seen: &Sighting| seen.health == Health::Down;
+            let is_away = |seen: &HealthEntry| seen.health == Health::Down;
             let away = health.iter().filter(|(_, seen)| is_away(seen)).map(|(node, _)| *node).collect();
             state.preview(&kind, lost, &away, size)
         });

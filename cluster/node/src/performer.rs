@@ -31,7 +31,7 @@ pub enum Thread {
 }
 
 /// A request to a peer.
-pub struct Ask {
+pub struct PeerRequest {
     pub to: NodeId,
     pub kind: Kind,
     pub body: Bytes,
@@ -79,10 +79,10 @@ pub trait Performer: Send + Sync {
     fn send(&self, to: NodeId, kind: Kind, body: Bytes) -> Result<(), Error>;
 
     /// Sends a request that has a single response.
-    fn ask(&self, ask: Ask) -> Pending<Result<Bytes, Error>>;
+    fn ask(&self, ask: PeerRequest) -> Pending<Result<Bytes, Error>>;
 
     /// Sends a request that has a streamed response, and calls `each` for every chunk.
-    fn stream(&self, ask: Ask, each: EachChunk) -> Pending<()>;
+    fn stream(&self, ask: PeerRequest, each: EachChunk) -> Pending<()>;
 
     /// Sends a control plane request to any node at `address`, identifying this node as a non-member.
     fn ask_address(

@@ -1,6 +1,6 @@
 //! Sends and answers [probes](cluster_core::probe). The replies also show whether this node's clock is wrong.
 
-use super::performer::Ask;
+use super::performer::PeerRequest;
 use super::race::Race;
 use super::shared::Shared;
 use bytes::Bytes;
@@ -152,8 +152,12 @@ async fn probe(shared: &Shared, node: NodeId) -> Option<Reply> {
         return Some(Reply { clock: None, report: Some((shared.known_view().epoch(), report(shared))) });
     }
     let sent_ms = shared.performer.now_ms();
-    let ask =
-        Ask { to: node, kind: Kind::Describe, body: DescribeMessage::PROBE.into(), timeout_ms: TIMEOUT_MS };
+    let ask = PeerRequest {
+        to: node,
+        kind: Kind::Describe,
+        body: DescribeMessage::PROBE.into(),
+        timeout_ms: TIMEOUT_MS,
+    };
     let reply = Reply::decode(&shared.performer.ask(ask).await.ok()?);
     let round_trip_ms = shared.performer.now_ms() - sent_ms;
     if let Some((time, is_confirmed)) = reply.clock.filter(|_| round_trip_ms <= CLOCK_ROUND_TRIP_MS_MAX) {

@@ -5,13 +5,13 @@ use super::shared::{Data, Shared};
 use cluster_control::Event;
 use cluster_core::machine::Now;
 use cluster_core::peer::Kind;
-use cluster_replication::repair::{Copied, Done, Local, Notice, Repair, perform};
+use cluster_replication::repair::{Copied, Done, Notice, Repair, RepairWork, perform};
 use std::sync::Arc;
 
 const TICK_MS: u64 = 200;
 
 impl Background for Repair {
-    type Local = Local;
+    type Work = RepairWork;
     type Done = Done;
     type Notice = Notice;
     type Report = Copied;
@@ -19,7 +19,7 @@ impl Background for Repair {
     const NAME: &str = "repair";
     const KIND: Kind = Kind::Repair;
 
-    fn perform(_: &Shared, data: &Data, local: Local) -> Done {
+    fn perform(_: &Shared, data: &Data, local: RepairWork) -> Done {
         perform(&*data.replica, local)
     }
 

@@ -48,8 +48,10 @@ impl Port {
         let Some(shared) = self.0.upgrade() else { return };
         let unwelcome = |reason, why: String| Event::Unwelcome(Stop::new(reason, why));
         let event = match noticed {
-            Noticed::Connected(_) => return shared.tell_metadata_again(),
-            Noticed::Claimed { from, cluster, node } => return shared.mistaken(from, cluster, node),
+            Noticed::Connected(_) => return shared.resend_metadata(),
+            Noticed::Claimed { from, cluster, node } => {
+                return shared.on_misdirected_call(from, cluster, node);
+            }
             Noticed::Seen(node) => {
                 shared.accept();
                 Event::Seen(node)
@@ -58,7 +60,8 @@ impl Port {
             Noticed::Refused { reason: Refusal::Token, why, .. }
                 if shared.options.token_is_new && !shared.is_accepted() =>
             {
-                let kept = "the data directory keeps another one, which stays as it is: start without --join-token to use that";
+                let kept =
+                    "the data directory has a different saved token; start without --join-token to use it";
                 unwelcome(Reason::Token, format!("{why}; {kept}"))
             }
             Noticed::Refused { reason: Refusal::Stale, why, .. } => unwelcome(Reason::Stale, why),
@@ -70,8 +73,8 @@ impl Port {
     }
 }
 
-fn wrong_way() -> Declined {
-    Declined::Malformed("it is asked in another way".to_owned())
+fn wrong_call_type() -> Declined {
+    Declined::Malformed("this frame kind is not valid for this type of call".to_owned())
 }
 
 impl Serving {
@@ -94,7 +97,7 @@ impl Serving {
                     respond(Ok(probes::answer(&self.shared)));
                 }
             }
-            (_, _, Some(respond)) => respond(Err(wrong_way())),
+            (_, _, Some(respond)) => respond(Err(wrong_call_type())),
             (_, _, None) => {}
         }
     }
@@ -140,7 +143,7 @@ impl Serving {
             Err(malformed) => Err(malformed.to_string()),
         };
         if let Err(why) = kept {
-            tracing::debug!(peer = %view.address_of(from), %why, "metadata or exemplars of another node were not kept");
+            tracing::debug!(peer = %view.address_of(from), %why, "cannot store the metadata or exemplars from a peer");
         }
     }
 
@@ -158,7 +161,7 @@ impl Serving {
         let (view, data) = self.ready().ok_or(Declined::Busy)?;
         let (Shared { options, performer, .. }, replica) = (&*self.shared, &*data.replica);
         let refused = |malformed: &dyn std::fmt::Display| {
-            tracing::warn!(peer = %view.address_of(from), why = %malformed, "refused what a peer asked");
+            tracing::warn!(peer = %view.address_of(from), why = %malformed, "rejected a malformed request from a peer");
             Declined::Malformed(malformed.to_string())
         };
         match kind {
@@ -175,7 +178,7 @@ impl Serving {
             Kind::Bootstrap => {
                 let _ = emit(bootstrap::serve(view, replica, body).map_err(|malformed| refused(&malformed))?);
             }
-            _ => return Err(wrong_way()),
+            _ => return Err(wrong_call_type()),
         }
         Ok(())
     }

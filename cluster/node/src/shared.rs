@@ -5,7 +5,7 @@ use super::hints::Hints;
 use super::performer::{Moment, Performer, Thread};
 use super::probes::PendingSyncs;
 use super::{Error, Options, Port};
-use cluster_control::{CopyStatus, Event, NodeFile, Sighting};
+use cluster_control::{CopyStatus, Event, HealthEntry, NodeFile};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::jobs::{CopyProgress, Outlook};
 use cluster_core::machine::Now;
@@ -15,7 +15,7 @@ use cluster_core::safety;
 use cluster_core::state::{Command, Outcome, State};
 use cluster_core::stop::Stop;
 use cluster_core::view::View;
-use cluster_replication::write::{Described, Dictionary, Receiver, Session};
+use cluster_replication::write::{Dictionary, MetadataCache, Receiver, Session};
 use cluster_replication::{bootstrap, read, repair};
 use disk::ReserveVfs;
 use model::{Forgotten, Replica, Shard};
@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// The health of each node, and the progress of the replicas being copied.
 #[derive(Clone, Default)]
 pub(super) struct Health {
-    pub nodes: Arc<Vec<(NodeId, Sighting)>>,
+    pub nodes: Arc<Vec<(NodeId, HealthEntry)>>,
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Shared {
     /// Memory held by writes that have been answered but still wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
     /// Held while proposing that the cluster has data, so that only one task does so at a time.
-    noting: tokio::sync::Mutex<()>,
+    proposing_has_data: tokio::sync::Mutex<()>,
     /// Held while deletions are applied, so that opening the data and accepting a view cannot interleave.
     deleting: tokio::sync::Mutex<()>,
 }
@@ -76,7 +76,7 @@ pub(super) struct Data {
     pub receiver: Receiver,
     pub dictionary: Arc<Dictionary>,
     pub session: Session,
-    pub described: Mutex<Described>,
+    pub sent_metadata: Mutex<MetadataCache>,
     pub reading: Arc<read::Shared>,
     pub hints: Arc<Hints>,
     pub repair: mpsc::Sender<repair::Notice>,
@@ -106,15 +106,15 @@ impl From<&NodeFile> for Facts {
 }
 
 /// A guard that stops the node if it is dropped during a panic.
-pub(super) struct Watched<'a> {
+pub(super) struct PanicGuard<'a> {
     shared: &'a Shared,
     what: &'static str,
 }
 
-impl Drop for Watched<'_> {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let why = format!("{} ended by a bug, see the log; restart the node", self.what);
+            let why = format!("{} ended by a bug; see the log; restart the node", self.what);
             self.shared.fail(Stop::other(why));
         }
     }
@@ -153,7 +153,7 @@ impl Shared {
             data: OnceLock::new(),
             control_refused: AtomicU64::new(0),
             lingering_bytes: AtomicUsize::new(0),
-            noting: tokio::sync::Mutex::new(()),
+            proposing_has_data: tokio::sync::Mutex::new(()),
             deleting: tokio::sync::Mutex::new(()),
         })
     }
@@ -188,7 +188,7 @@ impl Shared {
     pub async fn view_where(&self, holds: impl Fn(&Arc<View>) -> bool) -> Arc<View> {
         let mut views = self.views();
         let current = views.wait_for(|current| current.as_ref().is_some_and(&holds)).await;
-        current.ok().and_then(|current| current.clone()).expect("BUG: the sender lives as long as this")
+        current.ok().and_then(|current| current.clone()).expect("BUG: a watch channel has lost its sender")
     }
 
     /// Waits until the current view is no longer `known`, and returns the new view.
@@ -217,11 +217,11 @@ impl Shared {
                     shard = shard.0,
                     series,
                     blocks,
-                    "what was left of a shard that others hold is removed"
+                    "removed the local data of a shard that has moved away"
                 )
             }
             Err(error) => {
-                tracing::warn!(shard = shard.0, %error, "what is left of a shard that others hold cannot be removed")
+                tracing::warn!(shard = shard.0, %error, "cannot remove the local data of a shard that has moved away")
             }
         }
     }
@@ -245,7 +245,7 @@ impl Shared {
                 return deleted;
             }
             // The deletion may have removed metadata that senders still report.
-            self.tell_metadata_again();
+            self.resend_metadata();
         }
         self.set_view(view);
         Ok(())
@@ -280,14 +280,14 @@ impl Shared {
     }
 
     /// Forgets which metric metadata was forwarded, so that it is sent again. A new or returning peer may lack some.
-    pub fn tell_metadata_again(&self) {
+    pub fn resend_metadata(&self) {
         if let Some(data) = self.data() {
-            data.described.lock().forget();
+            data.sent_metadata.lock().forget();
         }
     }
 
     /// Adds `elapsed_ms` to the under-replicated time if any shard is under-replicated in the current view.
-    pub fn note_safety(&self, elapsed_ms: u64) {
+    pub fn count_under_replication(&self, elapsed_ms: u64) {
         if self.view().is_some_and(|view| safety::shards(&view).under_replicated > 0) {
             self.short_ms.fetch_add(elapsed_ms, Ordering::Relaxed);
         }
@@ -320,15 +320,15 @@ impl Shared {
     }
 
     /// Returns a guard that stops the node if its holder panics. Essential tasks and threads hold this guard.
-    pub fn watch(&self, what: &'static str) -> Watched<'_> {
-        Watched { shared: self, what }
+    pub fn watch(&self, what: &'static str) -> PanicGuard<'_> {
+        PanicGuard { shared: self, what }
     }
 
     /// Waits for a fatal condition and returns it.
     pub async fn failed(&self) -> Stop {
         let mut failed = self.failed.subscribe();
         let stop = failed.wait_for(Option::is_some).await.ok().and_then(|stop| stop.clone());
-        stop.expect("BUG: the sender lives as long as this")
+        stop.expect("BUG: a watch channel has lost its sender")
     }
 
     /// Records that a peer has accepted this node's token.
@@ -385,19 +385,19 @@ impl Shared {
     }
 
     /// Records in the replicated state that the cluster has data, and returns a view that reflects it.
-    pub async fn note_data(&self) -> Result<Arc<View>, ()> {
-        let _alone = self.noting.lock().await;
+    pub async fn propose_has_data(&self) -> Result<Arc<View>, ()> {
+        let _alone = self.proposing_has_data.lock().await;
         if !self.known_view().has_data {
             self.await_callers().await?;
             self.propose(None, Command::NoteData).await.map_err(drop)?;
             self.view_where(|view| view.has_data).await;
-            self.tell_settled();
+            self.log_first_write();
         }
         Ok(self.known_view())
     }
 
     /// Logs the placement at the time of the first write, so that users can look it up later.
-    fn tell_settled(&self) {
+    fn log_first_write(&self) {
         let Some(view) = self.view() else { return };
         let copies = view.placement.shards().iter().map(Vec::len).min().unwrap_or(0);
         let (nodes, wanted) = (view.nodes.len(), view.replication_factor);
@@ -406,7 +406,7 @@ impl Shared {
             copies,
             wanted,
             epoch = view.epoch(),
-            "the first data came to this node: from now on copies are moved, and no placement is replaced"
+            "received the cluster's first write; from now on, placement changes move data"
         );
     }
 }

@@ -29,7 +29,7 @@ impl Sink for ClusterSink {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
         data.replica.describe(metadata)?;
         if view.nodes.len() > 1 {
-            let changed = data.described.lock().changed(metadata);
+            let changed = data.sent_metadata.lock().changed(metadata);
             for some in in_frames(&changed, self.shared.options.bounds.frame_bytes_max) {
                 let body = Bytes::from(encode_metadata(some));
                 for node in view.nodes.keys().filter(|node| **node != view.me) {
@@ -38,7 +38,7 @@ impl Sink for ClusterSink {
                     if let Err(peer::Error::Busy(_)) =
                         self.shared.performer.send(*node, Kind::Describe, body.clone())
                     {
-                        self.shared.tell_metadata_again();
+                        self.shared.resend_metadata();
                     }
                 }
             }

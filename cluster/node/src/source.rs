@@ -1,6 +1,6 @@
 //! The read path for the queries that clients send to this node.
 
-use super::performer::Ask;
+use super::performer::PeerRequest;
 use super::shared::Shared;
 use super::{Node, ReadOptions};
 use bytes::Bytes;
@@ -83,7 +83,7 @@ impl Asker for Shared {
                 ControlFlow::Break(())
             }
         };
-        let ask = Ask { to, kind: Kind::Read, body: request.into(), timeout_ms };
+        let ask = PeerRequest { to, kind: Kind::Read, body: request.into(), timeout_ms };
         Box::new(self.performer.task(self.performer.stream(ask, Box::new(each))))
     }
 

@@ -10,15 +10,16 @@ use super::tasks::Task;
 use super::{Directory, Error, Node, Options, probes};
 use cluster_control::raft::{Durable, Store};
 use cluster_control::{
-    Controller, Event, Flags, How, Make, Me, NodeFile, decide, fork, raft_dir, recover_state,
+    ClusterParams, Controller, Event, Flags, NodeFile, NodeParams, StartMode, decide, fork, raft_dir,
+    recover_state,
 };
 use cluster_core::peer::{ProcessId, Run};
 use cluster_core::stop::Stop;
 use cluster_core::view::View;
 use cluster_replication::bootstrap::Bootstrap;
-use cluster_replication::hints::delivery::{Delivery, Terms};
+use cluster_replication::hints::delivery::{Delivery, DeliveryOptions};
 use cluster_replication::repair::Repair;
-use cluster_replication::write::{Dictionary, Most, Receiver, Session};
+use cluster_replication::write::{Dictionary, FrameLimits, Receiver, Session};
 use disk::ReserveVfs;
 use model::Replica;
 use parking_lot::Mutex;
@@ -81,7 +82,7 @@ pub async fn start(
     let (control_disk, dir) = place();
     let mut files = performer.run(Thread::Any, move || read(&control_disk, &dir)).await??;
     let mut start = decide(&files)?;
-    if options.fork.is_some() && existing.is_none() && start.how == How::Create {
+    if options.fork.is_some() && existing.is_none() && start.how == StartMode::Create {
         let why = "--fork is for a copy of a data directory, but this one is empty; check --data-dir, or remove --fork";
         return Err(Stop::other(why).into());
     }
@@ -89,7 +90,7 @@ pub async fn start(
     let run = Run { starts: start.file.starts, boot: (options.random)().max(1) };
     let process = ProcessId { node: start.file.node, run };
 
-    if let Some(state) = recover_state(&files.log).filter(|_| start.how == How::Open) {
+    if let Some(state) = recover_state(&files.log).filter(|_| start.how == StartMode::Open) {
         let (performer, address, join) = (&performer, &advertised, &start.join);
         let resuming = Resuming { options: &options, performer, process, state: &state, address, join };
         if let Some(Fork { id, founds }) = resuming.check().await? {
@@ -110,7 +111,7 @@ pub async fn start(
     performer.run(Thread::Any, move || file.write(&*control_disk, &dir)).await?.map_err(Stop::from)?;
     let Files { store, log: durable, .. } = files;
 
-    let me = Me {
+    let me = NodeParams {
         address: advertised,
         http_address: options.http_address.clone(),
         zone: options.zone.clone(),
@@ -118,7 +119,7 @@ pub async fn start(
         standby: options.standby,
         boot: run.boot,
     };
-    let make = Make {
+    let make = ClusterParams {
         shards: existing.map_or(options.shards, |directory| directory.shards),
         replication_factor: options.replication_factor,
     };
@@ -128,8 +129,8 @@ pub async fn start(
     let (inputs, queue) = mpsc::channel(INPUTS_MAX);
     let shared = Shared::new(options, vfs, disk, performer.clone(), process, inputs, (&file).into());
     match how {
-        How::Open => shared.open_port(file.cluster),
-        How::Create | How::Join => performer.wait(process),
+        StartMode::Open => shared.open_port(file.cluster),
+        StartMode::Create | StartMode::Join => performer.wait(process),
     }
     let ((log, batches), (closing, log_closed)) = (mpsc::unbounded_channel(), oneshot::channel());
     let stepping = Control::new(shared.clone(), controller, log, existing.is_some()).run(effects, queue);
@@ -266,7 +267,7 @@ impl Boot {
             receiver: Receiver::default(),
             dictionary: Arc::new(Dictionary::new(directory.shards)),
             session,
-            described: Mutex::default(),
+            sent_metadata: Mutex::default(),
             reading: Arc::default(),
             hints: Arc::new(Hints::new(store.map_err(Stop::from)?)),
             repair,
@@ -283,8 +284,13 @@ impl Boot {
         shared.open(data).await?;
 
         let first_token = || (options.random)() as u64 >> 1;
-        let most = Most::of_frame(options.bounds.frame_bytes_max);
-        let delivery = Delivery::new(Terms { session, replica, most, age_max_ms: options.hints.age_max_ms });
+        let frame_limits = FrameLimits::of_frame(options.bounds.frame_bytes_max);
+        let delivery = Delivery::new(DeliveryOptions {
+            session,
+            replica,
+            frame_limits,
+            age_max_ms: options.hints.age_max_ms,
+        });
         let (bootstrap, repair) =
             (Bootstrap::new(options.bootstrap, first_token()), Repair::new(options.repair, first_token()));
         running.background = vec![

@@ -1,7 +1,7 @@
 //! The status that a node reports about itself and its cluster.
 
 use super::hints::HintStatus;
-use cluster_control::{CopyStatus, Sighting};
+use cluster_control::{CopyStatus, HealthEntry};
 use cluster_core::jobs::Outlook;
 use cluster_core::peer::{Queues, Snapshot};
 use cluster_core::placement::NodeId;
@@ -17,7 +17,7 @@ pub struct Status {
     /// Nodes, placement and epoch, leader, and namespaces.
     pub view: Arc<View>,
     /// Each node's last heartbeat to the leader, and its time.
-    pub health: Arc<Vec<(NodeId, Sighting)>>,
+    pub health: Arc<Vec<(NodeId, HealthEntry)>>,
     /// Progress of replica copying and jobs, as last reported by the leader.
     pub outlook: Arc<Outlook>,
     /// Total time since startup during which this node saw an under-replicated shard.

@@ -1,13 +1,15 @@
 //! Drives one client write: its [`ClientWrite`] is stepped first on the caller's thread, and then asynchronously.
 
 use super::hints;
-use super::performer::Ask;
+use super::performer::PeerRequest;
 use super::race::Race;
 use super::shared::Shared;
 use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
-use cluster_replication::write::{Bounds, ClientWrite, Effect, Event, Most, Outgoing, Taken, Terms, Try};
+use cluster_replication::write::{
+    AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
+};
 use model::{Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +27,7 @@ pub struct Write {
     request: ClientWrite,
     /// Effects that have not been executed yet.
     effects: Vec<Effect>,
-    under_way: Race<Event>,
+    pending: Race<Event>,
     deadline_ms: u64,
     answer: Option<Result<(), Error>>,
     client: Option<oneshot::Sender<Result<(), Error>>>,
@@ -50,20 +52,20 @@ impl Write {
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
         let (oldest, newest) = options.clock.bounds(view.retention_ms(), future_ms);
-        let terms = Terms {
+        let write_options = WriteOptions {
             consistency,
             bounds: Bounds { oldest, newest },
             dictionary: data.dictionary.clone(),
             session: data.session,
-            most: Most::of_frame(options.bounds.frame_bytes_max),
+            frame_limits: FrameLimits::of_frame(options.bounds.frame_bytes_max),
             deadline_ms,
         };
         let mut effects = Vec::new();
         Write {
             shared: shared.clone(),
-            request: ClientWrite::begin(terms, batch, only, view, now, &mut effects),
+            request: ClientWrite::begin(write_options, batch, only, view, now, &mut effects),
             effects,
-            under_way: Race::default(),
+            pending: Race::default(),
             deadline_ms,
             answer: None,
             client: None,
@@ -79,7 +81,7 @@ impl Write {
     pub fn append(mut self, witness: Option<Witness>) -> Result<Appended, Error> {
         self.witness = witness;
         self.perform();
-        let Taken { written, unknown, rejected } = self.request.take_summary();
+        let AppendSummary { written, unknown, rejected } = self.request.take_summary();
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
             Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),
@@ -102,11 +104,11 @@ impl Write {
         let (mut late, mut is_late) = (shared.performer.wake_at(self.deadline_ms), false);
         while !self.request.is_over() {
             let event = tokio::select! { biased;
-                Some(event) = self.under_way.next() => event,
-                view = shared.view_after(self.request.view()), if self.request.awaits_view() => Event::Changed(view),
+                Some(event) = self.pending.next() => event,
+                view = shared.view_after(self.request.view()), if self.request.awaits_view() => Event::ViewChanged(view),
                 () = &mut late, if !is_late => {
                     is_late = true;
-                    Event::Late
+                    Event::Deadline
                 }
                 else => return Err(stopped()),
             };
@@ -118,11 +120,13 @@ impl Write {
     /// Steps the request with any change of view or memory pressure, and then with `event`.
     fn step(&mut self, event: Event) {
         let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
-        let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::Changed(view));
-        let is_crowded = self.shared.lingering_bytes.load(Ordering::Relaxed) > LINGERING_BYTES_MAX;
+        let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::ViewChanged(view));
+        let is_short_of_memory = self.shared.lingering_bytes.load(Ordering::Relaxed) > LINGERING_BYTES_MAX;
         // Ignore the view carried by the event: it may be older than the current view.
-        let event = (!matches!(event, Event::Changed(_))).then_some(event);
-        for event in [changed, is_crowded.then_some(Event::Crowded), event].into_iter().flatten() {
+        let event = (!matches!(event, Event::ViewChanged(_))).then_some(event);
+        for event in
+            [changed, is_short_of_memory.then_some(Event::MemoryPressure), event].into_iter().flatten()
+        {
             self.request.step(now, event, &mut self.effects);
         }
         self.perform();
@@ -133,10 +137,10 @@ impl Write {
             match effect {
                 Effect::Append(of) => self.append_own(of),
                 Effect::Send(of, frame) => self.send(of, frame),
-                Effect::Note => {
+                Effect::ProposeHasData => {
                     let shared = self.shared.clone();
-                    self.under_way.push(async move {
-                        shared.note_data().await.map_or(Event::NotNoted, Event::Changed)
+                    self.pending.push(async move {
+                        shared.propose_has_data().await.map_or(Event::ProposalFailed, Event::ViewChanged)
                     });
                 }
                 Effect::Answer(outcome) => {
@@ -146,7 +150,9 @@ impl Write {
                     self.answer = Some(outcome);
                     self.answer_client();
                 }
-                Effect::Keep(missed) => missed.into_iter().for_each(|one| hints::keep(&self.shared, one)),
+                Effect::StoreHints(missed) => {
+                    missed.into_iter().for_each(|one| hints::keep(&self.shared, one))
+                }
             }
         }
     }
@@ -162,20 +168,20 @@ impl Write {
         }
     }
 
-    fn append_own(&mut self, of: Try) {
+    fn append_own(&mut self, of: AttemptId) {
         let appended = self.request.append(of, &*self.shared.open_data().replica);
-        let summary = appended.map(Taken::split).map(|(summary, durable)| {
-            self.under_way.push(async move { Event::Durable(of, durable.await) });
+        let summary = appended.map(AppendSummary::split).map(|(summary, durable)| {
+            self.pending.push(async move { Event::Durable(of, durable.await) });
             summary
         });
         self.step(Event::Appended(of, summary));
     }
 
-    fn send(&mut self, of: Try, Outgoing { to: node, body, after_ms }: Outgoing) {
+    fn send(&mut self, of: AttemptId, Outgoing { to: node, body, after_ms }: Outgoing) {
         let (performer, deadline_ms) = (self.shared.performer.clone(), self.deadline_ms);
         let ask = move || {
             let timeout_ms = deadline_ms.saturating_sub(performer.now_ms());
-            performer.ask(Ask { to: node, kind: Kind::Write, body, timeout_ms })
+            performer.ask(PeerRequest { to: node, kind: Kind::Write, body, timeout_ms })
         };
         let reply = if after_ms == 0 {
             ask()
@@ -186,7 +192,7 @@ impl Write {
                 ask().await
             })
         };
-        self.under_way.push(async move {
+        self.pending.push(async move {
             match reply.await {
                 Ok(reply) => Event::Reply(of, node, reply),
                 Err(error) => {

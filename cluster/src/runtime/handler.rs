@@ -1,6 +1,6 @@
 //! Passes peer requests from the transport to the node, and runs blocking requests on worker threads.
 
-use super::places::{Place, Places};
+use super::slots::{Slot, SlotPool};
 use crate::node::{Declined, Port, Respond};
 use crate::placement::NodeId;
 use crate::read;
@@ -14,17 +14,20 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// Maximum number of concurrent requests of each kind, per CPU.
-const PLACES: [(Kind, usize); 3] = [(Kind::Read, 4), (Kind::Repair, 2), (Kind::Bootstrap, 2)];
+const SLOTS_PER_CPU: [(Kind, usize); 3] = [(Kind::Read, 4), (Kind::Repair, 2), (Kind::Bootstrap, 2)];
 
 pub(super) struct Calls {
     port: Port,
-    places: BTreeMap<Kind, Arc<Places>>,
+    slots: BTreeMap<Kind, Arc<SlotPool>>,
 }
 
 impl Calls {
     pub fn new(port: Port) -> Calls {
         let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get());
-        Calls { port, places: PLACES.map(|(kind, each)| (kind, Arc::new(Places::new(each * cpus)))).into() }
+        Calls {
+            port,
+            slots: SLOTS_PER_CPU.map(|(kind, each)| (kind, Arc::new(SlotPool::new(each * cpus)))).into(),
+        }
     }
 }
 
@@ -43,12 +46,12 @@ impl Handler for Calls {
     }
 
     fn stream(&self, from: NodeId, kind: Kind, body: Bytes, within: Duration, emitter: Emitter) {
-        let Some(places) = self.places.get(&kind).cloned() else { return emitter.busy() };
+        let Some(slots) = self.slots.get(&kind).cloned() else { return emitter.busy() };
         let port = self.port.clone();
         tokio::spawn(async move {
             // Wait for a slot only as long as the caller waits for the response.
-            match timeout(within, places.take(from)).await {
-                Ok(place) => drop(spawn_blocking(move || emit(&port, from, kind, &body, emitter, place))),
+            match timeout(within, slots.take(from)).await {
+                Ok(slot) => drop(spawn_blocking(move || emit(&port, from, kind, &body, emitter, slot))),
                 Err(_) => emitter.busy(),
             }
         });
@@ -64,10 +67,11 @@ fn respond(reply: Reply) -> Respond {
 }
 
 /// Streams the node's response. The slot is released to other requests while the send queue is full.
-fn emit(port: &Port, from: NodeId, kind: Kind, body: &[u8], emitter: Emitter, mut place: Place) {
+fn emit(port: &Port, from: NodeId, kind: Kind, body: &[u8], emitter: Emitter, mut slot: Slot) {
     let Some(serving) = port.serve().filter(|_| !emitter.is_stopped()) else { return emitter.busy() };
     let mut send = |chunk: Vec<u8>| {
-        let sent = if emitter.is_full() { place.aside(|| emitter.emit(chunk)) } else { emitter.emit(chunk) };
+        let sent =
+            if emitter.is_full() { slot.release_during(|| emitter.emit(chunk)) } else { emitter.emit(chunk) };
         sent.map_err(|_| read::Stop)
     };
     match serving.stream(from, kind, body, &mut send) {

@@ -1,11 +1,11 @@
 //! The production [`Performer`], built on tokio, threads and the [`Transport`]. It makes no decisions.
 
 mod handler;
-mod places;
+mod slots;
 #[cfg(test)]
 mod tests;
 
-use crate::node::performer::{Ask, EachChunk, Pending, Performer, Thread, Work};
+use crate::node::performer::{EachChunk, PeerRequest, Pending, Performer, Thread, Work};
 use crate::node::{self, Directory, Options, Port, Starting};
 use crate::peer::ProcessId;
 use crate::placement::NodeId;
@@ -96,7 +96,7 @@ impl Runtime {
             .ok_or_else(|| Error::Unreachable { node, why: "this node is starting".to_owned() })
     }
 
-    fn chunks(&self, ask: Ask) -> impl Future<Output = Result<transport::Chunks, Error>> + use<> {
+    fn chunks(&self, ask: PeerRequest) -> impl Future<Output = Result<transport::Chunks, Error>> + use<> {
         let transport = self.transport(ask.to).cloned();
         async move { transport?.stream(ask.to, ask.kind, ask.body, Duration::from_millis(ask.timeout_ms)).await }
     }
@@ -159,7 +159,7 @@ impl Performer for Runtime {
         self.transport(to)?.send(to, kind, body)
     }
 
-    fn ask(&self, ask: Ask) -> Pending<Result<Bytes, Error>> {
+    fn ask(&self, ask: PeerRequest) -> Pending<Result<Bytes, Error>> {
         let (node, within) = (ask.to, Duration::from_millis(ask.timeout_ms));
         if ask.kind.is_streamed() {
             let (chunks, empty) =
@@ -170,7 +170,7 @@ impl Performer for Runtime {
         Box::pin(async { reply?.await })
     }
 
-    fn stream(&self, ask: Ask, mut each: EachChunk) -> Pending<()> {
+    fn stream(&self, ask: PeerRequest, mut each: EachChunk) -> Pending<()> {
         let chunks = self.chunks(ask);
         Box::pin(async move {
             match chunks.await {

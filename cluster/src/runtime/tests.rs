@@ -1,7 +1,7 @@
 //! Tests of whole nodes over loopback, with in-memory replicas.
 
 use super::Runtime;
-use crate::control::CopyStatus;
+use crate::control::{ControlError, CopyStatus};
 use crate::node::performer::{Performer, Thread};
 use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, Task};
 use crate::placement::ReplicaState;
@@ -17,6 +17,7 @@ use model::{
     Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, Source as _, TimeRange,
     Timestamp,
 };
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -600,7 +601,7 @@ async fn starts_that_do_not_fit_are_refused_and_name_the_way_out() {
             (stop.reason, stop.why)
         }
     };
-    assert!(found.0 == Reason::Foreign && found.1.contains("take --join away"), "{found:?}");
+    assert!(found.0 == Reason::Foreign && found.1.contains("remove --join"), "{found:?}");
     first.node.stop().await;
 }
 

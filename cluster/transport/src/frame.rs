@@ -16,7 +16,7 @@ const PREFIX_BYTES: usize = 5;
 
 /// A request or a one-way message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct RequestFrame {
     pub kind: Kind,
     /// Id that matches the response to this request. 0 for a one-way frame or a request with its own stream.
     pub id: u64,
@@ -40,7 +40,7 @@ pub enum Status {
 
 /// A response frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ResponseFrame {
     pub status: Status,
     /// Id of the request, or 0 for the chunks of a streamed response.
     pub id: u64,
@@ -50,7 +50,7 @@ pub struct Answer {
 
 /// The error for bytes that are not a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a malformed frame ({0}); it was written by another program, or damaged on the way")]
+#[error("a malformed frame ({0}); it was written by another program, or is corrupt")]
 pub struct Malformed(pub &'static str);
 
 /// A value that is sent as one gRPC message.
@@ -65,7 +65,7 @@ pub trait Frame: Sized + Send + Sync + 'static {
     fn wire_bytes(&self) -> usize;
 }
 
-impl Frame for Request {
+impl Frame for RequestFrame {
     fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(self.kind as u8);
         put_varint(out, self.id);
@@ -73,12 +73,12 @@ impl Frame for Request {
         out.put_slice(&self.body);
     }
 
-    fn decode(bytes: &mut impl Buf) -> Result<Request, Malformed> {
+    fn decode(bytes: &mut impl Buf) -> Result<RequestFrame, Malformed> {
         let kind = bytes.try_get_u8().map_err(|_| Malformed("no kind"))?;
         let kind = Kind::ALL.get(usize::from(kind)).copied().ok_or(Malformed("unknown kind"))?;
         let id = take_varint(bytes)?;
         let timeout_ms = u32::try_from(take_varint(bytes)?).map_err(|_| Malformed("time-out"))?;
-        Ok(Request { kind, id, timeout_ms, body: take_body(bytes)? })
+        Ok(RequestFrame { kind, id, timeout_ms, body: take_body(bytes)? })
     }
 
     fn wire_bytes(&self) -> usize {
@@ -87,14 +87,14 @@ impl Frame for Request {
     }
 }
 
-impl Frame for Answer {
+impl Frame for ResponseFrame {
     fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(self.status as u8);
         put_varint(out, self.id);
         out.put_slice(&self.body);
     }
 
-    fn decode(bytes: &mut impl Buf) -> Result<Answer, Malformed> {
+    fn decode(bytes: &mut impl Buf) -> Result<ResponseFrame, Malformed> {
         let status = match bytes.try_get_u8().map_err(|_| Malformed("no status"))? {
             0 => Status::Done,
             1 => Status::Busy,
@@ -102,7 +102,7 @@ impl Frame for Answer {
             _ => return Err(Malformed("unknown status")),
         };
         let id = take_varint(bytes)?;
-        Ok(Answer { status, id, body: take_body(bytes)? })
+        Ok(ResponseFrame { status, id, body: take_body(bytes)? })
     }
 
     fn wire_bytes(&self) -> usize {
@@ -133,17 +133,17 @@ fn put_varint(out: &mut impl BufMut, mut value: u64) {
 fn take_varint(bytes: &mut impl Buf) -> Result<u64, Malformed> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
-        let byte = bytes.try_get_u8().map_err(|_| Malformed("a number is cut off"))?;
+        let byte = bytes.try_get_u8().map_err(|_| Malformed("truncated varint"))?;
         let bits = u64::from(byte & 0x7f);
         if bits << shift >> shift != bits || (shift > 0 && byte == 0) {
-            return Err(Malformed("a number is not in its form"));
+            return Err(Malformed("invalid varint"));
         }
         value |= bits << shift;
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
-    Err(Malformed("a number is not in its form"))
+    Err(Malformed("invalid varint"))
 }
 
 #[cfg(test)]
@@ -161,27 +161,27 @@ mod tests {
     proptest! {
         #[test]
         fn requests_round_trip(kind in 0..Kind::ALL.len(), id: u64, timeout_ms: u32, body: Vec<u8>) {
-            let frame = Request { kind: Kind::ALL[kind], id, timeout_ms, body: body.into() };
+            let frame = RequestFrame { kind: Kind::ALL[kind], id, timeout_ms, body: body.into() };
             let bytes = bytes_of(&frame);
             prop_assert!(bytes.len() <= HEADER_BYTES_MAX + frame.body.len());
             prop_assert_eq!(bytes.len() + 5, frame.wire_bytes());
-            prop_assert_eq!(Request::decode(&mut &bytes[..]), Ok(frame));
+            prop_assert_eq!(RequestFrame::decode(&mut &bytes[..]), Ok(frame));
         }
 
         #[test]
         fn answers_round_trip(status in 0..3usize, id: u64, body: Vec<u8>) {
             let status = [Status::Done, Status::Busy, Status::Failed][status];
-            let frame = Answer { status, id, body: body.into() };
+            let frame = ResponseFrame { status, id, body: body.into() };
             prop_assert_eq!(bytes_of(&frame).len() + 5, frame.wire_bytes());
-            prop_assert_eq!(Answer::decode(&mut &bytes_of(&frame)[..]), Ok(frame));
+            prop_assert_eq!(ResponseFrame::decode(&mut &bytes_of(&frame)[..]), Ok(frame));
         }
 
         #[test]
         fn whatever_the_bytes_are_they_are_refused_or_the_only_form_of_a_frame(bytes: Vec<u8>) {
-            if let Ok(frame) = Request::decode(&mut &bytes[..]) {
+            if let Ok(frame) = RequestFrame::decode(&mut &bytes[..]) {
                 prop_assert_eq!(&bytes_of(&frame), &bytes);
             }
-            if let Ok(frame) = Answer::decode(&mut &bytes[..]) {
+            if let Ok(frame) = ResponseFrame::decode(&mut &bytes[..]) {
                 prop_assert_eq!(&bytes_of(&frame), &bytes);
             }
         }
@@ -191,8 +191,8 @@ mod tests {
     fn the_format_page_shows_the_bytes_that_are_written() {
         let page = include_str!("../../../docs/format/transport.md");
         let body = Bytes::from_static(b"hi");
-        let request = Request { kind: Kind::Write, id: 300, timeout_ms: 5000, body: body.clone() };
-        let answer = Answer { status: Status::Failed, id: 300, body };
+        let request = RequestFrame { kind: Kind::Write, id: 300, timeout_ms: 5000, body: body.clone() };
+        let answer = ResponseFrame { status: Status::Failed, id: 300, body };
         for bytes in [bytes_of(&request), bytes_of(&answer)] {
             let hex = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
             assert!(page.contains(&hex), "docs/format/transport.md does not show: {hex}");

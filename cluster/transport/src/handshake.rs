@@ -119,7 +119,7 @@ impl Refused {
     }
 
     pub fn garbage() -> Refused {
-        let why = "this is the address for other Sarsen nodes, and what called is none; clients use the HTTP address";
+        let why = "this is the address for other Sarsen nodes, but the caller is not one; clients use the HTTP address";
         Refused { reason: Refusal::Garbage, why: why.to_owned() }
     }
 
@@ -156,7 +156,7 @@ fn put(metadata: &mut MetadataMap, key: &'static str, value: &str) {
 }
 
 /// Writes the request headers of a joining node. `token` is given only on unencrypted connections.
-pub(super) fn greet_stranger(token: Option<&Token>, from: NodeId, own: Run, metadata: &mut MetadataMap) {
+pub(super) fn greet_non_member(token: Option<&Token>, from: NodeId, own: Run, metadata: &mut MetadataMap) {
     put(metadata, PROTOCOL, &VERSION.to_string());
     put(metadata, FROM, &from.to_string());
     write_run(own, metadata);
@@ -167,7 +167,7 @@ pub(super) fn greet_stranger(token: Option<&Token>, from: NodeId, own: Run, meta
 
 /// Writes the headers of a request from this member to the member `to`.
 pub(super) fn greet(own: &Identity, token: Option<&Token>, to: NodeId, metadata: &mut MetadataMap) {
-    greet_stranger(token, own.node, own.run, metadata);
+    greet_non_member(token, own.node, own.run, metadata);
     put(metadata, CLUSTER, &format!("{:032x}", own.cluster));
     put(metadata, TO, &to.to_string());
     put(metadata, ADDRESS, &own.address);
@@ -195,16 +195,17 @@ pub(super) fn answer(own: Run, metadata: &mut MetadataMap) {
 pub(super) fn answered(metadata: &MetadataMap) -> Result<Run, String> {
     let version = text(metadata, PROTOCOL).and_then(|version| version.parse().ok());
     let (Some(version), Some(run)) = (version, read_run(metadata)) else {
-        return Err("it does not say which protocol it speaks and which of its starts this is".to_owned());
+        return Err("its handshake lacks the protocol version or the start count".to_owned());
     };
-    strange(version).map_or(Ok(run), |why| Err(format!("it {why}")))
+    check_version(version).map_or(Ok(run), |why| Err(format!("it {why}")))
 }
 
 /// Returns an error message if `version` is incompatible with this node's version.
-fn strange(version: u32) -> Option<String> {
+fn check_version(version: u32) -> Option<String> {
     (version.abs_diff(VERSION) > 1).then(|| {
         format!(
-            "speaks protocol {version} between nodes and this node {VERSION}, which gets on with the one before and the one after: upgrade one version at a time"
+            "speaks protocol {version} between nodes, but this node speaks {VERSION} and supports only adjacent \
+             versions; upgrade one version at a time"
         )
     })
 }
@@ -226,11 +227,11 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Option<&'a str> {
 }
 
 /// Checks the protocol version and the token. These are the only checks for a join request.
-pub(super) fn check_stranger(token: Option<&Token>, metadata: &MetadataMap) -> Result<(), Refused> {
+pub(super) fn check_non_member(token: Option<&Token>, metadata: &MetadataMap) -> Result<(), Refused> {
     let refused = |reason, why: String| Err(Refused { reason, why });
     let version = text(metadata, PROTOCOL).and_then(|version| version.parse::<u32>().ok());
     let version = version.ok_or_else(Refused::garbage)?;
-    if let Some(why) = strange(version) {
+    if let Some(why) = check_version(version) {
         return refused(Refusal::Version, format!("the caller {why}"));
     }
     if let Some(token) = token {
@@ -279,12 +280,12 @@ pub(super) fn check(
     metadata: &MetadataMap,
 ) -> Result<NodeId, Refused> {
     let refused = |reason, why: String| Err(Refused { reason, why });
-    check_stranger(token, metadata)?;
+    check_non_member(token, metadata)?;
     let hex = |key| text(metadata, key).and_then(|value| u128::from_str_radix(value, 16).ok());
     let (Some(cluster), Some(from), Some(to), Some(run)) =
         (hex(CLUSTER), hex(FROM), hex(TO), read_run(metadata))
     else {
-        return refused(Refusal::Garbage, "the caller does not say who it is".to_owned());
+        return refused(Refusal::Garbage, "the caller's handshake lacks its identity".to_owned());
     };
     let (from, to) = (NodeId(from), NodeId(to));
     if cluster != own.cluster {
@@ -331,11 +332,11 @@ pub(super) fn outdated(node: NodeId, run: Run, known: Run) -> Option<Refused> {
     let (reason, why) = match starts.cmp(&known.starts) {
         Ordering::Less => (
             Refusal::Stale,
-            format!("and is known for {}; its data directory is an old copy or in use twice", known.starts),
+            format!("but start {} is already known; its data directory is an old copy or in use twice", known.starts),
         ),
         Ordering::Equal if boot != known.boot => (
             Refusal::Copied,
-            "and so does another process; two use copies of one data directory, or this is an old copy"
+            "and so does another process; two processes use copies of one data directory, or this is an old copy"
                 .to_owned(),
         ),
         _ => return None,
@@ -456,7 +457,7 @@ mod tests {
         };
         assert_eq!([Some("0"), Some("1"), Some("2")].map(answered), [Ok(run), Ok(run), Ok(run)]);
         assert!(answered(Some("3")).unwrap_err().contains("upgrade one version at a time"));
-        assert!(answered(None).unwrap_err().contains("which protocol"));
+        assert!(answered(None).unwrap_err().contains("the protocol version"));
     }
 
     proptest! {

@@ -2,7 +2,7 @@
 
 use super::channel::{Channel, Dial};
 use super::codec::Codec;
-use super::frame::{Answer, Request, Status};
+use super::frame::{RequestFrame, ResponseFrame, Status};
 use super::handshake::{self, Identity, Refused, Token};
 use super::link::JOIN;
 use super::server::Server;
@@ -38,7 +38,7 @@ pub struct JoinIdentity {
 /// concurrently, and the first successful response wins. The timeout `within` begins once a connection is open.
 pub async fn join(
     address: &str,
-    stranger: &JoinIdentity,
+    join_identity: &JoinIdentity,
     body: Bytes,
     bounds: &Bounds,
     within: Duration,
@@ -51,8 +51,8 @@ pub async fn join(
     };
     let mut asking = JoinSet::new();
     for at in found {
-        let (stranger, body, bounds) = (stranger.clone(), body.clone(), *bounds);
-        asking.spawn(async move { ask(at.to_string(), &stranger, body, &bounds, within).await });
+        let (join_identity, body, bounds) = (join_identity.clone(), body.clone(), *bounds);
+        asking.spawn(async move { ask(at.to_string(), &join_identity, body, &bounds, within).await });
     }
     // Number of addresses that failed with each error message.
     let mut refusals: BTreeMap<String, usize> = BTreeMap::new();
@@ -82,13 +82,13 @@ pub async fn join(
 
 async fn ask(
     address: String,
-    stranger: &JoinIdentity,
+    join_identity: &JoinIdentity,
     body: Bytes,
     bounds: &Bounds,
     within: Duration,
 ) -> Result<Bytes, (String, Option<Refusal>)> {
     let counters = Arc::new(Counters::default());
-    let JoinIdentity { node, run, token, tls } = stranger;
+    let JoinIdentity { node, run, token, tls } = join_identity;
     let dial = Dial { address: &address, peer: None, token: token.as_ref(), tls: tls.as_deref() };
     let late = |_| ("it did not answer in time".to_owned(), None);
     let opened =
@@ -96,18 +96,19 @@ async fn ask(
     let (channel, _connection) =
         opened.map_err(|(why, refused)| (why, refused.map(|refused| refused.reason)))?;
     let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
-    let mut request = tonic::Request::new(Request { kind: Kind::Control, id: 0, timeout_ms, body });
-    handshake::greet_stranger(channel.token.as_ref(), *node, *run, request.metadata_mut());
+    let mut request = tonic::Request::new(RequestFrame { kind: Kind::Control, id: 0, timeout_ms, body });
+    handshake::greet_non_member(channel.token.as_ref(), *node, *run, request.metadata_mut());
     let mut client = channel.client(bounds);
     client.ready().await.map_err(|error| (error.to_string(), None))?;
-    let answer = client.unary(request, PathAndQuery::from_static(JOIN), Codec::<Request, Answer>::new());
+    let answer =
+        client.unary(request, PathAndQuery::from_static(JOIN), Codec::<RequestFrame, ResponseFrame>::new());
     let answer = timeout(within, answer).await.map_err(late)?.map_err(|status| {
         (status.message().to_owned(), Refused::of(&status).map(|refused| refused.reason))
     })?;
     let answer = answer.into_inner();
     match answer.status {
         Status::Done => Ok(answer.body),
-        Status::Busy => Err(("it has too much to do".to_owned(), None)),
+        Status::Busy => Err(("it is overloaded".to_owned(), None)),
         Status::Failed => Err((String::from_utf8_lossy(&answer.body).into_owned(), None)),
     }
 }
@@ -116,8 +117,8 @@ async fn ask(
 pub struct Waiting(JoinHandle<()>);
 
 impl Waiting {
-    pub fn start(listener: Listener, stranger: JoinIdentity, bounds: Bounds) -> Waiting {
-        let JoinIdentity { node, run, token, tls } = stranger;
+    pub fn start(listener: Listener, join_identity: JoinIdentity, bounds: Bounds) -> Waiting {
+        let JoinIdentity { node, run, token, tls } = join_identity;
         let identity = Arc::new(Identity { cluster: 0, node, run, token, tls, address: String::new() });
         Waiting(tokio::spawn(Server::waiting(identity, bounds).run(listener)))
     }

@@ -7,7 +7,7 @@
 
 use super::channel::{Channel, Connection, Dial, Unconnected};
 use super::codec::Codec;
-use super::frame::{Answer, Frame, Request, Status};
+use super::frame::{Frame, RequestFrame, ResponseFrame, Status};
 use super::handshake::{self, Identity, Known, Refused};
 use super::peers::Table;
 use super::{Bounds, Counters, Error, Event, Kind, Lane};
@@ -53,7 +53,7 @@ struct State {
     phase: Phase,
     /// Generation of the connection that may drain the queue. The streams of older connections end.
     generation: u64,
-    queue: VecDeque<Request>,
+    queue: VecDeque<RequestFrame>,
     queue_bytes: usize,
     waker: Option<Waker>,
     next_id: u64,
@@ -76,7 +76,7 @@ enum Phase {
 }
 
 /// The parameters that a link needs to connect.
-pub(super) struct Way {
+pub(super) struct LinkContext {
     pub identity: Arc<Identity>,
     pub table: Arc<Table>,
     /// The peer's address according to the replicated state.
@@ -182,7 +182,7 @@ impl Link {
             state.waiting.insert(id, Waiting { kind, answer });
         }
         state.queue_bytes += got;
-        state.queue.push_back(Request { kind, id, timeout_ms, body });
+        state.queue.push_back(RequestFrame { kind, id, timeout_ms, body });
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
@@ -198,7 +198,7 @@ impl Link {
         kind: Kind,
         body: Bytes,
         deadline: Instant,
-    ) -> Result<Streaming<Answer>, Error> {
+    ) -> Result<Streaming<ResponseFrame>, Error> {
         let node = self.node;
         let (got, max) = (body.len(), self.bounds.frame_bytes_max);
         if got > max {
@@ -217,7 +217,7 @@ impl Link {
             timeout_at(deadline, changed).await.map_err(|_| Error::Deadline(node))?;
         };
         let timeout_ms = milliseconds(deadline.saturating_duration_since(Instant::now()));
-        let frame = Request { kind, id: 0, timeout_ms, body };
+        let frame = RequestFrame { kind, id: 0, timeout_ms, body };
         self.counters.sent(kind, frame.wire_bytes());
         let mut request = tonic::Request::new(frame);
         handshake::greet(identity, channel.token.as_ref(), node, request.metadata_mut());
@@ -248,7 +248,7 @@ impl Link {
     }
 
     /// Keeps the link connected, reconnecting with exponential backoff. Never returns.
-    pub async fn keep(self: Arc<Link>, way: Way) {
+    pub async fn keep(self: Arc<Link>, way: LinkContext) {
         let mut lots = way.seed ^ self.node.0 as u64 ^ (self.lane as u64) << 32;
         let (first, longest) = self.bounds.backoff;
         let mut pause = first;
@@ -314,7 +314,7 @@ impl Link {
         }
     }
 
-    fn tell(&self, way: &Way, event: Event) {
+    fn tell(&self, way: &LinkContext, event: Event) {
         if self.lane == Lane::Control {
             // The receiver is dropped when the node stops.
             let _ = way.events.send(event);
@@ -323,9 +323,9 @@ impl Link {
 
     async fn open(
         self: &Arc<Link>,
-        way: &Way,
+        way: &LinkContext,
         address: &str,
-    ) -> Result<(Streaming<Answer>, Connection), Unconnected> {
+    ) -> Result<(Streaming<ResponseFrame>, Connection), Unconnected> {
         let failed = |why: String| (format!("{address}: {why}"), None);
         let Identity { token, tls, .. } = &*way.identity;
         let dial = Dial { address, peer: Some(self.node), token: token.as_ref(), tls: tls.as_deref() };
@@ -342,7 +342,11 @@ impl Link {
         let mut client = channel.client(&self.bounds);
         client.ready().await.map_err(|error| failed(error.to_string()))?;
         let answers = client
-            .streaming(request, PathAndQuery::from_static(FRAMES), Codec::<Request, Answer>::new())
+            .streaming(
+                request,
+                PathAndQuery::from_static(FRAMES),
+                Codec::<RequestFrame, ResponseFrame>::new(),
+            )
             .await
             .map_err(|status| (format!("{address}: {}", status.message()), Refused::of(&status)))?;
         let run = handshake::answered(answers.metadata()).map_err(failed)?;
@@ -357,7 +361,7 @@ impl Link {
     }
 
     /// Dispatches responses to the pending requests until the connection ends.
-    async fn receive(&self, mut answers: Streaming<Answer>) -> Unconnected {
+    async fn receive(&self, mut answers: Streaming<ResponseFrame>) -> Unconnected {
         loop {
             let answer = match answers.message().await {
                 Ok(Some(answer)) => answer,
@@ -401,7 +405,7 @@ impl Link {
 }
 
 /// Converts a response frame into the caller's result.
-pub(super) fn outcome(node: NodeId, answer: Answer) -> Result<Bytes, Error> {
+pub(super) fn outcome(node: NodeId, answer: ResponseFrame) -> Result<Bytes, Error> {
     match answer.status {
         Status::Done => Ok(answer.body),
         Status::Busy => Err(Error::PeerBusy(node)),
@@ -439,9 +443,9 @@ struct Outgoing {
 }
 
 impl tokio_stream::Stream for Outgoing {
-    type Item = Request;
+    type Item = RequestFrame;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Request>> {
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RequestFrame>> {
         let mut state = self.link.state.lock();
         if state.generation != self.generation {
             return Poll::Ready(None);

@@ -1,8 +1,8 @@
 //! The [`Transport`] handle for sending to peers, and the table of known peers.
 
-use super::frame::{Answer, Frame};
+use super::frame::{Frame, ResponseFrame};
 use super::handshake::{self, Identity, Known, Refused};
-use super::link::{Link, Way, outcome};
+use super::link::{Link, LinkContext, outcome};
 use super::server::Server;
 use super::{Bounds, Counters, Error, Event, Handler, Kind, Lane, Listener, PeerAddress, Queues};
 use crate::{Refusal, Run};
@@ -216,7 +216,7 @@ impl Transport {
     fn connect(&self, node: NodeId, at: &PeerAddress) -> Peer {
         let links = Lane::ALL.map(|lane| Link::new(node, lane, self.bounds, self.counters.clone()));
         let keep = |link: &Arc<Link>| {
-            let way = Way {
+            let way = LinkContext {
                 identity: self.identity.clone(),
                 table: self.table.clone(),
                 address: at.address.clone(),
@@ -301,7 +301,7 @@ pub struct Chunks {
     node: NodeId,
     kind: Kind,
     link: Arc<Link>,
-    answers: Streaming<Answer>,
+    answers: Streaming<ResponseFrame>,
     deadline: Instant,
     ended: bool,
 }

@@ -1,7 +1,7 @@
 //! The server side: accepts connections, authenticates callers and passes frames to the [`Handler`].
 
 use super::codec::Codec;
-use super::frame::{self, Answer, Frame, Request, Status};
+use super::frame::{self, Frame, RequestFrame, ResponseFrame, Status};
 use super::handshake::{self, Identity, Refused};
 use super::link::{CALL, FRAMES, JOIN};
 use super::net::{self, Counted, Stream};
@@ -85,7 +85,7 @@ impl Server {
             table: Arc::new(Table::new(events)),
             bounds,
             counters: Arc::default(),
-            handler: Arc::new(Nobody),
+            handler: Arc::new(NoHandler),
             told: Mutex::default(),
             waits: true,
         }))
@@ -110,7 +110,7 @@ impl Server {
                         });
                     }
                     Err(_) => {
-                        let why = "as many connections as are allowed are open".to_owned();
+                        let why = "the connection limit is reached".to_owned();
                         self.refuse(from.ip(), &Refused { reason: Refusal::Connections, why });
                     }
                 },
@@ -220,10 +220,10 @@ impl Server {
             return handshake::waits().status().into_http();
         }
         if path == JOIN {
-            return match handshake::check_stranger(token, &metadata) {
+            return match handshake::check_non_member(token, &metadata) {
                 Err(refused) => self.refused(from, &refused),
                 Ok(()) => {
-                    let mut grpc = tonic::server::Grpc::new(Codec::<Answer, Request>::new())
+                    let mut grpc = tonic::server::Grpc::new(Codec::<ResponseFrame, RequestFrame>::new())
                         .max_decoding_message_size(longest);
                     grpc.unary(Joining { server: self, from }, request).await
                 }
@@ -243,20 +243,20 @@ impl Server {
             self.0.table.called(node, handshake::address(&metadata));
         }
         let caller = Caller { server: self, from, node, _in_clear };
-        let mut grpc =
-            tonic::server::Grpc::new(Codec::<Answer, Request>::new()).max_decoding_message_size(longest);
+        let mut grpc = tonic::server::Grpc::new(Codec::<ResponseFrame, RequestFrame>::new())
+            .max_decoding_message_size(longest);
         match path {
             FRAMES => grpc.streaming(Frames(caller), request).await,
             CALL => grpc.server_streaming(Call(caller), request).await,
-            _ => GrpcStatus::unimplemented("there is no such call between nodes").into_http(),
+            _ => GrpcStatus::unimplemented("unknown method of the node-to-node service").into_http(),
         }
     }
 }
 
 /// The handler of a node that has no cluster yet. Requests are rejected before they reach it.
-struct Nobody;
+struct NoHandler;
 
-impl Handler for Nobody {
+impl Handler for NoHandler {
     fn frame(&self, _: NodeId, _: Kind, _: Bytes, _: Duration, _: Option<Reply>) {}
 
     fn stream(&self, _: NodeId, _: Kind, _: Bytes, _: Duration, emit: Emitter) {
@@ -298,18 +298,18 @@ impl Caller {
     /// Records a refusal if the stream ended because of an invalid or oversized frame.
     fn malformed(&self, status: &GrpcStatus) {
         if matches!(status.code(), tonic::Code::InvalidArgument | tonic::Code::OutOfRange) {
-            let why = format!("node {} sent what is no frame: {}", self.node, status.message());
+            let why = format!("node {} sent an invalid frame: {}", self.node, status.message());
             self.server.refuse(self.from, &Refused { reason: Refusal::Malformed, why });
         }
     }
 }
 
 /// Queue of responses for the network. Each holds its request's permits, which are released when it is sent.
-type Answers = mpsc::UnboundedSender<Result<(Answer, Option<OwnedSemaphorePermit>), GrpcStatus>>;
+type Answers = mpsc::UnboundedSender<Result<(ResponseFrame, Option<OwnedSemaphorePermit>), GrpcStatus>>;
 
 struct Frames(Caller);
 
-impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
+impl tower_service::Service<tonic::Request<Streaming<RequestFrame>>> for Frames {
     type Response = tonic::Response<Sending>;
     type Error = GrpcStatus;
     type Future = Ready<Result<tonic::Response<Sending>, GrpcStatus>>;
@@ -318,7 +318,7 @@ impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: tonic::Request<Streaming<Request>>) -> Self::Future {
+    fn call(&mut self, request: tonic::Request<Streaming<RequestFrame>>) -> Self::Future {
         let caller = self.0.clone();
         // The semaphore bounds this channel, because each response holds its request's permits until it is sent.
         let (answers, sending) = mpsc::unbounded_channel();
@@ -331,7 +331,7 @@ impl tower_service::Service<tonic::Request<Streaming<Request>>> for Frames {
 }
 
 /// Reads frames in order and dispatches them. Stops reading while the stream has too few free permits.
-async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answers) {
+async fn receive(caller: Caller, mut frames: Streaming<RequestFrame>, answers: Answers) {
     let Shared { bounds, counters, handler, .. } = &*caller.server.0;
     let all = bounds.served_frames_max;
     let places = Arc::new(Semaphore::new(all));
@@ -369,10 +369,10 @@ async fn receive(caller: Caller, mut frames: Streaming<Request>, answers: Answer
 }
 
 /// The outgoing responses of one stream.
-struct Sending(mpsc::UnboundedReceiver<Result<(Answer, Option<OwnedSemaphorePermit>), GrpcStatus>>);
+struct Sending(mpsc::UnboundedReceiver<Result<(ResponseFrame, Option<OwnedSemaphorePermit>), GrpcStatus>>);
 
 impl tokio_stream::Stream for Sending {
-    type Item = Result<Answer, GrpcStatus>;
+    type Item = Result<ResponseFrame, GrpcStatus>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx).map(|next| next.map(|answer| answer.map(|(answer, _place)| answer)))
@@ -389,7 +389,7 @@ pub struct Reply {
 
 enum To {
     Stream { id: u64, answers: Answers, place: OwnedSemaphorePermit },
-    Once(oneshot::Sender<Answer>),
+    Once(oneshot::Sender<ResponseFrame>),
 }
 
 impl Reply {
@@ -410,7 +410,7 @@ impl Reply {
     fn finish(&mut self, status: Status, body: Bytes) {
         let Some(to) = self.to.take() else { return };
         let id = if let To::Stream { id, .. } = &to { *id } else { 0 };
-        let answer = Answer { status, id, body };
+        let answer = ResponseFrame { status, id, body };
         self.counters.sent(self.kind, answer.wire_bytes());
         // The caller may have disconnected.
         match to {
@@ -422,13 +422,16 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        self.finish(Status::Failed, Bytes::from_static(b"it gave up before it had an answer"));
+        self.finish(
+            Status::Failed,
+            Bytes::from_static(b"the handler dropped the request without a response"),
+        );
     }
 }
 
 struct Call(Caller);
 
-impl tower_service::Service<tonic::Request<Request>> for Call {
+impl tower_service::Service<tonic::Request<RequestFrame>> for Call {
     type Response = tonic::Response<Emitting>;
     type Error = GrpcStatus;
     type Future = Ready<Result<tonic::Response<Emitting>, GrpcStatus>>;
@@ -437,7 +440,7 @@ impl tower_service::Service<tonic::Request<Request>> for Call {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: tonic::Request<Request>) -> Self::Future {
+    fn call(&mut self, request: tonic::Request<RequestFrame>) -> Self::Future {
         let Caller { server, node, .. } = &self.0;
         let Shared { counters, handler, .. } = &*server.0;
         let frame = request.into_inner();
@@ -452,10 +455,10 @@ impl tower_service::Service<tonic::Request<Request>> for Call {
 }
 
 /// The outgoing chunks of one streamed response.
-struct Emitting(mpsc::Receiver<Answer>);
+struct Emitting(mpsc::Receiver<ResponseFrame>);
 
 impl tokio_stream::Stream for Emitting {
-    type Item = Result<Answer, GrpcStatus>;
+    type Item = Result<ResponseFrame, GrpcStatus>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx).map(|next| next.map(Ok))
@@ -471,7 +474,7 @@ pub struct Stopped;
 pub struct Emitter {
     kind: Kind,
     counters: Arc<Counters>,
-    chunks: mpsc::Sender<Answer>,
+    chunks: mpsc::Sender<ResponseFrame>,
     /// The time at which the caller's timeout expires.
     deadline: Instant,
     runtime: Handle,
@@ -488,14 +491,14 @@ impl Emitter {
         self.chunks.is_closed()
     }
 
-    fn answer(&self, status: Status, body: Bytes) -> Answer {
-        let answer = Answer { status, id: 0, body };
+    fn answer(&self, status: Status, body: Bytes) -> ResponseFrame {
+        let answer = ResponseFrame { status, id: 0, body };
         self.counters.sent(self.kind, answer.wire_bytes());
         answer
     }
 
     /// Queues a response frame. Waits for space only until the deadline, because a connected caller may stop reading.
-    fn send(&self, answer: Answer) -> Result<(), Stopped> {
+    fn send(&self, answer: ResponseFrame) -> Result<(), Stopped> {
         let answer = match self.chunks.try_send(answer) {
             Ok(()) => return Ok(()),
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(Stopped),
@@ -526,16 +529,16 @@ struct Joining {
     from: IpAddr,
 }
 
-impl tower_service::Service<tonic::Request<Request>> for Joining {
-    type Response = tonic::Response<Answer>;
+impl tower_service::Service<tonic::Request<RequestFrame>> for Joining {
+    type Response = tonic::Response<ResponseFrame>;
     type Error = GrpcStatus;
-    type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<Answer>, GrpcStatus>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<ResponseFrame>, GrpcStatus>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), GrpcStatus>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: tonic::Request<Request>) -> Self::Future {
+    fn call(&mut self, request: tonic::Request<RequestFrame>) -> Self::Future {
         let Shared { counters, handler, .. } = &*self.server.0;
         let frame = request.into_inner();
         counters.received(frame.kind, frame.wire_bytes());

@@ -1,10 +1,10 @@
 //! Control plane requests and responses. Accepted input must re-encode to the same bytes.
 
-use cluster::control::{Answer, Beat, Call, Copies, Heard, NodeReport, Sighting, Tidings};
+use cluster::control::{Answer, Call, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails, NodeReport};
 use cluster::jobs::CopyProgress;
 use cluster::jobs::{Filling, Outlook, Progress};
 use cluster::placement::NodeId;
-use cluster::state::{Command, Fault, Outcome, Refusal, Request};
+use cluster::state::{Command, CommandRequest, Fault, Outcome, Refusal};
 use cluster::view::Health;
 use model::Shard;
 
@@ -30,15 +30,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
         data_bytes: 1 << 33,
         has_data: true,
     };
-    let beat = Beat { starts: 3, boot: 4, applied: 300, epoch: 5, leaving: true, report };
-    let sighting = |health| Sighting { health, age_ms: 1_000, beat, heard: Heard { by: 1, of: 2 } };
+    let beat = Heartbeat { starts: 3, boot: 4, applied: 300, epoch: 5, leaving: true, report };
+    let sighting = |health| HealthEntry { health, age_ms: 1_000, beat, heard: Heard { by: 1, of: 2 } };
     let copy = |shard, bytes_total| CopyProgress { shard: Shard(shard), bytes_done: 300, bytes_total };
     let calls = [
-        Call::Propose(Request { token: 9, command: Command::NoteData }),
+        Call::Propose(CommandRequest { token: 9, command: Command::NoteData }),
         Call::Whose,
         Call::Heartbeat(
             beat,
-            Tidings {
+            HeartbeatDetails {
                 copies: Copies {
                     complete: vec![(Shard(2), 4)],
                     progress: vec![copy(2, Some(900)), copy(3, None)],

@@ -3,7 +3,7 @@
 
 use cluster::jobs::{Kind, Step};
 use cluster::placement::{NodeId, NodeState};
-use cluster::state::{Cluster, Command, Profile, Request, State, Table};
+use cluster::state::{Cluster, Command, CommandRequest, Profile, State, Table};
 use cluster::view::Namespace;
 
 fn profile(n: u128) -> Profile {
@@ -73,7 +73,7 @@ fn commands() -> Vec<Command> {
 fn apply(state: &mut State, commands: &[Command]) {
     for (command, token) in commands.iter().zip(1..) {
         // Rejected commands are recorded in the state too.
-        let _ = state.apply(state.applied() + 1, &Request { token, command: command.clone() });
+        let _ = state.apply(state.applied() + 1, &CommandRequest { token, command: command.clone() });
     }
 }
 
@@ -83,7 +83,7 @@ pub fn check(bytes: &[u8]) -> bool {
         assert_eq!(state.encode(), bytes);
         let _ = state.adoption();
     }
-    let request = Request::decode(bytes);
+    let request = CommandRequest::decode(bytes);
     if let Ok(request) = &request {
         assert_eq!(request.encode(), bytes);
         let mut state = first();
@@ -99,6 +99,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![state.encode()];
     apply(&mut state, &commands());
     seeds.push(state.encode());
-    seeds.extend(commands().into_iter().map(|command| Request { token: 99, command }.encode()));
+    seeds.extend(commands().into_iter().map(|command| CommandRequest { token: 99, command }.encode()));
     seeds
 }

@@ -1,7 +1,7 @@
 //! Transport frames. Accepted input must re-encode to the same bytes.
 
 use cluster::transport::Kind;
-use cluster::transport::frame::{Answer, Frame, Request, Status};
+use cluster::transport::frame::{Frame, RequestFrame, ResponseFrame, Status};
 
 fn one<F: Frame>(bytes: &[u8]) -> bool {
     let Ok(frame) = F::decode(&mut &bytes[..]) else { return false };
@@ -13,7 +13,7 @@ fn one<F: Frame>(bytes: &[u8]) -> bool {
 }
 
 pub fn check(bytes: &[u8]) -> bool {
-    one::<Request>(bytes) | one::<Answer>(bytes)
+    one::<RequestFrame>(bytes) | one::<ResponseFrame>(bytes)
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -22,8 +22,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         encode(&mut bytes);
         bytes
     };
-    let request = |kind| Request { kind, id: 300, timeout_ms: 5_000, body: Vec::from(*b"body").into() };
-    let answer = |status| Answer { status, id: 300, body: Vec::from(*b"body").into() };
+    let request = |kind| RequestFrame { kind, id: 300, timeout_ms: 5_000, body: Vec::from(*b"body").into() };
+    let answer = |status| ResponseFrame { status, id: 300, body: Vec::from(*b"body").into() };
     let requests = Kind::ALL.map(|kind| bytes_of(&|out| request(kind).encode(out)));
     let answers =
         [Status::Done, Status::Busy, Status::Failed].map(|s| bytes_of(&|out| answer(s).encode(out)));

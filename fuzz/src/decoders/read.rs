@@ -2,7 +2,7 @@
 
 use cluster::placement::NodeId;
 use cluster::quorum::Consistency;
-use cluster::read::{Bounds, Effect, Event, Lookup, Plan, Question, Select, What, serve};
+use cluster::read::{Bounds, Effect, Event, Lookup, LookupKind, Plan, Question, Select, serve};
 use disk::CrashVfs;
 use model::{
     Batch, BatchSeries, LabelQuery, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
@@ -48,7 +48,7 @@ impl Run {
         let machine = if lookup {
             let query =
                 LabelQuery { selectors: vec![matchers()], range: RANGE, limit: Some(100), shards: None };
-            Machine::Lookup(Box::new(Lookup::new(view, What::Series, query, plan(), bounds)))
+            Machine::Lookup(Box::new(Lookup::new(view, LookupKind::Series, query, plan(), bounds)))
         } else {
             let selection = Selection { matchers: matchers(), range: RANGE, series_max: 100, shards: None };
             Machine::Select(Box::new(Select::new(view, selection, plan(), bounds)))

@@ -1,10 +1,10 @@
 //! Repair requests and responses.
 
-use cluster::repair::{Reply, Request};
+use cluster::repair::{RepairRequest, Reply};
 
 pub fn check(bytes: &[u8]) -> bool {
     // The encoding is canonical, so accepted input must re-encode to the same bytes.
-    let request = Request::decode(bytes);
+    let request = RepairRequest::decode(bytes);
     if let Ok(request) = &request {
         assert_eq!(&request.encode(), bytes);
     }

@@ -12,7 +12,7 @@ use super::values::{Row, VERSIONS, Values};
 use crate::random::Random;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::NamespacePatch;
-use cluster_replication::read::What;
+use cluster_replication::read::LookupKind;
 
 /// Timeout for a client's request.
 pub const PATIENCE_MS: u64 = 15_000;
@@ -20,7 +20,7 @@ pub const PATIENCE_MS: u64 = 15_000;
 const PAST_MS: i64 = 10 * 3_600_000;
 
 #[derive(Clone, Debug)]
-pub enum Request {
+pub enum ClientRequest {
     Write {
         /// The rows, sorted by series.
         rows: Vec<Row>,
@@ -40,7 +40,7 @@ pub enum Request {
     },
     /// Looks up series, label names or label values.
     Look {
-        what: What,
+        what: LookupKind,
         /// Selector number for [`Values::matchers`].
         which: u64,
         /// Inclusive time range in milliseconds.
@@ -92,7 +92,7 @@ pub struct Operation {
     pub client: usize,
     /// Unique number of the attempt.
     pub number: u64,
-    pub request: Request,
+    pub request: ClientRequest,
     /// Time at which the attempt was sent.
     pub since_ms: u64,
 }
@@ -101,7 +101,7 @@ pub struct Client {
     /// Whether the client is a writer rather than a reader.
     writes: bool,
     /// The request in progress, kept across retries.
-    pending: Option<Request>,
+    pending: Option<ClientRequest>,
     /// Number of the current attempt. Responses to other attempts are ignored.
     number: u64,
     since_ms: u64,
@@ -111,7 +111,7 @@ pub struct Client {
 
 pub struct Clients {
     work: Work,
-    lots: Random,
+    rng: Random,
     all: Vec<Client>,
     operations: u64,
     /// Simulated time of the latest write, as a Unix timestamp in milliseconds.
@@ -125,10 +125,10 @@ pub struct Clients {
 
 impl Clients {
     /// Creates the writers and readers that `work` specifies.
-    pub fn new(work: Work, lots: Random) -> Clients {
+    pub fn new(work: Work, rng: Random) -> Clients {
         let client = |writes| Client { writes, pending: None, number: 0, since_ms: 0, tries: 0 };
         let all = (0..work.writers + work.readers).map(|n| client(n < work.writers)).collect();
-        Clients { work, lots, all, operations: 0, newest: EPOCH_MS, stopped: false, done: 0, failed: 0 }
+        Clients { work, rng, all, operations: 0, newest: EPOCH_MS, stopped: false, done: 0, failed: 0 }
     }
 
     pub fn len(&self) -> usize {
@@ -141,7 +141,7 @@ impl Clients {
 
     /// Returns a random delay before a client's next request.
     pub fn pause_ms(&mut self) -> u64 {
-        self.lots.between(1, 2 * self.work.interval_ms)
+        self.rng.between(1, 2 * self.work.interval_ms)
     }
 
     /// Stops new requests. Pending requests are still retried.
@@ -178,11 +178,11 @@ impl Clients {
             (new.pending, new.since_ms, new.tries) = (Some(request), now_ms, 0);
         }
         self.operations += 1;
-        let machine = *self.lots.pick(machines);
+        let machine = *self.rng.pick(machines);
         let new = &mut self.all[client];
         new.number = self.operations;
         new.tries += 1;
-        let request = new.pending.clone().expect("BUG: just set");
+        let request = new.pending.clone().expect("BUG: a client has no operation");
         Some((machine, Operation { client, number: new.number, request, since_ms: now_ms }))
     }
 
@@ -202,78 +202,78 @@ impl Clients {
                 client.pending = None;
             }
             let most = (100 << client.tries.min(5)).min(2_000);
-            return Some(self.lots.between(30, most));
+            return Some(self.rng.between(30, most));
         }
         self.done += 1;
         client.pending = None;
         Some(self.pause_ms())
     }
 
-    fn write(&mut self, now_ms: u64, ledger: &Ledger, values: &Values) -> Request {
+    fn write(&mut self, now_ms: u64, ledger: &Ledger, values: &Values) -> ClientRequest {
         let now = EPOCH_MS + now_ms as i64;
-        if self.lots.percent(self.work.administration) {
-            let retention_ms = Some(3_600_000 * self.lots.between(1, 1_000));
-            return Request::Patch {
+        if self.rng.percent(self.work.administration) {
+            let retention_ms = Some(3_600_000 * self.rng.between(1, 1_000));
+            return ClientRequest::Patch {
                 id: now_ms,
                 patch: NamespacePatch { retention_ms, ..NamespacePatch::default() },
             };
         }
-        if self.work.deletions > 0 && self.lots.percent(self.work.deletions) {
-            let from = now - self.lots.below(PAST_MS as u64) as i64;
-            let to = if self.lots.percent(50) { now } else { from + self.lots.below(3_600_000) as i64 };
-            return Request::Delete { which: self.lots.below(4), range: (from, to) };
+        if self.work.deletions > 0 && self.rng.percent(self.work.deletions) {
+            let from = now - self.rng.below(PAST_MS as u64) as i64;
+            let to = if self.rng.percent(50) { now } else { from + self.rng.below(3_600_000) as i64 };
+            return ClientRequest::Delete { which: self.rng.below(4), range: (from, to) };
         }
         let mut rows = Vec::new();
-        let first = self.lots.below(u64::from(values.len()));
-        let count = self.lots.between(1, self.work.batch_series);
+        let first = self.rng.below(u64::from(values.len()));
+        let count = self.rng.between(1, self.work.batch_series);
         for n in 0..count.min(u64::from(values.len())) {
             let series = ((first + n) % u64::from(values.len())) as u16;
-            let t = match (self.lots.percent(self.work.old), self.lots.percent(self.work.conflicting)) {
-                (true, _) => now - 1_000 * self.lots.between(1, PAST_MS as u64 / 1_000) as i64,
+            let t = match (self.rng.percent(self.work.old), self.rng.percent(self.work.conflicting)) {
+                (true, _) => now - 1_000 * self.rng.between(1, PAST_MS as u64 / 1_000) as i64,
                 (false, true) => ledger.some_of(series).unwrap_or(now),
-                (false, false) => now - self.lots.below(50) as i64,
+                (false, false) => now - self.rng.below(50) as i64,
             };
-            let version = self.lots.below(VERSIONS as u64) as u8;
+            let version = self.rng.below(VERSIONS as u64) as u8;
             rows.push(Row { series, t, version });
-            if self.lots.percent(20) {
+            if self.rng.percent(20) {
                 rows.push(Row { series, t: t + 7, version });
             }
         }
         rows.sort_unstable();
         rows.dedup_by_key(|row| (row.series, row.t));
         self.newest = self.newest.max(now);
-        let consistency = match self.lots.below(20) {
+        let consistency = match self.rng.below(20) {
             0 => Some(Consistency::One),
             1 => Some(Consistency::Majority),
             _ => None,
         };
-        Request::Write { rows, consistency }
+        ClientRequest::Write { rows, consistency }
     }
 
-    fn read(&mut self, now_ms: u64) -> Request {
+    fn read(&mut self, now_ms: u64) -> ClientRequest {
         let now = EPOCH_MS + now_ms as i64;
-        let range = match self.lots.below(3) {
+        let range = match self.rng.below(3) {
             0 => (i64::MIN, i64::MAX),
             1 => (now - 30_000, now),
             _ => {
-                let from = now - self.lots.below(PAST_MS as u64) as i64;
-                (from, from + self.lots.below(7_200_000) as i64)
+                let from = now - self.rng.below(PAST_MS as u64) as i64;
+                (from, from + self.rng.below(7_200_000) as i64)
             }
         };
-        let consistency = match self.lots.below(20) {
+        let consistency = match self.rng.below(20) {
             0 => Some(Consistency::One),
             1 => Some(Consistency::Majority),
             _ => None,
         };
-        let which = self.lots.below(4);
-        if self.lots.percent(self.work.lookups) {
-            let what = match self.lots.below(3) {
-                0 => What::Series,
-                1 => What::Names,
-                _ => What::Values("instance".to_owned()),
+        let which = self.rng.below(4);
+        if self.rng.percent(self.work.lookups) {
+            let what = match self.rng.below(3) {
+                0 => LookupKind::Series,
+                1 => LookupKind::Names,
+                _ => LookupKind::Values("instance".to_owned()),
             };
-            return Request::Look { what, which, range, consistency };
+            return ClientRequest::Look { what, which, range, consistency };
         }
-        Request::Read { which, range, consistency, partial: self.lots.percent(self.work.partial) }
+        ClientRequest::Read { which, range, consistency, partial: self.rng.percent(self.work.partial) }
     }
 }

@@ -51,12 +51,12 @@ impl World {
             let after = match how {
                 How::Lost => {
                     self.wipe(machine);
-                    self.lots.between(500, 6_000)
+                    self.rng.between(500, 6_000)
                 }
                 How::Drained | How::Removed | How::Needed | How::Abandoned => 0,
                 How::Banished => {
                     self.banish(machine);
-                    self.lots.between(500, 3_000)
+                    self.rng.between(500, 3_000)
                 }
             };
             if how != How::Lost {
@@ -90,7 +90,7 @@ impl World {
         if known.is_empty() || drains || self.env.newest.as_ref().is_some_and(empties) {
             return self.env.schedule.after(1_000, Event::Act(Action::Replicate(to)));
         }
-        let (at, from) = *self.lots.pick(&known);
+        let (at, from) = *self.rng.pick(&known);
         self.env.note(format_args!("{at} is asked for {to} copies instead of {from}"));
         self.with(at, |process, out| process.start_job(out, Kind::ReplicationFactor { from, to }));
     }
@@ -99,7 +99,7 @@ impl World {
     pub(crate) fn wipe(&mut self, machine: Machine) {
         self.stop(machine);
         let slot = &mut self.slots[machine];
-        slot.disk = Disk::new(self.env.swarm.disk, Random::new(self.lots.number()));
+        slot.disk = Disk::new(self.env.swarm.disk, Random::new(self.rng.number()));
         (slot.is_off, slot.role) = (true, Role::Idle);
         if let Some(node) = self.env.tenants[machine].take() {
             self.env.lost.insert(node, std::mem::take(&mut self.env.ghosts[machine]));
@@ -110,14 +110,14 @@ impl World {
     /// Isolates the machine for a while so that it hears at most one peer. In half of the cases its own messages still
     /// reach the others.
     fn banish(&mut self, machine: Machine) {
-        let one = self.lots.below(2 * self.slots.len() as u64) as Machine;
+        let one = self.rng.below(2 * self.slots.len() as u64) as Machine;
         let others = (0..self.slots.len()).filter(|other| *other != machine && *other != one);
         let mut cuts: Vec<(Machine, Machine)> = others.map(|other| (other, machine)).collect();
-        if self.lots.percent(50) {
+        if self.rng.percent(50) {
             cuts.extend(cuts.clone().into_iter().map(|(other, machine)| (machine, other)));
         }
         self.env.schedule.after(0, Event::Act(Action::Cut("banished", cuts.clone())));
-        let back = self.lots.between(6_000, 25_000);
+        let back = self.rng.between(6_000, 25_000);
         self.env.schedule.after(back, Event::Act(Action::Join(cuts)));
     }
 
@@ -130,7 +130,7 @@ impl World {
         let views: Vec<(Machine, Arc<View>)> =
             self.processes().filter_map(|(at, process)| Some((at, process.view()?.clone()))).collect();
         if !views.is_empty() {
-            let (at, view) = self.lots.pick(&views).clone();
+            let (at, view) = self.rng.pick(&views).clone();
             let is_asked = |peer: &Peer| peer.state == NodeState::Draining;
             let asked = view.nodes.get(&node).is_some_and(is_asked);
             match how {
@@ -162,7 +162,7 @@ impl World {
     /// Schedules new nodes to start on the given machines within `latest_ms`.
     fn replace(&mut self, instead: Vec<Machine>, latest_ms: u64) {
         for machine in instead {
-            let after = self.lots.between(latest_ms / 3, latest_ms);
+            let after = self.rng.between(latest_ms / 3, latest_ms);
             self.env.schedule.after(after, Event::Act(Action::Enter(machine)));
         }
     }

@@ -1,7 +1,7 @@
 //! Drills that run after the cluster has recovered. With all other faults gone, they can demand exact outcomes.
 
 use super::checks::Check;
-use super::clients::{Answer, Request};
+use super::clients::{Answer, ClientRequest};
 use super::machine::EPOCH_MS;
 use super::network::Machine;
 use super::program::{DATA, SHORT_WINDOW_MS};
@@ -70,9 +70,9 @@ impl World {
     }
 
     fn stop_any_node(&mut self, machines: &[Machine]) -> Result<(), String> {
-        let (hidden, percent) = (*self.lots.pick(machines), *self.lots.pick(&[0, 50, 100]));
+        let (hidden, percent) = (*self.rng.pick(machines), *self.rng.pick(&[0, 50, 100]));
         for &from in machines.iter().filter(|from| **from != hidden) {
-            if self.lots.percent(percent) {
+            if self.rng.percent(percent) {
                 self.env.network.block_requests(from, hidden);
             }
         }
@@ -82,7 +82,7 @@ impl World {
             views.find(|(_, view)| view.has_data && assess(view).0 == Safety::Safe).map(|(at, _)| at);
         drop(views);
         let Some(claimant) = claimant else { return Ok(()) };
-        let stopped = *self.lots.pick(machines);
+        let stopped = *self.rng.pick(machines);
         self.stop(stopped);
         let write = self.write_of_all_series(EPOCH_MS + self.env.schedule.now_ms() as i64);
         let requests = machines.iter().filter(|at| **at != stopped).map(|at| (*at, write.clone()));
@@ -121,13 +121,13 @@ impl World {
     }
 
     /// Returns a request that writes a row at time `t` to every series.
-    fn write_of_all_series(&self, t: i64) -> Request {
+    fn write_of_all_series(&self, t: i64) -> ClientRequest {
         let rows = (0..self.env.values.len()).map(|series| Row { series, t, version: 0 }).collect();
-        Request::Write { rows, consistency: Some(Consistency::Majority) }
+        ClientRequest::Write { rows, consistency: Some(Consistency::Majority) }
     }
 
     fn command_from_afar(&mut self, machines: &[Machine]) -> Result<(), String> {
-        let round_trip_ms = *self.lots.pick(&[250, 500, ROUND_TRIP_MS_MAX, ROUND_TRIP_MS_MAX]);
+        let round_trip_ms = *self.rng.pick(&[250, 500, ROUND_TRIP_MS_MAX, ROUND_TRIP_MS_MAX]);
         let added_ms = round_trip_ms / 2 - self.env.swarm.network.delay_most_ms;
         for (&from, &to) in machines.iter().flat_map(|from| machines.iter().map(move |to| (from, to))) {
             self.env.network.slow(from, to, added_ms);
@@ -135,7 +135,7 @@ impl World {
         let leader = self
             .processes()
             .find(|(_, process)| process.view().is_some_and(|view| view.leader == Some(view.me)));
-        if let Some(leader) = leader.map(|(at, _)| at).filter(|_| self.lots.percent(50)) {
+        if let Some(leader) = leader.map(|(at, _)| at).filter(|_| self.rng.percent(50)) {
             self.stop(leader);
             self.start(leader);
         }
@@ -149,7 +149,7 @@ impl World {
         }
 
         let none = NamespacePatch::default();
-        let mut patch = |id, patch| (*self.lots.pick(machines), Request::Patch { id, patch });
+        let mut patch = |id, patch| (*self.rng.pick(machines), ClientRequest::Patch { id, patch });
         let first = NamespacePatch { retention_ms: Some(1), ..none };
         let rounds = [
             vec![patch(1, first), patch(2, NamespacePatch { fsync: Some(false), ..none })],
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Sends all requests at once, and describes the first one that does not succeed.
-    pub fn demand(&mut self, requests: Vec<(Machine, Request)>) -> Result<(), String> {
+    pub fn demand(&mut self, requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
         let machines: Vec<Machine> = requests.iter().map(|(machine, _)| *machine).collect();
         let mut answers = machines.into_iter().zip(self.audit(requests));
         match answers.find(|(_, answer)| matches!(answer, Answer::Failed(_) | Answer::Refused(_))) {

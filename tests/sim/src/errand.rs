@@ -23,12 +23,12 @@ pub enum Step {
         off: bool,
     },
     /// Requests an operation, retrying until the cluster accepts it.
-    Ask(Wish),
+    Ask(Intent),
 }
 
 /// An operation that the operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Intent {
     /// Moves all replicas off the node.
     Drain(Machine),
     /// Removes the node permanently.
@@ -73,116 +73,116 @@ impl Ground<'_> {
 pub type Errand = Vec<(u64, Step)>;
 
 /// Generates a random errand, or returns `None` if no machine is available.
-pub fn draw(lots: &mut Random, ground: &mut Ground<'_>) -> Option<Errand> {
+pub fn draw(rng: &mut Random, ground: &mut Ground<'_>) -> Option<Errand> {
     if ground.staying.is_empty() {
         return None;
     }
-    let old = ground.staying.swap_remove(lots.below(ground.staying.len() as u64) as usize);
-    let begin_ms = lots.between(4_000, 20_000);
-    let kind = lots.below(100);
+    let old = ground.staying.swap_remove(rng.below(ground.staying.len() as u64) as usize);
+    let begin_ms = rng.between(4_000, 20_000);
+    let kind = rng.below(100);
     let shrinks = (25..50).contains(&kind) && ground.spare > 0;
     ground.spare -= usize::from(shrinks);
     let mut errand = match kind {
-        0..25 => zone_is_away(lots, ground, old),
-        25..38 if shrinks => removal(lots, old),
-        25..50 if shrinks => drained(lots, ground, old),
-        _ => replacement(lots, ground, old),
+        0..25 => zone_is_away(rng, ground, old),
+        25..38 if shrinks => removal(rng, old),
+        25..50 if shrinks => drained(rng, ground, old),
+        _ => replacement(rng, ground, old),
     };
     errand[0].0 += begin_ms;
     Some(errand)
 }
 
 /// Returns a random delay in milliseconds: either short, or long enough for the previous operation to make progress.
-fn later(lots: &mut Random) -> u64 {
-    if lots.percent(50) { lots.between(100, 2_500) } else { lots.between(2_500, 12_000) }
+fn later(rng: &mut Random) -> u64 {
+    if rng.percent(50) { rng.between(100, 2_500) } else { rng.between(2_500, 12_000) }
 }
 
-fn zone_is_away(lots: &mut Random, ground: &mut Ground<'_>, one: Machine) -> Errand {
+fn zone_is_away(rng: &mut Random, ground: &mut Ground<'_>, one: Machine) -> Errand {
     let zone = ground.zones[one];
     let beside = ground.staying.iter().copied().filter(|machine| ground.zones[*machine] == zone);
     let machines: Vec<Machine> = std::iter::once(one).chain(beside).collect();
     let away =
-        Step::Away { machines: machines.clone(), ms: lots.between(20_000, 50_000), off: lots.percent(50) };
+        Step::Away { machines: machines.clone(), ms: rng.between(20_000, 50_000), off: rng.percent(50) };
     let mut errand = vec![(0, away)];
-    errand.extend(machines.iter().map(|machine| (lots.between(0, 500), Step::Ask(Wish::Heal(*machine)))));
-    if lots.percent(40) {
+    errand.extend(machines.iter().map(|machine| (rng.between(0, 500), Step::Ask(Intent::Heal(*machine)))));
+    if rng.percent(40) {
         // One machine of the zone never returns.
-        errand.push((later(lots), Step::Destroy(one)));
+        errand.push((later(rng), Step::Destroy(one)));
         let new = ground.fetch(one);
         errand.push((0, Step::Fetch(new)));
-        errand.push((later(lots), Step::Ask(Wish::Replace { old: one, new, lost: true })));
+        errand.push((later(rng), Step::Ask(Intent::Replace { old: one, new, lost: true })));
     }
     errand
 }
 
-fn removal(lots: &mut Random, old: Machine) -> Errand {
+fn removal(rng: &mut Random, old: Machine) -> Errand {
     vec![
-        (0, Step::Ask(Wish::Remove { node: old, lost: false })),
-        (later(lots), Step::Destroy(old)),
-        (0, Step::Ask(Wish::Remove { node: old, lost: true })),
+        (0, Step::Ask(Intent::Remove { node: old, lost: false })),
+        (later(rng), Step::Destroy(old)),
+        (0, Step::Ask(Intent::Remove { node: old, lost: true })),
     ]
 }
 
 /// Generates an errand that drains a node, destroys it midway, and replaces it with a standby.
-fn drained(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Errand {
+fn drained(rng: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Errand {
     let new = ground.fetch(old);
     let mut errand =
-        vec![(0, Step::Fetch(new)), (0, Step::Ask(Wish::Drain(old))), (later(lots), Step::Destroy(old))];
-    errand.push((0, Step::Ask(Wish::Replace { old, new, lost: true })));
+        vec![(0, Step::Fetch(new)), (0, Step::Ask(Intent::Drain(old))), (later(rng), Step::Destroy(old))];
+    errand.push((0, Step::Ask(Intent::Replace { old, new, lost: true })));
     errand
 }
 
-fn replacement(lots: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Errand {
+fn replacement(rng: &mut Random, ground: &mut Ground<'_>, old: Machine) -> Errand {
     let new = ground.fetch(old);
     let mut errand = Vec::new();
-    let is_lost = match lots.below(10) {
+    let is_lost = match rng.below(10) {
         0..3 => {
             errand.push((0, Step::Destroy(old)));
             true
         }
         // The old node keeps running but is partitioned.
         3..5 => {
-            let ms = lots.between(14_000, 40_000);
+            let ms = rng.between(14_000, 40_000);
             errand.push((0, Step::Away { machines: vec![old], ms, off: false }));
             true
         }
         _ => false,
     };
     errand.push((0, Step::Fetch(new)));
-    errand.push((lots.between(0, 2_000), Step::Ask(Wish::Replace { old, new, lost: is_lost })));
-    let middle = later(lots);
-    match lots.below(4) {
+    errand.push((rng.between(0, 2_000), Step::Ask(Intent::Replace { old, new, lost: is_lost })));
+    let middle = later(rng);
+    match rng.below(4) {
         // The new node dies.
-        0 | 1 if is_lost || lots.percent(70) => {
+        0 | 1 if is_lost || rng.percent(70) => {
             errand.push((middle, Step::Destroy(new)));
             let next = ground.fetch(new);
             errand.push((0, Step::Fetch(next)));
-            if is_lost || lots.percent(50) {
-                errand.push((0, Step::Ask(Wish::Replace { old: new, new: next, lost: true })));
+            if is_lost || rng.percent(50) {
+                errand.push((0, Step::Ask(Intent::Replace { old: new, new: next, lost: true })));
             } else {
-                errand.push((0, Step::Ask(Wish::Replace { old, new: next, lost: false })));
-                errand.push((0, Step::Ask(Wish::Remove { node: new, lost: true })));
+                errand.push((0, Step::Ask(Intent::Replace { old, new: next, lost: false })));
+                errand.push((0, Step::Ask(Intent::Remove { node: new, lost: true })));
             }
         }
         // The old node dies.
         1 | 2 if !is_lost => {
             errand.push((middle, Step::Destroy(old)));
-            let wish = match lots.percent(70) {
-                true => Wish::Replace { old, new, lost: true },
-                false => Wish::Remove { node: old, lost: true },
+            let wish = match rng.percent(70) {
+                true => Intent::Replace { old, new, lost: true },
+                false => Intent::Remove { node: old, lost: true },
             };
             errand.push((0, Step::Ask(wish)));
         }
         // The replacement is redirected to a different new node.
         3 if !is_lost => {
-            let dies = lots.percent(50);
+            let dies = rng.percent(50);
             if dies {
                 errand.push((middle, Step::Destroy(old)));
             }
             let next = ground.fetch(new);
             errand.push((0, Step::Fetch(next)));
-            errand.push((later(lots), Step::Ask(Wish::Replace { old, new: next, lost: dies })));
-            errand.push((later(lots), Step::Ask(Wish::Remove { node: new, lost: false })));
+            errand.push((later(rng), Step::Ask(Intent::Replace { old, new: next, lost: dies })));
+            errand.push((later(rng), Step::Ask(Intent::Remove { node: new, lost: false })));
         }
         _ => {}
     }
@@ -213,16 +213,16 @@ mod tests {
                         "destroy"
                     }
                     Step::Away { .. } => "away",
-                    Step::Ask(Wish::Drain(_)) => "drain",
-                    Step::Ask(Wish::Heal(_)) => "heal",
-                    Step::Ask(Wish::Remove { lost, .. }) => {
+                    Step::Ask(Intent::Drain(_)) => "drain",
+                    Step::Ask(Intent::Heal(_)) => "heal",
+                    Step::Ask(Intent::Remove { lost, .. }) => {
                         if *lost {
                             "remove lost"
                         } else {
                             "remove"
                         }
                     }
-                    Step::Ask(Wish::Replace { lost, .. }) => {
+                    Step::Ask(Intent::Replace { lost, .. }) => {
                         if *lost {
                             "replace lost"
                         } else {

@@ -60,7 +60,7 @@ const YEAR_MS: i64 = 365 * 86_400_000;
 
 /// A generator of random faults.
 pub struct Faults {
-    lots: Random,
+    rng: Random,
     nodes: usize,
     zones: Vec<usize>,
     /// The only machine with bit rot, so that an intact replica of all data remains.
@@ -70,42 +70,41 @@ pub struct Faults {
 }
 
 impl Faults {
-    pub fn new(swarm: &Swarm, mut lots: Random) -> Faults {
-        let rots = (swarm.replication_factor >= 3).then(|| lots.below(swarm.nodes as u64) as Machine);
-        let fails = lots.below(swarm.nodes as u64) as Machine;
-        Faults { lots, nodes: swarm.nodes, zones: swarm.zones.clone(), rots, fails }
+    pub fn new(swarm: &Swarm, mut rng: Random) -> Faults {
+        let rots = (swarm.replication_factor >= 3).then(|| rng.below(swarm.nodes as u64) as Machine);
+        let fails = rng.below(swarm.nodes as u64) as Machine;
+        Faults { rng, nodes: swarm.nodes, zones: swarm.zones.clone(), rots, fails }
     }
 
     /// Returns a random delay before the next fault, with a mean of `every_ms`.
     pub fn pause_ms(&mut self, every_ms: u64) -> u64 {
-        self.lots.between(every_ms / 4, every_ms * 7 / 4)
+        self.rng.between(every_ms / 4, every_ms * 7 / 4)
     }
 
     /// Returns the actions that start and end a fault, each with its delay in milliseconds.
     pub fn draw(&mut self, kind: FaultKind) -> Vec<(u64, Action)> {
-        let lots = &mut self.lots;
-        let one = lots.below(self.nodes as u64) as Machine;
-        let other = (one + lots.between(1, self.nodes as u64 - 1) as usize) % self.nodes;
-        let short = lots.between(50, 3_000);
-        let long = lots.between(500, 12_000);
+        let rng = &mut self.rng;
+        let one = rng.below(self.nodes as u64) as Machine;
+        let other = (one + rng.between(1, self.nodes as u64 - 1) as usize) % self.nodes;
+        let short = rng.between(50, 3_000);
+        let long = rng.between(500, 12_000);
         match kind {
             FaultKind::Kill => vec![(0, Action::Kill(one)), (short, Action::Start(one))],
             FaultKind::PowerLoss => vec![(0, Action::PowerOff(one)), (long, Action::Start(one))],
             FaultKind::PowerLossOfAll => {
                 let off = (0..self.nodes).map(|machine| (0, Action::PowerOff(machine)));
                 let mut actions: Vec<_> = off.collect();
-                actions.extend(
-                    (0..self.nodes).map(|machine| (lots.between(100, 4_000), Action::Start(machine))),
-                );
+                actions
+                    .extend((0..self.nodes).map(|machine| (rng.between(100, 4_000), Action::Start(machine))));
                 actions
             }
             FaultKind::Pause => vec![(0, Action::Pause(one)), (long, Action::Resume(one))],
             FaultKind::Partition => {
-                let (name, cuts) = partition(lots, self.nodes);
+                let (name, cuts) = partition(rng, self.nodes);
                 vec![(0, Action::Cut(name, cuts.clone())), (long, Action::Join(cuts))]
             }
             FaultKind::SlowLink => {
-                let by = lots.between(100, 2_000);
+                let by = rng.between(100, 2_000);
                 vec![(0, Action::Slow(one, other, by)), (long, Action::SpeedUp(one, other))]
             }
             FaultKind::Unreachable => (0..self.nodes)
@@ -115,26 +114,26 @@ impl Faults {
                 })
                 .collect(),
             FaultKind::Distance => {
-                let by = lots.between(50, ROUND_TRIP_MS_MAX / 2);
+                let by = rng.between(50, ROUND_TRIP_MS_MAX / 2);
                 let links = (0..self.nodes).flat_map(|a| (0..self.nodes).map(move |b| (a, b)));
                 let far = links.filter(|(a, b)| self.zones[*a] != self.zones[*b]);
                 far.flat_map(|(a, b)| [(0, Action::Slow(a, b, by)), (2 * long, Action::SpeedUp(a, b))])
                     .collect()
             }
             FaultKind::ClockJump => {
-                let hour = lots.between(1_000, 3_600_000) as i64;
-                vec![(0, Action::Jump(one, if lots.percent(50) { hour } else { -hour }))]
+                let hour = rng.between(1_000, 3_600_000) as i64;
+                vec![(0, Action::Jump(one, if rng.percent(50) { hour } else { -hour }))]
             }
             FaultKind::WrongClock => {
-                let off = if lots.percent(60) { YEAR_MS } else { -YEAR_MS };
-                let all = lots.percent(20);
+                let off = if rng.percent(60) { YEAR_MS } else { -YEAR_MS };
+                let all = rng.percent(20);
                 let wrong = (0..self.nodes).filter(|machine| all || *machine == one);
                 let mut actions: Vec<_> = wrong
                     .flat_map(|machine| {
                         [(0, Action::Jump(machine, off)), (long, Action::Jump(machine, -off))]
                     })
                     .collect();
-                if lots.percent(50) {
+                if rng.percent(50) {
                     actions.extend([(0, Action::Kill(one)), (short.min(long / 2), Action::Start(one))]);
                 }
                 actions
@@ -169,14 +168,14 @@ impl Faults {
 
     /// Returns an outage of all machines in the failure domain of machine `one`.
     fn zone_outage(&mut self, one: Machine, long: u64) -> Vec<(u64, Action)> {
-        let lots = &mut self.lots;
+        let rng = &mut self.rng;
         let (inside, outside): (Vec<Machine>, Vec<Machine>) =
             (0..self.nodes).partition(|machine| self.zones[*machine] == self.zones[one]);
         let across = || inside.iter().flat_map(|&x| outside.iter().map(move |&y| (x, y)));
         let back = |(x, y)| (y, x);
-        let (name, cuts) = match lots.below(6) {
+        let (name, cuts) = match rng.below(6) {
             0 | 1 => ("zone", across().chain(across().map(back)).collect::<Vec<_>>()),
-            2 if lots.percent(50) => ("zone is not heard", across().collect()),
+            2 if rng.percent(50) => ("zone is not heard", across().collect()),
             2 => ("zone does not hear", across().map(back).collect()),
             kind => {
                 let off = |machine: &Machine| match kind {
@@ -184,8 +183,7 @@ impl Faults {
                     _ => (0, Action::PowerOff(*machine)),
                 };
                 let mut actions: Vec<_> = inside.iter().map(off).collect();
-                let on =
-                    inside.iter().map(|machine| (long + lots.between(0, 2_000), Action::Start(*machine)));
+                let on = inside.iter().map(|machine| (long + rng.between(0, 2_000), Action::Start(*machine)));
                 actions.extend(on);
                 return actions;
             }

@@ -1,6 +1,6 @@
 //! The record of all sent and acknowledged rows, against which every response is checked (like Jepsen's *set-full*).
 
-use super::clients::Request;
+use super::clients::ClientRequest;
 use super::values::{Row, VERSIONS, Values};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
@@ -48,10 +48,10 @@ pub struct Ledger {
 
 impl Ledger {
     /// Records that a client has sent a request.
-    pub fn note_request(&mut self, request: &Request, now_ms: u64) {
+    pub fn note_request(&mut self, request: &ClientRequest, now_ms: u64) {
         match request {
-            Request::Write { rows, .. } => rows.iter().for_each(|row| self.sent(*row, now_ms)),
-            Request::Delete { range, .. } => self.deleting(*range, now_ms),
+            ClientRequest::Write { rows, .. } => rows.iter().for_each(|row| self.sent(*row, now_ms)),
+            ClientRequest::Delete { range, .. } => self.deleting(*range, now_ms),
             _ => {}
         }
     }

@@ -49,7 +49,7 @@ mod planted;
 mod tests;
 
 use checks::{Check, Violation};
-use clients::Request;
+use clients::ClientRequest;
 use swarm::Swarm;
 use world::World;
 
@@ -139,11 +139,13 @@ fn act(world: &mut World) {
         world.env().violated(Check::Content, what);
         return;
     }
-    let read = Request::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };
+    let read =
+        ClientRequest::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };
     if let Err(why) = world.demand(world.serving().map(|machine| (machine, read.clone())).collect()) {
-        world
-            .env()
-            .violated(Check::Liveness, format!("all faults have ended, and to a read of everything {why}"));
+        world.env().violated(
+            Check::Liveness,
+            format!("all faults have ended, but a read of all data failed: {why}"),
+        );
     } else if let Some(drill) = world.env().swarm.drill {
         drill.run(world);
     }

@@ -20,7 +20,7 @@ pub struct Disk {
     /// Number of operations reported as complete. A simulated crash happens at or after this journal position.
     stable: usize,
     weather: DiskWeather,
-    lots: Random,
+    rng: Random,
     slow: bool,
     is_full: bool,
     healed: bool,
@@ -28,9 +28,9 @@ pub struct Disk {
 
 impl Disk {
     /// Creates an empty disk.
-    pub fn new(weather: DiskWeather, lots: Random) -> Disk {
+    pub fn new(weather: DiskWeather, rng: Random) -> Disk {
         let vfs = FaultVfs::dropping(CrashVfs::new(), Dropped::Readable);
-        Disk { vfs, stable: 0, weather, lots, slow: false, is_full: false, healed: false }
+        Disk { vfs, stable: 0, weather, rng, slow: false, is_full: false, healed: false }
     }
 
     /// Returns a disk with the same contents, like a snapshot of a volume.
@@ -38,7 +38,7 @@ impl Disk {
         let journal = self.vfs.inner().journal();
         let vfs =
             FaultVfs::dropping(journal.crash(journal.len(), Survivors::Everything).vfs, Dropped::Readable);
-        Disk { vfs, stable: 0, lots: Random::new(self.lots.number()), ..*self }
+        Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), ..*self }
     }
 
     /// Returns the file system for the machine's process.
@@ -52,9 +52,8 @@ impl Disk {
     /// Returns a random duration for a sync that starts now.
     pub fn sync_ms(&mut self) -> u64 {
         let DiskWeather { sync_least_ms, sync_most_ms, stalls } = self.weather;
-        let (usual, stall) =
-            (self.lots.between(sync_least_ms, sync_most_ms), self.lots.between(1_000, 6_000));
-        let stalled = self.lots.percent(stalls) || self.slow && self.lots.percent(50);
+        let (usual, stall) = (self.rng.between(sync_least_ms, sync_most_ms), self.rng.between(1_000, 6_000));
+        let stalled = self.rng.percent(stalls) || self.slow && self.rng.percent(50);
         if stalled && !self.healed { stall } else { usual }
     }
 
@@ -71,12 +70,12 @@ impl Disk {
     /// Simulates a power loss and describes it. Data synced before the settled position survives; the rest is random.
     pub fn lose_power(&mut self) -> String {
         let journal = self.vfs.inner().journal();
-        let after = self.lots.between(self.stable.min(journal.len()) as u64, journal.len() as u64) as usize;
-        let survivors = match self.lots.below(6) {
+        let after = self.rng.between(self.stable.min(journal.len()) as u64, journal.len() as u64) as usize;
+        let survivors = match self.rng.below(6) {
             0 => Survivors::Nothing,
             1 => Survivors::Everything,
-            2 => Survivors::Torn(self.lots.below(8) as u32),
-            _ => Survivors::Lots(self.lots.number()),
+            2 => Survivors::Torn(self.rng.below(8) as u32),
+            _ => Survivors::Lots(self.rng.number()),
         };
         let crash = journal.crash(after, survivors);
         self.vfs = FaultVfs::dropping(crash.vfs, Dropped::Readable);
@@ -104,10 +103,10 @@ impl Disk {
 
     /// Makes one upcoming write or sync fail, in a file whose path contains `part`.
     pub fn fail_one(&mut self, part: &str) -> String {
-        let operation = *self.lots.pick(&[Operation::Sync, Operation::Sync, Operation::Write]);
-        let fault = *self.lots.pick(&[Fault::Eio, Fault::Eio, Fault::Short]);
+        let operation = *self.rng.pick(&[Operation::Sync, Operation::Sync, Operation::Write]);
+        let fault = *self.rng.pick(&[Fault::Eio, Fault::Eio, Fault::Short]);
         let fault = if operation == Operation::Sync { Fault::Eio } else { fault };
-        self.vfs.add(Rule::new(operation, fault).path(part).nth(self.lots.between(1, 3)));
+        self.vfs.add(Rule::new(operation, fault).path(part).nth(self.rng.between(1, 3)));
         format!("{operation:?} {fault:?} in {part}")
     }
 
@@ -131,14 +130,14 @@ impl Disk {
         if files.is_empty() {
             return None;
         }
-        let path = self.lots.pick(&files).clone();
+        let path = self.rng.pick(&files).clone();
         self.flip_file(&path)
     }
 
     fn flip_file(&mut self, path: &Path) -> Option<String> {
         let disk = self.vfs.inner().clone();
         let len = disk.open(path, OpenMode::Read).and_then(|file| file.len()).ok()?;
-        let (at, bit) = (self.lots.below(len.max(1)), self.lots.below(8) as u32);
+        let (at, bit) = (self.rng.below(len.max(1)), self.rng.below(8) as u32);
         disk.rot(path, at, bit).ok()?;
         self.settle(self.position());
         Some(format!("bit {bit} of byte {at} of {}", path.display()))
@@ -154,29 +153,29 @@ impl Disk {
         collect(&disk, Path::new(dir), ".log", &mut files);
         files.sort();
         files.pop();
-        if !self.lots.percent(60) || files.is_empty() {
+        if !self.rng.percent(60) || files.is_empty() {
             return None;
         }
-        let path = self.lots.pick(&files).clone();
+        let path = self.rng.pick(&files).clone();
         self.flip_file(&path)
     }
 
     /// Deletes one of `dirs` or some of its files, as after a partial restore or with an unmounted volume.
     pub fn lose_parts(&mut self, dirs: &[&str]) -> Option<String> {
         let disk = self.vfs.inner().clone();
-        let dir = Path::new(*self.lots.pick(dirs));
+        let dir = Path::new(*self.rng.pick(dirs));
         let mut files = Vec::new();
         collect(&disk, dir, "", &mut files);
         if files.is_empty() {
             return None;
         }
-        let lost = if self.lots.percent(40) {
+        let lost = if self.rng.percent(40) {
             let away = PathBuf::from(format!("/lost-{}", disk.unique()));
             disk.rename(dir, &away).ok()?;
             disk.sync_dir(dir.parent()?).ok()?;
             vec![dir.to_owned()]
         } else {
-            files.retain(|_| self.lots.percent(40));
+            files.retain(|_| self.rng.percent(40));
             for file in &files {
                 disk.remove(file).ok()?;
                 disk.sync_dir(file.parent()?).ok()?;

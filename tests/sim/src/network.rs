@@ -12,7 +12,7 @@ pub type Machine = usize;
 /// Decides whether and when each message arrives. A message in flight arrives even if its sender dies.
 pub struct Network {
     weather: NetworkWeather,
-    lots: Random,
+    rng: Random,
     /// Number of active faults that cut each `(from, to)` link.
     cut: BTreeMap<(Machine, Machine), u32>,
     /// The `(from, to)` links that drop requests but carry replies.
@@ -25,10 +25,10 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(weather: NetworkWeather, lots: Random) -> Network {
+    pub fn new(weather: NetworkWeather, rng: Random) -> Network {
         Network {
             weather,
-            lots,
+            rng,
             cut: BTreeMap::new(),
             blocked: BTreeSet::new(),
             slow: BTreeMap::new(),
@@ -42,11 +42,11 @@ impl Network {
         let way = (from, to);
         let weather = self.weather;
         // Always draw all random numbers, so that a partition does not shift the random sequence.
-        let lot = self.lots.below(10_000);
-        let doubled = self.lots.below(10_000) < weather.doubled;
-        let late = self.lots.below(10_000) < weather.late;
-        let delays = [0, 1].map(|_| self.lots.between(weather.delay_least_ms, weather.delay_most_ms));
-        let far = self.lots.between(500, 8_000);
+        let lot = self.rng.below(10_000);
+        let doubled = self.rng.below(10_000) < weather.doubled;
+        let late = self.rng.below(10_000) < weather.late;
+        let delays = [0, 1].map(|_| self.rng.between(weather.delay_least_ms, weather.delay_most_ms));
+        let far = self.rng.between(500, 8_000);
         if self.is_cut(from, to) || lot < weather.lost && !self.healed {
             return Vec::new();
         }
@@ -70,16 +70,16 @@ impl Network {
 
     /// Occasionally truncates a read response, or flips a bit in a block transfer.
     pub fn spoil(&mut self, kind: Kind, chunks: &mut Vec<Bytes>) {
-        let lots = &mut self.lots;
+        let rng = &mut self.rng;
         match kind {
             _ if self.healed => {}
-            Kind::Read if lots.below(10_000) < self.weather.lost => {
-                chunks.truncate(lots.below(chunks.len() as u64 + 1) as usize)
+            Kind::Read if rng.below(10_000) < self.weather.lost => {
+                chunks.truncate(rng.below(chunks.len() as u64 + 1) as usize)
             }
-            Kind::Bootstrap if lots.percent(self.weather.flipped) => {
+            Kind::Bootstrap if rng.percent(self.weather.flipped) => {
                 let mut bytes = chunks.concat();
-                let at = lots.below(bytes.len() as u64) as usize;
-                bytes[at] ^= 1 << lots.below(8);
+                let at = rng.below(bytes.len() as u64) as usize;
+                bytes[at] ^= 1 << rng.below(8);
                 *chunks = vec![bytes.into()];
             }
             _ => {}
@@ -139,15 +139,15 @@ impl Network {
 }
 
 /// Generates a random partition, and returns its name and the `(from, to)` links that it cuts.
-pub fn partition(lots: &mut Random, nodes: usize) -> (&'static str, Vec<(Machine, Machine)>) {
+pub fn partition(rng: &mut Random, nodes: usize) -> (&'static str, Vec<(Machine, Machine)>) {
     let mut order: Vec<Machine> = (0..nodes).collect();
     for at in (1..nodes).rev() {
-        order.swap(at, lots.below(at as u64 + 1) as usize);
+        order.swap(at, rng.below(at as u64 + 1) as usize);
     }
-    let size = lots.between(1, (nodes as u64 - 1).max(1)) as usize;
+    let size = rng.between(1, (nodes as u64 - 1).max(1)) as usize;
     let (a, b) = order.split_at(size);
     let across = || a.iter().flat_map(|&x| b.iter().map(move |&y| (x, y)));
-    match lots.below(4) {
+    match rng.below(4) {
         // The two sides are cut off in both directions.
         0 | 1 => ("full", across().flat_map(|(x, y)| [(x, y), (y, x)]).collect()),
         2 => ("one way", across().collect()),

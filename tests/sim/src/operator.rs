@@ -4,8 +4,8 @@
 //! it repeats the request or builds a new request from a newer view. It sometimes repeats a successful request too.
 //! It never causes data loss, because it applies the same safety rules as [`super::departures`].
 
-use super::clients::{Answer, Operation, Request};
-use super::errand::{Step, Wish};
+use super::clients::{Answer, ClientRequest, Operation};
+use super::errand::{Intent, Step};
 use super::faults::Action;
 use super::network::Machine;
 use super::swarm::How;
@@ -72,7 +72,7 @@ impl Operated {
 
 /// The state of the simulated operator.
 pub struct Operator {
-    lots: Random,
+    rng: Random,
     /// Indexes of the current errand and of its current step.
     step: (usize, usize),
     /// Number of the pending request, or 0 if there is none.
@@ -87,8 +87,8 @@ pub struct Operator {
 
 impl Operator {
     pub fn new(seed: u64) -> Operator {
-        let lots = Random::new(mix(seed ^ mix(11)));
-        Operator { lots, step: (0, 0), number: 0, requests: 0, order: None, granted: false, away_until_ms: 0 }
+        let rng = Random::new(mix(seed ^ mix(11)));
+        Operator { rng, step: (0, 0), number: 0, requests: 0, order: None, granted: false, away_until_ms: 0 }
     }
 }
 
@@ -103,7 +103,7 @@ impl World {
     pub(crate) fn hold_lease(&mut self) {
         let machines: Vec<Machine> = self.processes().map(|(at, _)| at).collect();
         if !machines.is_empty() {
-            let at = *self.operator.lots.pick(&machines);
+            let at = *self.operator.rng.pick(&machines);
             let lease = Command::HoldLease { holder: NAME.into(), ttl_ms: LEASE_MS };
             self.with(at, |process, _| process.command(lease));
         }
@@ -187,7 +187,7 @@ impl World {
         }
         // A single isolated machine may stay connected to one peer.
         let all = self.slots.len();
-        let one = if machines.len() == 1 { self.operator.lots.below(2 * all as u64) as Machine } else { all };
+        let one = if machines.len() == 1 { self.operator.rng.below(2 * all as u64) as Machine } else { all };
         let others = (0..all).filter(|other| !machines.contains(other) && *other != one);
         let across = others.flat_map(|other| machines.iter().map(move |&machine| (other, machine)));
         let cuts: Vec<_> = across.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
@@ -196,19 +196,19 @@ impl World {
     }
 
     /// Reads a random node's view, and sends the request if its preconditions hold.
-    fn consider(&mut self, wish: Wish) {
+    fn consider(&mut self, wish: Intent) {
         let views: Vec<Arc<View>> =
             self.processes().filter_map(|(_, process)| process.view().cloned()).collect();
         if views.is_empty() {
             return self.env.schedule.after(AGAIN_MS, Event::Act(Action::Operate));
         }
-        let view = self.operator.lots.pick(&views).clone();
+        let view = self.operator.rng.pick(&views).clone();
         match self.decide(wish, &view) {
             Ok((kind, lost)) => {
-                let back = if self.operator.lots.percent(15) { self.operator.lots.between(1, 3) } else { 0 };
+                let back = if self.operator.rng.percent(15) { self.operator.rng.between(1, 3) } else { 0 };
                 let epoch = view.epoch().saturating_sub(back);
                 self.operator.order = Some(Order { step: self.operator.step, kind, lost, epoch });
-                let think_ms = self.operator.lots.between(1, 1_500);
+                let think_ms = self.operator.rng.between(1, 1_500);
                 self.ask(think_ms);
             }
             Err(After::Later) => self.env.schedule.after(AGAIN_MS, Event::Act(Action::Operate)),
@@ -218,10 +218,10 @@ impl World {
     }
 
     /// Returns the job to request under `view`, and whether its node counts as lost.
-    fn decide(&mut self, wish: Wish, view: &View) -> Result<(Kind, bool), After> {
+    fn decide(&mut self, wish: Intent, view: &View) -> Result<(Kind, bool), After> {
         let node = |machine: Machine| self.tenant(machine).ok_or(After::Never);
         match wish {
-            Wish::Heal(machine) => {
+            Intent::Heal(machine) => {
                 let node = node(machine)?;
                 let back = self.healed || self.env.schedule.now_ms() >= self.operator.away_until_ms;
                 match view.nodes.get(&node).map(|peer| (peer.state, peer.health)) {
@@ -232,17 +232,17 @@ impl World {
                     _ => Err(After::Over),
                 }
             }
-            Wish::Drain(machine) => {
+            Intent::Drain(machine) => {
                 let node = node(machine)?;
                 self.leaves(machine, node, false, 0, view).map(|lost| (Kind::Drain(node), lost))
             }
-            Wish::Remove { node: machine, lost } => {
+            Intent::Remove { node: machine, lost } => {
                 let node = node(machine)?;
                 let lost = self.leaves(machine, node, lost, 0, view)?;
                 self.dismisses(machine);
                 Ok((Kind::Remove(node), lost))
             }
-            Wish::Replace { old, new, lost } => {
+            Intent::Replace { old, new, lost } => {
                 let (first, new) = (node(old)?, node(new)?);
                 // If the node was already replaced, its replacement is replaced instead.
                 let heir = |old: &NodeId| view.gone.get(old)?.heir.filter(|heir| *heir != new);
@@ -309,12 +309,12 @@ impl World {
         let Some(order) = self.operator.order else { return };
         let machines = self.open_to_clients();
         let operator = &mut self.operator;
-        let machine = *operator.lots.pick(&machines);
+        let machine = *operator.rng.pick(&machines);
         operator.requests += 1;
         operator.number = operator.requests;
         let (client, number) = (OPERATOR, operator.number);
         let since_ms = self.env.schedule.now_ms();
-        let operation = Operation { client, number, request: Request::Operate(order), since_ms };
+        let operation = Operation { client, number, request: ClientRequest::Operate(order), since_ms };
         self.env.schedule.after(after_ms, Event::Ask { machine, operation });
         let answer = Answer::Failed("no answer".into());
         self.env.schedule.after(after_ms + PATIENCE_MS, Event::Answered { client, number, answer });
@@ -326,12 +326,12 @@ impl World {
             return;
         }
         let is_late = matches!(answer, Answer::Failed(why) if why == "no answer");
-        if !is_late && !self.healed && self.operator.lots.percent(15) {
+        if !is_late && !self.healed && self.operator.rng.percent(15) {
             return self.env.note(format_args!("the operator is not told {answer:?}"));
         }
         self.env.note(format_args!("the operator is told {answer:?}"));
         self.operator.number = 0;
-        let again_ms = self.operator.lots.between(10, 3_000);
+        let again_ms = self.operator.rng.between(10, 3_000);
         let failed = matches!(answer, Answer::Failed(_));
         if self.operator.granted && !failed {
             return self.proceed();
@@ -339,16 +339,14 @@ impl World {
         match answer {
             Answer::Administered => {
                 self.env.operated.granted += 1;
-                if self.operator.lots.percent(70) {
+                if self.operator.rng.percent(70) {
                     return self.proceed();
                 }
                 // Repeat the request, as if the operator had crashed before it saw the response.
                 self.operator.granted = true;
                 self.ask(again_ms);
             }
-            Answer::Failed(_) if self.operator.granted || self.operator.lots.percent(60) => {
-                self.ask(again_ms)
-            }
+            Answer::Failed(_) if self.operator.granted || self.operator.rng.percent(60) => self.ask(again_ms),
             _ => self.env.schedule.after(again_ms, Event::Act(Action::Operate)),
         }
     }
@@ -423,7 +421,7 @@ fn begun_twice(env: &Env, before: &View, view: &View) -> Option<String> {
     begun(before, view).find_map(|(id, job)| {
         let same = |known: &&Job| known.by == NAME && known.kind == job.kind && step(known) == step(job);
         let known = before.jobs.values().filter(same).find(|known| stands(known))?;
-        Some(format!("job {id} ({}) was begun, and this was begun for it before: {known:?}", job.kind))
+        Some(format!("job {id} ({}) was started, but its order had already started: {known:?}", job.kind))
     })
 }
 

@@ -10,7 +10,7 @@ const SEEDS_MAX: u64 = 200;
 
 /// Returns the name of the check and the seed that catch a bug, from the manual's table.
 fn documented(mistake: Mistake) -> (&'static str, u64) {
-    let page = include_str!("../../../../docs/design/simulation.md");
+    let page = include_str!("../../../docs/design/simulation.md");
     let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
     let row = row.expect("docs/design/simulation.md has a row for every planted bug");
     let cells: Vec<&str> = row.split('|').map(str::trim).collect();

@@ -72,7 +72,7 @@ impl Claim {
                 let gone: Vec<NodeId> = all.iter().copied().filter(|node| is_gone(*node)).collect();
                 (all.len() - gone.len() <= all.len() / 2 + 1).then(|| {
                     format!(
-                        "says that any one node can go, and {gone:?} of {all:?}, who hold {shard:?}, are silent for more than {KNOWN_MS} ms"
+                        "reports SAFE, but {gone:?} of {all:?}, which hold {shard:?}, are silent for more than {KNOWN_MS} ms"
                     )
                 })
             })

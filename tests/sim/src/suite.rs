@@ -66,12 +66,12 @@ impl fmt::Display for Tally {
             (self.simulated_ms as f64 / 3_600_000.0, self.simulated_ms / self.real_ms.max(1));
         write!(
             f,
-            "{seeds} seeds, {failed} failed: {events} events, {faults} faults, {removed} nodes removed, {epochs} changes of the placement, \
-             {imported} blocks copied in {importing} of them, \
-             {granted} wishes of operators granted ({heals} heal a node that is away, {lost_under_way} give up one that goes, {replaced_again} replace one \
-             that comes), {stale} refused for their epoch, {repeated} asked again, \
-             {acknowledged} rows acknowledged, {answered} requests answered, {not} tries failed; {hours:.1} simulated hours, {times} times as \
-             fast as real ones"
+            "{seeds} seeds, {failed} failed: {events} events, {faults} faults, {removed} nodes removed, {epochs} \
+             changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
+             accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
+             replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
+             acknowledged, {answered} requests answered, {not} tries failed; {hours:.1} simulated hours, {times} \
+             times as fast as real ones"
         )
     }
 }

@@ -209,32 +209,32 @@ impl Swarm {
 
     /// Derives the configuration from a seed.
     pub fn of(seed: u64) -> Swarm {
-        let mut lots = Random::new(mix(seed ^ mix(5)));
-        let nodes = *lots.pick(&[3, 3, 3, 3, 4, 5, 6]);
-        let delay_most_ms = *lots.pick(&[2, 5, 20, 80]);
-        let sync_most_ms = *lots.pick(&[1, 5, 20, 60]);
-        let rough = lots.percent(60);
+        let mut rng = Random::new(mix(seed ^ mix(5)));
+        let nodes = *rng.pick(&[3, 3, 3, 3, 4, 5, 6]);
+        let delay_most_ms = *rng.pick(&[2, 5, 20, 80]);
+        let sync_most_ms = *rng.pick(&[1, 5, 20, 60]);
+        let rough = rng.percent(60);
         let network = NetworkWeather {
             delay_least_ms: 1,
             delay_most_ms,
-            lost: if rough { *lots.pick(&[0, 20, 100, 500]) } else { 0 },
-            doubled: if rough { *lots.pick(&[0, 50, 500]) } else { 0 },
-            late: if rough { *lots.pick(&[0, 10, 50]) } else { 0 },
-            overtaking: lots.percent(70),
+            lost: if rough { *rng.pick(&[0, 20, 100, 500]) } else { 0 },
+            doubled: if rough { *rng.pick(&[0, 50, 500]) } else { 0 },
+            late: if rough { *rng.pick(&[0, 10, 50]) } else { 0 },
+            overtaking: rng.percent(70),
             flipped: if mix(seed ^ mix(7)) % 100 < 30 { 5 } else { 0 },
         };
-        let stalls = *lots.pick(&[0, 0, 1]);
+        let stalls = *rng.pick(&[0, 0, 1]);
         let mut faults = Vec::new();
         for kind in FaultKind::ALL {
-            let every_ms = lots.between(4_000, 25_000);
-            if lots.percent(35) {
+            let every_ms = rng.between(4_000, 25_000);
+            if rng.percent(35) {
                 faults.push((kind, every_ms));
             }
         }
         let (zones, replication_factor) =
-            (*lots.pick(&[1, 2, 3, 3, nodes]), *lots.pick(&[1, 2, 3, 3, 3, 3, 3]));
-        let shards = *lots.pick(&[4, 8]);
-        let faults_ms = lots.between(20_000, 90_000);
+            (*rng.pick(&[1, 2, 3, 3, nodes]), *rng.pick(&[1, 2, 3, 3, 3, 3, 3]));
+        let shards = *rng.pick(&[4, 8]);
+        let faults_ms = rng.between(20_000, 90_000);
         let mut operator = Random::new(mix(seed ^ mix(10)));
         let is_operated = operator.percent(70);
         // Bit rot combined with the loss of a node could destroy the last intact replica.
@@ -250,7 +250,7 @@ impl Swarm {
                 }
                 wide_cluster(&mut wide, faults_ms, rots, loss_grace_ms < NEVER_MS)
             } else {
-                let late_ms = if lots.percent(20) { lots.between(3_000, 15_000) } else { 0 };
+                let late_ms = if rng.percent(20) { rng.between(3_000, 15_000) } else { 0 };
                 // A separate random stream keeps the other choices of existing seeds unchanged.
                 let mut moves = Random::new(mix(seed ^ mix(6)));
                 let alone_ms = if moves.percent(20) { moves.between(4_000, 15_000) } else { 0 };
@@ -334,23 +334,23 @@ impl Swarm {
             network,
             disk: DiskWeather { sync_least_ms: 1, sync_most_ms, stalls },
             faults,
-            skew_ms: *lots.pick(&[0, 50, 5_000]),
+            skew_ms: *rng.pick(&[0, 50, 5_000]),
             retention_ms,
             drill,
             work: Work {
-                series: lots.between(8, 40) as u16,
-                writers: lots.between(1, 3) as usize,
-                readers: lots.between(1, 2) as usize,
+                series: rng.between(8, 40) as u16,
+                writers: rng.between(1, 3) as usize,
+                readers: rng.between(1, 2) as usize,
                 // Bugs in large clusters need simulated time more than they need requests.
-                interval_ms: *lots.pick(if first_nodes >= 5 { &[300, 500, 900] } else { &[100, 300, 700] }),
-                batch_series: lots.between(3, 15),
-                old: *lots.pick(&[0, 5, 30]),
-                conflicting: *lots.pick(&[0, 5, 30]),
-                administration: *lots.pick(&[0, 0, 2]),
+                interval_ms: *rng.pick(if first_nodes >= 5 { &[300, 500, 900] } else { &[100, 300, 700] }),
+                batch_series: rng.between(3, 15),
+                old: *rng.pick(&[0, 5, 30]),
+                conflicting: *rng.pick(&[0, 5, 30]),
+                administration: *rng.pick(&[0, 0, 2]),
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
-                histograms: *lots.pick(&[0, 0, 10, 50]),
-                lookups: *lots.pick(&[0, 20, 50]),
-                partial: *lots.pick(&[0, 10, 40]),
+                histograms: *rng.pick(&[0, 0, 10, 50]),
+                lookups: *rng.pick(&[0, 20, 50]),
+                partial: *rng.pick(&[0, 10, 40]),
             },
         }
     }
@@ -390,30 +390,30 @@ const NEVER_MS: u64 = 900_000;
 const ZONES: usize = 3;
 
 /// Generates five to nine nodes in three failure domains, with late joins, departures and replacements.
-fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> Machines {
-    let nodes = *lots.pick(&[5, 5, 6, 6, 6, 7, 7, 8, 9]);
-    let replication_factor = *lots.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3]);
+fn wide_cluster(rng: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> Machines {
+    let nodes = *rng.pick(&[5, 5, 6, 6, 6, 7, 7, 8, 9]);
+    let replication_factor = *rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3]);
     let mut zones: Vec<usize> = (0..nodes).map(|machine| machine % ZONES).collect();
     let mut starts_ms = vec![Some(0); nodes];
-    let late = *lots.pick(&[0, 0, 1, 2, 3]);
+    let late = *rng.pick(&[0, 0, 1, 2, 3]);
     // The last machines join late, so that the first machines can form the cluster.
     for start in starts_ms.iter_mut().rev().take(late) {
-        *start = Some(lots.between(3_000, faults_ms * 2 / 3));
+        *start = Some(rng.between(3_000, faults_ms * 2 / 3));
     }
     let mut departures: Vec<Departure> = Vec::new();
-    let count = if rots { 0 } else { *lots.pick(&[0, 1, 1, 2, 2, 3]) };
+    let count = if rots { 0 } else { *rng.pick(&[0, 1, 1, 2, 2, 3]) };
     // Number of nodes that may leave without a replacement.
     let mut spare = nodes.saturating_sub(usize::from(replication_factor).max(3));
     let mut staying: Vec<Machine> = (0..nodes).collect();
     let mut abandoned = false;
     for _ in 0..count {
-        let kind = lots.below(100);
+        let kind = rng.below(100);
         let at_ms = match departures.last() {
             // Overlap with the recovery from the previous departure.
-            Some(Departure { at_ms, .. }) if lots.percent(50) => at_ms + lots.between(1_000, 12_000),
-            _ => lots.between(6_000, faults_ms),
+            Some(Departure { at_ms, .. }) if rng.percent(50) => at_ms + rng.between(1_000, 12_000),
+            _ => rng.between(6_000, faults_ms),
         };
-        let one = staying.remove(lots.below(staying.len() as u64) as usize);
+        let one = staying.remove(rng.below(staying.len() as u64) as usize);
         let how = match kind {
             0..60 if replication_factor == 1 => How::Needed,
             _ if replication_factor == 1 => How::Drained,
@@ -433,14 +433,14 @@ fn wide_cluster(lots: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> M
         }
         let mut instead = Vec::new();
         for machine in machines.iter().filter(|_| how != How::Needed) {
-            match lots.below(100) {
+            match rng.below(100) {
                 0..40 if spare > 0 => spare -= 1,
                 // An abandoned node is still a member, so its address cannot be reused.
                 0..75 if how != How::Abandoned => instead.push(*machine),
                 _ => {
                     instead.push(zones.len());
-                    let same = lots.percent(50);
-                    zones.push(if same { zones[*machine] } else { lots.below(ZONES as u64) as usize });
+                    let same = rng.percent(50);
+                    zones.push(if same { zones[*machine] } else { rng.below(ZONES as u64) as usize });
                     starts_ms.push(None);
                 }
             }

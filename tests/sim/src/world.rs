@@ -1,6 +1,6 @@
 //! The event loop: machines, network, clients and faults in one thread, in simulated time.
 
-use super::clients::{Answer, Clients, Operation, PATIENCE_MS, Request};
+use super::clients::{Answer, ClientRequest, Clients, Operation, PATIENCE_MS};
 use super::faults::{Action, Faults};
 use super::ghost::Ghost;
 use super::ledger::Ledger;
@@ -151,10 +151,10 @@ impl Out<'_> {
 
     /// Like [`Out::dice`], but returns a source of 128-bit numbers.
     pub fn random_bits(&self, purpose: u64) -> impl Fn() -> u128 + use<> {
-        let lots = Mutex::new(self.dice(purpose));
+        let rng = Mutex::new(self.dice(purpose));
         move || {
-            let mut lots = lots.lock();
-            u128::from(lots.number()) << 64 | u128::from(lots.number())
+            let mut rng = rng.lock();
+            u128::from(rng.number()) << 64 | u128::from(rng.number())
         }
     }
 
@@ -249,7 +249,7 @@ pub struct World {
     pub(crate) slots: Vec<Slot>,
     clients: Clients,
     faults: Faults,
-    pub(crate) lots: Random,
+    pub(crate) rng: Random,
     /// Machines whose replacement nodes have not started yet.
     pub(crate) coming: BTreeSet<Machine>,
     /// Nodes that the cluster has not removed yet, by departure index.
@@ -278,7 +278,7 @@ impl World {
             let skew = faults.below(2 * swarm.skew_ms + 1) as i64 - swarm.skew_ms as i64;
             slots.push(Slot::new(Disk::new(swarm.disk, Random::new(disk.number())), skew));
         }
-        let lots = Random::new(faults.number());
+        let rng = Random::new(faults.number());
         let env = Env {
             schedule: Schedule::default(),
             trace: Trace::new(with_text),
@@ -312,7 +312,7 @@ impl World {
             slots,
             clients,
             faults,
-            lots,
+            rng,
             coming: BTreeSet::new(),
             leaving: BTreeMap::new(),
             operator,
@@ -329,7 +329,7 @@ impl World {
         self.env.note(format_args!("{swarm:?}"));
         for (machine, start_ms) in swarm.starts_ms.iter().enumerate() {
             let Some(start_ms) = start_ms else { continue };
-            let delay = self.lots.between(0, 300) + 400 * machine as u64 + start_ms;
+            let delay = self.rng.between(0, 300) + 400 * machine as u64 + start_ms;
             self.env.schedule.after(delay, Event::Act(Action::Enter(machine)));
         }
         for client in 0..self.clients.len() {
@@ -689,7 +689,7 @@ impl World {
     }
 
     /// Sends all requests at once, and runs until they are answered or time out.
-    pub fn audit(&mut self, requests: Vec<(Machine, Request)>) -> Vec<Answer> {
+    pub fn audit(&mut self, requests: Vec<(Machine, ClientRequest)>) -> Vec<Answer> {
         let (since_ms, first) = (self.env.schedule.now_ms(), self.audited.len());
         for (machine, request) in requests {
             self.env.ledger.note_request(&request, since_ms);

@@ -72,7 +72,7 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
     /// This member is not the leader.
-    #[error("this node does not lead; ask {}", leader.map_or("again when there is a leader".into(), |id| format!("member {id}")))]
+    #[error("this node is not the leader; ask {}", leader.map_or("again when there is a leader".into(), |id| format!("member {id}")))]
     NotLeader {
         /// The leader's member id, if known.
         leader: Option<u64>,
@@ -81,10 +81,10 @@ pub enum Dropped {
     #[error("the control plane is busy; try again")]
     Busy,
     /// Leadership was lost, so the command may or may not commit. Retry it with the same idempotency token.
-    #[error("leadership was lost before it was agreed on; send it again, with the same token")]
+    #[error("leadership was lost before the command committed; retry with the same token")]
     Unknown,
     /// The command is empty or too long.
-    #[error("a command has 1 to {max} bytes and this one {got}")]
+    #[error("a command must have 1 to {max} bytes, but has {got}")]
     Size { max: usize, got: usize },
     /// The membership change is not valid in the current configuration.
     #[error("{0}")]
@@ -445,7 +445,7 @@ impl Member {
         let own = self.identity.member;
         match change {
             Change::AddLearner { member, incarnation } => match self.incarnations.get(&member) {
-                _ if member == 0 || incarnation == 0 => Err("a member's number and incarnation are not zero"),
+                _ if member == 0 || incarnation == 0 => Err("a member's id and incarnation must not be zero"),
                 _ if member == own => Err("the leader cannot give up its vote; hand over leadership first"),
                 Some(known) if *known != incarnation => Err(
                     "this number belongs to a member with another log; a node that lost its log gets a new number",

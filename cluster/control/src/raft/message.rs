@@ -46,7 +46,8 @@ pub enum Refused {
     },
     /// The message is impossible, for example because this member or the sender has lost acknowledged entries.
     #[error(
-        "a message from member {member} that cannot be true ({what}); one of the two has lost part of its Raft log and must join again as a new member"
+        "an inconsistent message from member {member} ({what}); one of the two has lost part of its Raft log and must \
+         join again as a new member"
     )]
     Contradiction {
         /// The sender.
@@ -115,11 +116,11 @@ fn contradiction(node: &RawNode<History>, message: &Message) -> Option<&'static 
     let current = message.term >= raft.term;
     let huge = [message.term, message.log_term, message.index, message.commit, message.reject_hint];
     if huge.iter().any(|number| *number >= COUNT_MAX) {
-        return Some("a number beyond all counting");
+        return Some("a term or index is out of range");
     }
     match message.get_msg_type() {
         MessageType::MsgHeartbeat if message.commit > log.last_index() => {
-            Some("it says that more is committed than this member ever acknowledged")
+            Some("its commit index exceeds the entries that this member acknowledged")
         }
         MessageType::MsgAppend => {
             let follow =
@@ -130,7 +131,7 @@ fn contradiction(node: &RawNode<History>, message: &Message) -> Option<&'static 
                 .iter()
                 .any(|entry| entry.index <= log.committed && agreed(entry.index, entry.term));
             match (follow, current && disagrees) {
-                (false, _) => Some("its entries do not follow each other"),
+                (false, _) => Some("its entries are not consecutive"),
                 (_, true) => Some("it replaces an entry that is committed"),
                 _ => None,
             }
@@ -143,7 +144,7 @@ fn contradiction(node: &RawNode<History>, message: &Message) -> Option<&'static 
         }
         MessageType::MsgSnapshot => {
             let possible = Snapshot::from_message(message.get_snapshot()).is_ok_and(|s| s.is_possible());
-            (!possible).then_some("a snapshot without a possible membership")
+            (!possible).then_some("a snapshot with an invalid membership")
         }
         // Members never forward proposals. The other types are local to a process.
         MessageType::MsgPropose
@@ -151,7 +152,7 @@ fn contradiction(node: &RawNode<History>, message: &Message) -> Option<&'static 
         | MessageType::MsgBeat
         | MessageType::MsgUnreachable
         | MessageType::MsgSnapStatus
-        | MessageType::MsgCheckQuorum => Some("members do not send such messages"),
+        | MessageType::MsgCheckQuorum => Some("unexpected message type"),
         _ => None,
     }
 }

@@ -245,7 +245,7 @@ impl Durable {
             return Err(Malformed { what: "record of the Raft log (unknown version)" });
         }
         if self.identity.is_none() && kind != IDENTITY {
-            return Err(Malformed { what: "Raft log (its first record is no identity)" });
+            return Err(Malformed { what: "Raft log (the first record is not an identity)" });
         }
         match kind {
             IDENTITY => {
@@ -288,7 +288,7 @@ impl Durable {
                 members.auto_leave = reader.u8()? != 0;
                 let snapshot = Snapshot::from_parts(index, term, members, reader.rest())?;
                 if !snapshot.is_possible() {
-                    return Err(Malformed { what: "Raft log (a snapshot that cannot be)" });
+                    return Err(Malformed { what: "Raft log (invalid snapshot)" });
                 }
                 self.install(snapshot);
             }

@@ -90,7 +90,7 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
             step(Change::Promote { member: new.member }, "there are too few voters")
         }
         (Some(new), Some(_)) if voters.len() == count && nearness(&best) < nearness(&voters) => {
-            step(Change::Promote { member: new.member }, "the voters would be farther from each other")
+            step(Change::Promote { member: new.member }, "the voters would span more failure domains")
         }
         // Never reduce two voters to one here, since commits would then rest on a single copy.
         (_, Some(old)) if leaving.is_none() && voters.len() > count.max(2) && spared(old) => {

@@ -48,7 +48,7 @@ fn a_node_is_drained_and_filled_again_and_everybody_knows_how_far_that_is() {
     let (mut network, fourth) = four(31);
     start(&mut network, 2, Kind::Drain(fourth));
     network.until("all know how far it is", |network| {
-        (1..=4).all(|n| network.at(n).watching.outlook.of(1).is_some_and(|progress| progress.copies > 0))
+        (1..=4).all(|n| network.at(n).tracker.outlook.of(1).is_some_and(|progress| progress.copies > 0))
     });
     network.until("it is drained", |network| is(network, 3, 1, Stage::Done));
     assert_eq!(held(&network, 3, fourth), 0);
@@ -57,7 +57,7 @@ fn a_node_is_drained_and_filled_again_and_everybody_knows_how_far_that_is() {
     network.until("it has its share again", |network| is(network, 2, 2, Stage::Done));
     assert_eq!(held(&network, 2, fourth), 6);
     network.until("nothing is left to do", |network| {
-        (1..=4).all(|n| *network.at(n).watching.outlook == cluster_core::jobs::Outlook::default())
+        (1..=4).all(|n| *network.at(n).tracker.outlook == cluster_core::jobs::Outlook::default())
     });
 }
 
@@ -121,7 +121,7 @@ fn a_job_that_waits_says_for_what() {
     let third = network.at(3).me();
     start(&mut network, leader, Kind::Drain(third));
     let waits = |network: &Network, n: u16, id| {
-        network.at(n).watching.outlook.of(id).map(|progress| progress.waits.clone()).unwrap_or_default()
+        network.at(n).tracker.outlook.of(id).map(|progress| progress.waits.clone()).unwrap_or_default()
     };
     let down = format!("node {fourth} (10.0.0.4:7421), which is down: start it again, or replace it");
     network.until("it waits for a node that is away", |network| waits(network, 1, 1).contains(&down));

@@ -15,8 +15,8 @@ use cluster_core::view::Health;
 use network::{Network, copy, read_identity, wipe_raft};
 use std::collections::BTreeMap;
 
-pub fn me(n: u16, boot: u128) -> Me {
-    Me {
+pub fn me(n: u16, boot: u128) -> NodeParams {
+    NodeParams {
         address: format!("10.0.0.{n}:7421"),
         http_address: format!("10.0.0.{n}:7420"),
         zone: format!("z{n}").parse::<Domain>().unwrap(),
@@ -26,7 +26,7 @@ pub fn me(n: u16, boot: u128) -> Me {
     }
 }
 
-pub const MAKE: Make = Make { shards: 8, replication_factor: 3 };
+pub const MAKE: ClusterParams = ClusterParams { shards: 8, replication_factor: 3 };
 
 #[test]
 fn a_cluster_of_one_leads_and_takes_commands_without_a_tick() {
@@ -36,7 +36,7 @@ fn a_cluster_of_one_leads_and_takes_commands_without_a_tick() {
         lots
     };
     let start = decide(&Flags::default(), None, None, &Durable::default(), &mut dice).unwrap();
-    assert_eq!((start.how, start.file.phase, start.file.starts), (How::Create, Phase::Creating, 1));
+    assert_eq!((start.how, start.file.phase, start.file.starts), (StartMode::Create, Phase::Creating, 1));
     let mut out = Vec::new();
     let mut controller =
         Controller::new(start, me(1, 99), MAKE, Durable::default(), Options::default(), 0, &mut out).unwrap();
@@ -202,13 +202,13 @@ fn no_move_is_proposed_behind_a_change_that_is_not_applied_yet() {
     network.propose(leader, Command::SetNodeState { id, state: NodeState::Gone });
     // The node reports its copies as complete before its removal commits.
     let (_, controller) = network.machines.get_mut(&leader).unwrap().running.as_mut().unwrap();
-    let mut tidings = Tidings::default();
-    tidings.copies.complete = placement.moving().map(|shard| (shard, placement.changed(shard))).collect();
-    let beat = *controller.watch.last_beat(id).unwrap();
-    controller.watch.beat(network.now, id, beat, tidings);
+    let mut details = HeartbeatDetails::default();
+    details.copies.complete = placement.moving().map(|shard| (shard, placement.changed(shard))).collect();
+    let beat = *controller.detector.last_beat(id).unwrap();
+    controller.detector.beat(network.now, id, beat, details);
     controller.now_ms += 1_000;
     controller.drive_autopilot();
-    assert_eq!(controller.pending.count_proposals(|_| true), 1, "only the removal");
+    assert_eq!(controller.pending.proposals().count(), 1, "only the removal");
 }
 
 /// Returns a balanced four-node cluster with data after node 4 has crashed, with that node's id and the leader.
@@ -265,7 +265,7 @@ fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused(
     let state = |network: &Network| network.view(leader).unwrap().nodes[&id].state;
     // Every node can report the reason.
     let held =
-        |network: &Network, why: &str| (1..=3).all(|n| network.at(n).watching.outlook.held.contains(why));
+        |network: &Network, why: &str| (1..=3).all(|n| network.at(n).tracker.outlook.held.contains(why));
     network.propose(leader, Command::HoldLease { holder: "operator".into(), ttl_ms: 600_000 });
     network.run(2 * network::LOSS_GRACE_MS);
     assert_eq!(state(&network), NodeState::Up);
@@ -283,7 +283,7 @@ fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused(
     assert_eq!(state(&network), NodeState::Up);
     network.until("it is lost", |network| state(network) == NodeState::Lost);
     network.run(2_000);
-    let none = |n| network.at(n).watching.outlook.held.is_empty() && network.view(n).unwrap().lease.is_none();
+    let none = |n| network.at(n).tracker.outlook.held.is_empty() && network.view(n).unwrap().lease.is_none();
     assert!((1..=3).all(none));
 }
 
@@ -496,7 +496,7 @@ fn who_has_named_itself_to_a_cluster_makes_none_even_after_a_restart() {
     network.until("it is taken in", |network| network.view(1).is_some_and(|view| view.nodes.len() == 2));
     for _ in 0..2 {
         let refused = create(&mut network, 2).unwrap_err().to_string();
-        assert!(refused.contains("may be a member of it already"), "{refused}");
+        assert!(refused.contains("may already be a member"), "{refused}");
         network.crash(2);
         network.start(2);
     }
@@ -582,7 +582,7 @@ fn an_old_copy_is_told_by_a_start_that_ended_before_it_was_registered() {
     network.put(3, backup, &[]);
     assert_eq!(network.at(3).profile.starts, starts);
     let stop = fatal(&mut network, 3);
-    assert!(stop.why.contains("old copy") || stop.why.contains("two use copies"), "{stop}");
+    assert!(stop.why.contains("old copy") || stop.why.contains("two processes use copies"), "{stop}");
 }
 
 #[test]
@@ -600,9 +600,9 @@ fn who_registers_its_start_itself_is_not_told_of_by_others() {
     for _ in 0..50 {
         network.run(100);
         for n in [1, 2] {
-            let mut proposals = network.at(n).proposals.values();
-            assert!(proposals.all(|p| !matches!(p.request.command, Command::NoteStart { .. })));
-            assert!(network.at(n).unregistered.is_empty());
+            let mut proposals = network.at(n).pending.proposals();
+            assert!(proposals.all(|(_, command)| !matches!(command, Command::NoteStart { .. })));
+            assert!(network.at(n).autopilot.unregistered.is_empty());
         }
     }
 }
@@ -618,7 +618,7 @@ fn of_two_copies_of_a_directory_only_one_goes_on() {
     network.until("one stops", |network| [3, 4].iter().any(|n| network.machines[n].fatal.is_some()));
     let stopped = if network.machines[&3].fatal.is_some() { 3 } else { 4 };
     let stop = network.machines[&stopped].fatal.clone().unwrap();
-    assert!(stop.why.contains("two use copies"), "{stop}");
+    assert!(stop.why.contains("two processes use copies"), "{stop}");
     assert_eq!(stop.reason, Reason::Copied);
     network.until("the other goes on", |network| network.agree(3));
 }
@@ -633,7 +633,7 @@ fn a_directory_of_another_cluster_is_refused() {
     network.crash(4);
     network.put(4, vfs, &[1]);
     let stop = fatal(&mut network, 4);
-    assert!(stop.why.contains("take --join away"), "{stop}");
+    assert!(stop.why.contains("remove --join"), "{stop}");
     assert_eq!(stop.reason, Reason::Foreign);
     assert_eq!(network.view(1).unwrap().nodes.len(), 3);
 }
@@ -663,7 +663,7 @@ fn a_lost_raft_log_is_refused_and_the_node_joins_again_as_a_new_member() {
 fn what_peers_send_in_error_is_refused_and_changes_nothing() {
     let mut network = three(15);
     let (from, before) = (network.at(2).me(), network.at(1).state().cloned());
-    let speaks_for_another = Call::Propose(cluster_core::state::Request {
+    let speaks_for_another = Call::Propose(cluster_core::state::CommandRequest {
         token: 1,
         command: Command::RegisterStart {
             node: network.at(3).me(),
@@ -718,24 +718,24 @@ fn a_start_without_an_identity_or_with_two_halves_is_refused() {
         decide(flags, directory, file, &log, &mut dice)
             .map(|start| (start.how, start.file.phase, start.file.starts))
     };
-    let has = |result: Result<(How, Phase, u64), Stop>, reason: Reason, words: &str| {
+    let has = |result: Result<(StartMode, Phase, u64), Stop>, reason: Reason, words: &str| {
         let stop = result.unwrap_err();
         assert!(stop.reason == reason && stop.why.contains(words), "{stop:?}");
     };
     // The node's own address is ignored. With any other address to join, it never creates a cluster.
-    assert_eq!(ask(&alone, None, None), Ok((How::Create, Phase::Creating, 1)));
-    assert_eq!(ask(&joins, None, None), Ok((How::Join, Phase::Joining, 1)));
-    assert_eq!(ask(&alone, Some(&own), None), Ok((How::Create, Phase::Adopting, 1)));
+    assert_eq!(ask(&alone, None, None), Ok((StartMode::Create, Phase::Creating, 1)));
+    assert_eq!(ask(&joins, None, None), Ok((StartMode::Join, Phase::Joining, 1)));
+    assert_eq!(ask(&alone, Some(&own), None), Ok((StartMode::Create, Phase::Adopting, 1)));
     has(ask(&joins, Some(&own), None), Reason::Foreign, "a cluster of its own");
-    has(ask(&alone, None, Some(&file)), Reason::Wiped, "the identity file is not");
+    has(ask(&alone, None, Some(&file)), Reason::Wiped, "the identity file does not");
     has(ask(&alone, Some(&own), Some(&file)), Reason::Wiped, "its Raft log (cluster/raft) is gone");
     let other = Directory { disk: 9, ..own };
-    has(ask(&alone, Some(&other), Some(&file)), Reason::Foreign, "put together from two");
+    has(ask(&alone, Some(&other), Some(&file)), Reason::Foreign, "mixes files of two");
     let joining = NodeFile { phase: Phase::Joining, cluster: 0, member: 0, ..file };
-    assert_eq!(ask(&joins, None, Some(&joining)), Ok((How::Join, Phase::Joining, 7)));
+    assert_eq!(ask(&joins, None, Some(&joining)), Ok((StartMode::Join, Phase::Joining, 7)));
     has(ask(&alone, None, Some(&joining)), Reason::Other, "has not finished");
     let creating = NodeFile { phase: Phase::Creating, member: 0, ..file };
-    assert_eq!(ask(&joins, None, Some(&creating)), Ok((How::Create, Phase::Creating, 7)));
+    assert_eq!(ask(&joins, None, Some(&creating)), Ok((StartMode::Create, Phase::Creating, 7)));
 }
 
 #[test]
@@ -750,7 +750,7 @@ fn any_number_of_starts_may_end_before_the_directory_has_its_identity() {
         let mut file = NodeFile { phase, member: 0, ..file };
         for _ in 0..3 {
             let start = decide(&Flags::default(), None, Some(&file), &log, &mut || 1).unwrap();
-            assert_eq!(start.how, How::Open);
+            assert_eq!(start.how, StartMode::Open);
             file = NodeFile::parse(&start.file.render()).unwrap();
         }
     }

@@ -208,7 +208,7 @@ impl Network {
         let mut options = Options::default();
         options.raft.snapshot_entries = 16;
         options.loss.grace_ms = LOSS_GRACE_MS;
-        let me = Me { standby: self.stand_by, ..super::me(n, boot) };
+        let me = NodeParams { standby: self.stand_by, ..super::me(n, boot) };
         let made = Controller::new(start, me, super::MAKE, log, options, self.now, &mut out);
         let machine = self.machines.get_mut(&n).unwrap();
         match made {

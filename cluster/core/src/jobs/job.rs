@@ -143,7 +143,7 @@ impl Kind {
 
     /// Returns whether this job supersedes `other`: both empty the same node, and this one removes it as lost or names
     /// a different replacement.
-    pub fn outdoes(&self, lost: bool, other: &Kind) -> bool {
+    pub fn supersedes(&self, lost: bool, other: &Kind) -> bool {
         let same = self.empties().is_some() && self.empties() == other.empties() && self != other;
         same && match (self, other) {
             (Kind::Replace { .. }, Kind::Replace { .. }) => true,
@@ -155,7 +155,7 @@ impl Kind {
     /// Returns the reason why this job cannot start while `other` is active, or `None` if there is no conflict.
     ///
     /// The incoming node of another job may be replaced or removed, in case it fails. Other nodes then take its share.
-    pub fn clashes(&self, other: &Kind) -> Option<String> {
+    pub fn conflicts_with(&self, other: &Kind) -> Option<String> {
         let nodes = |kind: &Kind| [kind.leaving(), kind.coming()].into_iter().flatten().collect::<Vec<_>>();
         let replaces = matches!(self, Kind::Remove(_) | Kind::Replace { .. });
         let may = |node: NodeId| match self.leaving() == Some(node) {
@@ -169,7 +169,7 @@ impl Kind {
             | (Kind::ReplicationFactor { .. }, Kind::ReplicationFactor { .. }) => {
                 Some("does the same".into())
             }
-            _ => common.map(|node| format!("concerns node {node}, too")),
+            _ => common.map(|node| format!("also involves node {node}")),
         }
     }
 }
@@ -183,7 +183,7 @@ impl fmt::Display for Kind {
             Kind::Replace { old, new } => write!(f, "replace {old} by {new}"),
             Kind::Rebalance => write!(f, "rebalance"),
             Kind::ReplicationFactor { from, to } => write!(f, "{to} copies instead of {from}"),
-            Kind::Heal(node) => write!(f, "heal what {node} held"),
+            Kind::Heal(node) => write!(f, "heal the copies of {node}"),
         }
     }
 }

@@ -72,7 +72,7 @@ impl Placement {
         for _ in 0..1u32 << bits {
             let since = reader.varint("the epoch of a shard's last change")?;
             if since > epoch {
-                return Err(reader.malformed("a last change that is not of the future"));
+                return Err(reader.malformed("a last change no later than the placement's epoch"));
             }
             changed.push(since);
             shards.push(reader.shard(&nodes, &mut used)?);
@@ -146,7 +146,7 @@ impl Reader<'_> {
                 }
                 _ => {
                     if leaving.replace(node).is_some() {
-                        return Err(self.malformed("one replica at most that leaves"));
+                        return Err(self.malformed("at most one leaving replica"));
                     }
                     ReplicaState::Leaving
                 }
@@ -154,7 +154,7 @@ impl Reader<'_> {
             replicas.push(Replica { node, state });
         }
         if initializing + arrived > 1 {
-            return Err(self.malformed("one replica at most that initializes or has arrived"));
+            return Err(self.malformed("at most one initializing or arrived replica"));
         }
         for replica in &mut replicas {
             if let ReplicaState::Initializing { source } = &mut replica.state {

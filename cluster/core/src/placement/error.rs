@@ -10,11 +10,11 @@ pub enum Error {
     #[error("failure domain {path:?} {why}; write it like eu/zone-a/rack-3")]
     Domain { path: String, why: &'static str },
     /// The shard count is not a power of two from 1 to 65,536.
-    #[error("{got} shards: their number is a power of two from 1 to 65536")]
+    #[error("{got} shards: the number must be a power of two from 1 to 65536")]
     ShardCount { got: u32 },
     /// The policy and the placement have different shard counts.
     #[error(
-        "the placement has {have} shards and the policy {want}: their number is fixed when a cluster is made"
+        "the placement has {have} shards and the policy {want}: the number is fixed when the cluster is created"
     )]
     ShardsDiffer {
         /// Shard count of the placement.

@@ -200,17 +200,17 @@ impl Placement {
                 (None, Phase::Copying(_) | Phase::CutOver) => return Err(Error::Moving { shard }),
                 (Some(_), Phase::Settled) => return Err(Error::NotMoving { shard }),
                 (Some(since), _) if self.changed(shard) != since => {
-                    return Err(unfit("it was made for a move, or a step of one, that is over"));
+                    return Err(unfit("the move or its phase has already ended"));
                 }
                 _ => {}
             }
             match (*change, phase) {
                 (Change::Begin { from, to, .. }, _) => begin(replicas, from, to).map_err(unfit)?,
                 (Change::CutOver { .. }, Phase::CutOver) => {
-                    return Err(unfit("its cut-over has begun and only goes on"));
+                    return Err(unfit("its cut-over has begun and cannot be cancelled"));
                 }
                 (Change::Cancel { .. }, Phase::CutOver) if has_arrived(replicas) => {
-                    return Err(unfit("its cut-over has begun and only goes on"));
+                    return Err(unfit("its cut-over has begun and cannot be cancelled"));
                 }
                 (Change::CutOver { .. }, _) => {
                     let coming = |r: &&mut Replica| matches!(r.state, ReplicaState::Initializing { .. });
@@ -234,13 +234,13 @@ fn begin(replicas: &mut Vec<Replica>, from: Option<NodeId>, to: Option<NodeId>) 
         return Err("the destination has a copy already");
     }
     if from.is_none() && to.is_none() {
-        return Err("nothing comes and nothing goes");
+        return Err("it has neither a source nor a destination");
     }
     if let Some(from) = from {
         let last = replicas.len() == 1 && to.is_none();
         let leaves = replicas.iter_mut().find(|r| r.node == from).ok_or("the source has no copy")?;
         if last {
-            return Err("the last copy cannot go");
+            return Err("the last copy cannot be removed");
         }
         leaves.state = ReplicaState::Leaving;
     }

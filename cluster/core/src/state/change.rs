@@ -22,7 +22,7 @@ impl State {
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::DeleteNamespace { name } => match name.as_str() {
-                "default" => Err(Refusal::invalid("the namespace `default` is always there")),
+                "default" => Err(Refusal::invalid("the namespace `default` cannot be deleted")),
                 _ if self.namespaces.remove(name).is_some() => Ok(Outcome::Done),
                 _ => Err(Refusal::new(Fault::NotFound, format!("there is no namespace {name:?}"))),
             },
@@ -33,9 +33,9 @@ impl State {
                 Ok(Outcome::Done)
             }
             Command::SetReplicationFactor { factor } => match factor {
-                0 => Err(Refusal::invalid("a replication factor is at least 1")),
+                0 => Err(Refusal::invalid("the replication factor must be at least 1")),
                 _ if *factor > REPLICATION_FACTOR_MAX => Err(Refusal::invalid(format!(
-                    "a replication factor is at most {REPLICATION_FACTOR_MAX}: more copies make writes slower and nothing safer"
+                    "the replication factor must be at most {REPLICATION_FACTOR_MAX}: more copies only make writes slower"
                 ))),
                 _ => {
                     self.replication_factor = *factor;
@@ -58,7 +58,7 @@ impl State {
             Command::RaiseFeatures { version } => {
                 if *version < self.feature_version || *version > FEATURES {
                     return Err(Refusal::invalid(format!(
-                        "features are at version {} and never go back; this program knows them up to {FEATURES}",
+                        "the feature version is {} and cannot be lowered; this release supports versions up to {FEATURES}",
                         self.feature_version
                     )));
                 }
@@ -85,7 +85,7 @@ impl State {
             return Err(Refusal::invalid(format!("deletions need feature version {DELETING}")));
         }
         if Deletion::decode(1, bytes).is_none() {
-            return Err(Refusal::invalid("this is no deletion"));
+            return Err(Refusal::invalid("malformed deletion"));
         }
         let next = self.placement.change(&[]).map_err(Refusal::invalid)?;
         let outcome = self.tombstones.put(0, 0, bytes).map_err(|refusal| {
@@ -113,14 +113,15 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         check(profile)?;
         if incarnation == 0 || id.0 == 0 {
-            return Err(Refusal::invalid("a node's id and incarnation are not 0"));
+            return Err(Refusal::invalid("a node's id and incarnation must not be 0"));
         }
         if cluster != 0 && cluster != self.cluster.id {
             return Err(Refusal::new(
                 Fault::Directory(Reason::Foreign),
                 format!(
-                    "the data directory belongs to cluster {cluster:032x} and the node asked is of cluster {:032x}; \
-                     take --join away to go on with the former, or start with an empty directory to join the latter",
+                    "the data directory belongs to cluster {cluster:032x} but the node at the --join address belongs \
+                     to cluster {:032x}; remove --join to stay in the former, or start with an empty directory to \
+                     join the latter",
                     self.cluster.id
                 ),
             ));
@@ -159,13 +160,16 @@ impl State {
             return Err(Refusal::new(
                 Fault::Directory(Reason::Foreign),
                 format!(
-                    "node {id} is no member of this cluster; start it with an empty data directory and --join"
+                    "node {id} is not a member of this cluster; start it with an empty data directory and --join"
                 ),
             ));
         };
         self.same_directory(id, node, disk, profile)?;
         self.address_is_free(id, &profile.address, Reason::Other, |other, _| {
-            format!("{} is the address of node {other} already; give this one another", profile.address)
+            format!(
+                "{} is already the address of node {other}; give this node another address",
+                profile.address
+            )
         })?;
         if let Some(node) = self.nodes.get_mut(&id) {
             node.profile = profile.clone();
@@ -175,7 +179,7 @@ impl State {
 
     fn note_start(&mut self, id: NodeId, starts: u64, boot: u128) -> Result<Outcome, Refusal> {
         if starts == 0 || boot == 0 {
-            return Err(Refusal::invalid("a node's starts and boot id are not 0"));
+            return Err(Refusal::invalid("a node's start count and boot id must not be 0"));
         }
         let node = self
             .nodes
@@ -192,7 +196,7 @@ impl State {
         let (known, said) = (&node.profile, profile);
         let (reason, text) = if node.state == NodeState::Gone {
             let text = format!(
-                "node {id} was removed for ever; start it with an empty data directory and --join, as a new one"
+                "node {id} was permanently removed; start it with an empty data directory and --join, as a new one"
             );
             (Reason::Removed, text)
         } else if node.disk != disk {
@@ -203,8 +207,8 @@ impl State {
             (Reason::Foreign, text)
         } else if said.starts == known.starts && said.boot != known.boot {
             let text = format!(
-                "start {} of node {id} is registered by another process: two use copies of one data directory; stop one of them, and \
-                 start it with an empty directory and --join",
+                "start {} of node {id} is registered by another process: two processes use copies of one data \
+                 directory; stop one of them, and start it with an empty directory and --join",
                 said.starts
             );
             (Reason::Copied, text)
@@ -244,7 +248,7 @@ impl State {
         match jobs.next() {
             Some((job, _)) if matches!(state, NodeState::Up | NodeState::Lost) => Err(Refusal::new(
                 Fault::Conflict,
-                format!("job {job} empties node {id}; give it up first (`sarsen jobs cancel {job}`)"),
+                format!("job {job} is draining node {id}; cancel it first (`sarsen jobs cancel {job}`)"),
             )),
             _ => Ok(()),
         }
@@ -258,7 +262,7 @@ impl State {
             .ok_or_else(|| Refusal::new(Fault::NotFound, format!("there is no node {id}")))?;
         if node.state == NodeState::Gone && state != NodeState::Gone {
             return Err(Refusal::invalid(format!(
-                "node {id} was removed for ever; it can only join as a new node, with an empty data directory"
+                "node {id} was permanently removed; it can only join as a new node, with an empty data directory"
             )));
         }
         if state == NodeState::Gone
@@ -269,7 +273,8 @@ impl State {
             return Err(Refusal::new(
                 Fault::Conflict,
                 format!(
-                    "without node {id} too few copies of shard {} are left to make others from; drain the node first, or bring others back",
+                    "without node {id} too few copies of shard {} are left to rebuild from; drain the node first, or \
+                     bring others back",
                     shard.0
                 ),
             ));
@@ -296,7 +301,7 @@ impl State {
     fn hold_lease(&mut self, holder: &str, ttl_ms: u64) -> Result<Outcome, Refusal> {
         if holder.is_empty() || holder.len() > TEXT_BYTES_MAX || ttl_ms > LEASE_MS_MAX {
             return Err(Refusal::invalid(format!(
-                "a lease has a holder of 1 to {TEXT_BYTES_MAX} bytes and is renewed at least every {LEASE_MS_MAX} ms"
+                "a lease needs a holder name of 1 to {TEXT_BYTES_MAX} bytes and a duration of at most {LEASE_MS_MAX} ms"
             )));
         }
         let renewals = match &self.settings.lease {
@@ -304,7 +309,7 @@ impl State {
                 return Err(Refusal::new(
                     Fault::Conflict,
                     format!(
-                        "{:?} holds the lease; it ends {} ms after it is renewed for the last time",
+                        "{:?} holds the lease; it expires {} ms after its last renewal",
                         lease.holder, lease.ttl_ms
                     ),
                 ));
@@ -347,7 +352,7 @@ impl State {
         let fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_');
         if name.is_empty() || name.len() > 63 || !name.chars().all(fit) {
             return Err(Refusal::invalid(format!(
-                "{name:?} is no name for a namespace: 1 to 63 of a-z, 0-9, - and _"
+                "{name:?} is not a valid namespace name: use 1 to 63 characters of a-z, 0-9, - and _"
             )));
         }
         if self.namespaces.len() >= NAMESPACES_MAX && !self.namespaces.contains_key(name) {
@@ -370,9 +375,7 @@ impl State {
             ));
         }
         if self.has_data && self.nodes.len() > 1 && !planted(Mistake::AdoptOverData) {
-            return conflict(
-                "there is data: copies have to be moved, the placement cannot be replaced".into(),
-            );
+            return conflict("the cluster has data, so its placement can change only by moves".into());
         }
         if placement.shards().len() != self.placement.shards().len() {
             return Err(Refusal::invalid(format!(
@@ -386,7 +389,7 @@ impl State {
             return Err(Refusal::invalid("every shard needs a copy"));
         }
         if let Some(replica) = placement.shards().iter().flatten().find(|replica| !member(&replica.node)) {
-            return conflict(format!("the placement names node {}, which is not there", replica.node));
+            return conflict(format!("the placement names the unknown node {}", replica.node));
         }
         self.placement = placement.clone();
         Ok(Outcome::Epoch(self.placement.epoch()))
@@ -400,7 +403,7 @@ impl Records {
             Some(record) if record.revision != revision => Err(Refusal::new(
                 Fault::Conflict,
                 format!(
-                    "record {id} is at revision {}, not {revision}: somebody else changed it",
+                    "record {id} is at revision {}, not {revision}: it was changed concurrently",
                     record.revision
                 ),
             )),
@@ -442,10 +445,10 @@ impl Records {
 fn check(profile: &Profile) -> Result<(), Refusal> {
     let Profile { address, http_address, capacity, starts, boot, .. } = profile;
     if address.is_empty() || address.len().max(http_address.len()) > TEXT_BYTES_MAX {
-        return Err(Refusal::invalid(format!("an address has 1 to {TEXT_BYTES_MAX} bytes")));
+        return Err(Refusal::invalid(format!("an address must have 1 to {TEXT_BYTES_MAX} bytes")));
     }
     if *capacity == 0 || *starts == 0 || *boot == 0 {
-        return Err(Refusal::invalid("a node's capacity, starts and boot id are not 0"));
+        return Err(Refusal::invalid("a node's capacity, start count and boot id must not be 0"));
     }
     Ok(())
 }

@@ -83,7 +83,7 @@ impl State {
         let mut reader = Reader::new(bytes, "control state");
         let version = reader.u8()?;
         if version != VERSION && version != FORK_VERSION {
-            return Err(Malformed { what: "control state (of a version that this program does not know)" });
+            return Err(Malformed { what: "control state (unsupported version)" });
         }
         let id = reader.u128()?;
         let origin = if version == FORK_VERSION { Some(reader.u128()?) } else { None };
@@ -151,7 +151,7 @@ impl State {
     }
 }
 
-impl Request {
+impl CommandRequest {
     /// Encodes the request for the Raft log or for forwarding to the leader.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
@@ -273,15 +273,15 @@ impl Request {
         out.0
     }
 
-    /// Decodes the output of [`Request::encode`].
+    /// Decodes the output of [`CommandRequest::encode`].
     ///
     /// # Errors
     /// Fails if the input is malformed or has an unsupported version.
-    pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<CommandRequest, Malformed> {
         let mut reader = Reader::new(bytes, "command of the control plane");
         let r = &mut reader;
         if r.u8()? != VERSION {
-            return Err(Malformed { what: "command of the control plane (of an unknown version)" });
+            return Err(Malformed { what: "command of the control plane (unsupported version)" });
         }
         let token = r.u128()?;
         let command = match r.u8()? {
@@ -338,7 +338,7 @@ impl Request {
             _ => return Err(r.malformed()),
         };
         reader.end()?;
-        Ok(Request { token, command })
+        Ok(CommandRequest { token, command })
     }
 }
 

@@ -8,7 +8,7 @@ use crate::view::{Namespace, NamespacePatch};
 
 /// A command with an idempotency token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct CommandRequest {
     /// Chosen by the proposer and reused for retries.
     pub token: u128,
     pub command: Command,

@@ -18,10 +18,12 @@ impl State {
         (copies, bytes): (u64, u64),
     ) -> Result<Outcome, Refusal> {
         if by.len() > TEXT_BYTES_MAX {
-            return Err(Refusal::invalid(format!("who asks has at most {TEXT_BYTES_MAX} bytes")));
+            return Err(Refusal::invalid(format!(
+                "the requester's name must have at most {TEXT_BYTES_MAX} bytes"
+            )));
         }
         // Check for a retry before checking the epoch, which the original request may itself have advanced.
-        if let Some(answer) = self.asked_before(kind, lost)
+        if let Some(answer) = self.previous_answer(kind, lost)
             && !planted(Mistake::BeginTwice)
         {
             return answer;
@@ -29,7 +31,8 @@ impl State {
         let now = self.placement.epoch();
         if let Some(seen) = epoch.filter(|seen| *seen != now && !planted(Mistake::SkipOperationEpoch)) {
             return Err(conflict(format!(
-                "this was decided on under epoch {seen} of the placement, which is at {now} by now; look again and decide anew"
+                "the request is based on epoch {seen} of the placement, which is now at epoch {now}; review the plan \
+                 and try again"
             )));
         }
         // `begin` can fail halfway, so keep a copy to roll back to.
@@ -66,7 +69,7 @@ impl State {
 
     /// Returns the result for a repeated request, if the job is active or is done and still in effect. Clients retry
     /// when they do not know whether a request arrived.
-    pub(super) fn asked_before(&self, kind: &Kind, lost: bool) -> Option<Result<Outcome, Refusal>> {
+    pub(super) fn previous_answer(&self, kind: &Kind, lost: bool) -> Option<Result<Outcome, Refusal>> {
         let is = |node: NodeId, state: NodeState| self.node_state(node) == Ok(state);
         let same = |job: &Job| match (job.kind, *kind) {
             (Kind::ReplicationFactor { to, .. }, Kind::ReplicationFactor { to: wanted, .. }) => to == wanted,
@@ -99,7 +102,7 @@ impl State {
         let heir = self.nodes.get(&node).filter(|node| node.state == NodeState::Gone)?.gone.heir;
         match (kind, heir) {
             (Kind::Replace { new, .. }, Some(heir)) if heir != *new => Some(Err(conflict(format!(
-                "node {node} is gone for ever, and node {heir} has taken its place; replace that one"
+                "node {node} was permanently removed and replaced by node {heir}; replace that node instead"
             )))),
             (Kind::Replace { .. }, None) => None,
             _ => Some(Ok(Outcome::Done)),
@@ -113,11 +116,11 @@ impl State {
         if let Some((id, job)) = self.jobs.all.iter().find(becomes) {
             let (id, kind) = (*id, job.kind);
             if let Some(node) = kind.leaving() {
-                self.end_for_ever(node, &kind, at_ms)?;
+                self.remove_permanently(node, &kind, at_ms)?;
             }
             return Ok(Some(id));
         }
-        let outdone = |(_, job): &(&u64, &Job)| job.is_active() && kind.outdoes(lost, &job.kind);
+        let outdone = |(_, job): &(&u64, &Job)| job.is_active() && kind.supersedes(lost, &job.kind);
         let outdone: Vec<u64> = self.jobs.all.iter().filter(outdone).map(|(id, _)| *id).collect();
         for id in outdone.iter().filter(|_| !planted(Mistake::KeepOutdone)) {
             let Some(job) = self.jobs.all.get_mut(id) else { continue };
@@ -132,14 +135,14 @@ impl State {
         if active.clone().count() >= ACTIVE_MAX {
             return Err(Refusal::new(
                 Fault::Limit,
-                format!("at most {ACTIVE_MAX} jobs are at work at a time"),
+                format!("at most {ACTIVE_MAX} jobs can be active at a time"),
             ));
         }
         for (id, job) in active {
-            if let Some(why) = kind.clashes(&job.kind) {
+            if let Some(why) = kind.conflicts_with(&job.kind) {
                 return Err(conflict(format!(
-                    "job {id} ({}) is at work and {why}: wait until it is done (`sarsen jobs watch {id}`), or give it up \
-                     (`sarsen jobs cancel {id}`)",
+                    "job {id} ({}) is active and {why}: wait until it is done (`sarsen jobs watch {id}`), or cancel \
+                     it (`sarsen jobs cancel {id}`)",
                     job.kind
                 )));
             }
@@ -171,7 +174,7 @@ impl State {
             Kind::ReplicationFactor { from, to } => {
                 if from != self.replication_factor {
                     return Err(conflict(format!(
-                        "the replication factor is {} now, not {from}; look again",
+                        "the replication factor is {} now, not {from}; review the plan and try again",
                         self.replication_factor
                     )));
                 }
@@ -195,10 +198,12 @@ impl State {
     fn take_in(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Up | NodeState::Away => Err(conflict(format!(
-                "node {id} takes its share of the copies already; `sarsen cluster rebalance` says whether anything is to be moved"
+                "node {id} takes its share of the copies already; `sarsen cluster rebalance` shows whether any copies \
+                 need to move"
             ))),
             NodeState::Lost => Err(conflict(format!(
-                "node {id} is lost: nobody has heard of it for a while, and it takes its share again by itself when it is back"
+                "node {id} is lost: it has been unreachable for too long, and gets its share again automatically when \
+                 it returns"
             ))),
             _ => self.set_node_state(id, NodeState::Up).map(drop),
         }
@@ -209,7 +214,8 @@ impl State {
         let state = self.node_state(id)?;
         if state == NodeState::Lost {
             return Err(conflict(format!(
-                "node {id} is lost, and its copies are made elsewhere: wait until it is back, or remove or replace it for good (--lost)"
+                "node {id} is lost, and its copies are being rebuilt elsewhere; wait until it is back, or remove or \
+                 replace it permanently (--lost)"
             )));
         }
         let others = self.nodes.iter().filter(|(other, node)| **other != id && node.state.has_share());
@@ -233,10 +239,10 @@ impl State {
                 Err(conflict(format!("node {id} is joining and holds nothing that could be healed")))
             }
             NodeState::Draining => Err(conflict(format!(
-                "node {id} is to be emptied, and gets no copies back; if it never comes back, remove or replace it (--lost)"
+                "node {id} is being drained, so it needs no healing; if it never comes back, remove or replace it (--lost)"
             ))),
             NodeState::Gone => Err(Refusal::invalid(format!(
-                "node {id} is gone for ever, and its copies are made anew without being asked for"
+                "node {id} was permanently removed, and its copies are rebuilt automatically"
             ))),
         }
     }
@@ -251,7 +257,7 @@ impl State {
     }
 
     /// Marks the node as permanently removed and records its replacement.
-    fn end_for_ever(&mut self, id: NodeId, kind: &Kind, at_ms: u64) -> Result<(), Refusal> {
+    fn remove_permanently(&mut self, id: NodeId, kind: &Kind, at_ms: u64) -> Result<(), Refusal> {
         if self.node_state(id)? == NodeState::Gone {
             return Ok(());
         }
@@ -267,7 +273,7 @@ impl State {
     fn send_away(&mut self, id: NodeId, lost: bool, kind: &Kind, at_ms: u64) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Gone => Ok(()),
-            _ if lost => self.end_for_ever(id, kind, at_ms),
+            _ if lost => self.remove_permanently(id, kind, at_ms),
             _ => self.empty(id, kind),
         }
     }
@@ -290,7 +296,9 @@ impl State {
             return Err(conflict(format!("job {id} ({kind}) is {} already", job.stage.word())));
         }
         if job.revision != revision {
-            return Err(conflict(format!("somebody else has just changed job {id} ({kind}); look again")));
+            return Err(conflict(format!(
+                "job {id} ({kind}) was changed concurrently; check its state and try again"
+            )));
         }
         let stage = match step {
             Step::Pause => Stage::Paused,
@@ -304,7 +312,7 @@ impl State {
                 Stage::Done
             }
             Step::Fail(why) if why.len() > TEXT_BYTES_MAX => {
-                return Err(Refusal::invalid(format!("a reason has at most {TEXT_BYTES_MAX} bytes")));
+                return Err(Refusal::invalid(format!("a reason must have at most {TEXT_BYTES_MAX} bytes")));
             }
             Step::Fail(why) => Stage::Failed(why.clone()),
         };
@@ -324,15 +332,16 @@ impl State {
             && self.node_state(*node)? == NodeState::Gone
         {
             return Err(conflict(format!(
-                "node {node} is gone for good, and its copies are made anew with or without job {id}; `sarsen jobs pause {id}` \
-                 holds them back"
+                "node {node} was permanently removed, and its copies are rebuilt with or without job {id}; `sarsen \
+                 jobs pause {id}` holds them back"
             )));
         }
         if let Kind::Heal(node) = kind
             && self.node_state(*node)? == NodeState::Lost
         {
             return Err(conflict(format!(
-                "node {node} is lost, and what it held is made anew with or without job {id}; `sarsen jobs pause {id}` holds that back"
+                "node {node} is lost, and its copies are rebuilt with or without job {id}; `sarsen jobs pause {id}` \
+                 holds them back"
             )));
         }
         if let Kind::ReplicationFactor { from, .. } = kind {
@@ -351,10 +360,10 @@ impl State {
     fn end(&mut self, kind: &Kind, at_ms: u64) -> Result<(), Refusal> {
         let Some(node) = kind.empties() else { return Ok(()) };
         if self.placement.is_held_by(node) {
-            return Err(conflict(format!("node {node} holds copies still")));
+            return Err(conflict(format!("node {node} still holds copies")));
         }
         match kind {
-            Kind::Remove(_) | Kind::Replace { .. } => self.end_for_ever(node, kind, at_ms),
+            Kind::Remove(_) | Kind::Replace { .. } => self.remove_permanently(node, kind, at_ms),
             _ => Ok(()),
         }
     }

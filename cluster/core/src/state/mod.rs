@@ -23,7 +23,7 @@ mod command;
 mod jobs;
 mod preview;
 
-pub use command::{Command, Fault, Outcome, Refusal, Request, Table};
+pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 
 use crate::faults::{Mistake, planted};
 use crate::jobs::Job;
@@ -347,7 +347,7 @@ impl State {
 
     /// Applies an encoded log entry and discards its result. Skips entries that are unreadable or already applied.
     pub fn replay(&mut self, index: u64, entry: &[u8]) {
-        if let Some(request) = Request::decode(entry).ok().filter(|_| index > self.applied) {
+        if let Some(request) = CommandRequest::decode(entry).ok().filter(|_| index > self.applied) {
             let _ = self.apply(index, &request);
         }
     }
@@ -356,8 +356,12 @@ impl State {
     ///
     /// # Errors
     /// Fails if the command is not valid in the current state.
-    pub fn apply(&mut self, index: u64, request: &Request) -> Result<Outcome, Refusal> {
-        assert!(index > self.applied, "BUG: place {index} is applied again; this is at {}", self.applied);
+    pub fn apply(&mut self, index: u64, request: &CommandRequest) -> Result<Outcome, Refusal> {
+        assert!(
+            index > self.applied,
+            "BUG: log entry {index} is applied twice; the applied index is {}",
+            self.applied
+        );
         self.applied = index;
         if let Some(answer) = self.result_of(request.token) {
             return answer.clone();

@@ -19,7 +19,7 @@ impl State {
         size: impl Fn(Shard) -> u64,
     ) -> Result<Preview, Refusal> {
         let mut then = self.clone();
-        match self.asked_before(kind, lost) {
+        match self.previous_answer(kind, lost) {
             // A repeated request has no further effect.
             Some(answer) => drop(answer?),
             None => {
@@ -72,7 +72,7 @@ impl State {
 mod tests {
     use super::*;
     use crate::placement::{Domain, NodeState, Reason};
-    use crate::state::{Cluster, Command, Profile, Request};
+    use crate::state::{Cluster, Command, CommandRequest, Profile};
 
     /// Returns a cluster in which nodes 1 to 3 hold all shards and node 4 is joining.
     fn state() -> State {
@@ -89,7 +89,7 @@ mod tests {
         let mut state = State::create(cluster, 3, NodeId(1), (1, 1), profile(1), false).unwrap();
         let apply = |state: &mut State, command| {
             let index = state.applied() + 1;
-            state.apply(index, &Request { token: u128::from(index), command }).unwrap();
+            state.apply(index, &CommandRequest { token: u128::from(index), command }).unwrap();
         };
         for n in 2..=4 {
             let (id, disk) = (NodeId(n), n);

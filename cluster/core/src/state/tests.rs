@@ -34,7 +34,7 @@ fn first(has_data: bool) -> State {
 /// Applies a command at the next log index, with a unique token.
 fn apply(state: &mut State, command: Command) -> Result<Outcome, Refusal> {
     let index = state.applied() + 1;
-    state.apply(index, &Request { token: u128::from(index), command })
+    state.apply(index, &CommandRequest { token: u128::from(index), command })
 }
 
 fn refused(state: &mut State, command: Command, fault: Fault, words: &str) {
@@ -62,7 +62,7 @@ fn empty_nodes_get_their_shares_until_there_is_data() {
     let adopt = state.adoption().unwrap();
     apply(&mut state, Command::NoteData).unwrap();
     assert_eq!(state.adoption(), None);
-    refused(&mut state, adopt, Fault::Conflict, "there is data");
+    refused(&mut state, adopt, Fault::Conflict, "the cluster has data");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_placement_with_strangers_or_without_copies_is_refused() {
 #[test]
 fn a_token_that_was_taken_is_answered_as_then() {
     let mut state = first(false);
-    let request = Request { token: 7, command: add(2) };
+    let request = CommandRequest { token: 7, command: add(2) };
     assert_eq!(state.apply(5, &request), Ok(Outcome::Member(2)));
     apply(&mut state, Command::SetNodeState { id: NodeId(2), state: NodeState::Gone }).unwrap();
     assert_eq!(state.apply(9, &request), Ok(Outcome::Member(2)));
@@ -117,13 +117,13 @@ fn a_start_is_registered_once_and_only_with_the_newest_own_directory() {
     };
     apply(&mut state, start(101, 4, 9)).unwrap();
     apply(&mut state, start(101, 4, 9)).unwrap();
-    refused(&mut state, start(101, 4, 8), Fault::Directory(Reason::Copied), "two use copies");
+    refused(&mut state, start(101, 4, 8), Fault::Directory(Reason::Copied), "two processes use copies");
     refused(&mut state, start(101, 3, 9), Fault::Directory(Reason::Stale), "old copy");
     refused(&mut state, start(102, 5, 9), Fault::Directory(Reason::Foreign), "another data directory");
     refused(&mut state, start(101, 5, 0), Fault::Invalid, "boot id");
     apply(&mut state, start(101, 6, 8)).unwrap();
     let unknown = Command::RegisterStart { node: NodeId(5), disk: 1, profile: profile(5, 1, 1) };
-    refused(&mut state, unknown, Fault::Directory(Reason::Foreign), "no member");
+    refused(&mut state, unknown, Fault::Directory(Reason::Foreign), "not a member");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_start_that_only_others_tell_of_counts_as_one_that_was_registered() {
         profile: profile(1, starts, boot),
     };
     apply(&mut state, note(2, 7)).unwrap();
-    refused(&mut state, start(2, 8), Fault::Directory(Reason::Copied), "two use copies");
+    refused(&mut state, start(2, 8), Fault::Directory(Reason::Copied), "two processes use copies");
     refused(&mut state, start(1, 1), Fault::Directory(Reason::Stale), "old copy");
     // The process whose start was noted can still register it.
     apply(&mut state, start(2, 7)).unwrap();
@@ -172,11 +172,11 @@ fn a_node_that_lost_its_raft_log_gets_a_new_number_and_a_wiped_one_is_refused() 
     assert_eq!(state.nodes()[&NodeId(2)].state, NodeState::Up);
     refused(&mut state, again(2, 999, 78, 0, 4), Fault::Directory(Reason::Foreign), "another data directory");
     refused(&mut state, again(7, 107, 1, 0, 1), Fault::Directory(Reason::Wiped), "address of node 2");
-    refused(&mut state, again(2, 102, 79, 0xc2, 4), Fault::Directory(Reason::Foreign), "take --join away");
+    refused(&mut state, again(2, 102, 79, 0xc2, 4), Fault::Directory(Reason::Foreign), "remove --join");
     apply(&mut state, Command::SetNodeState { id: NodeId(2), state: NodeState::Gone }).unwrap();
-    refused(&mut state, again(2, 102, 77, 0, 5), Fault::Directory(Reason::Removed), "removed for ever");
+    refused(&mut state, again(2, 102, 77, 0, 5), Fault::Directory(Reason::Removed), "permanently removed");
     assert_eq!(apply(&mut state, again(7, 107, 1, 0, 1)), Ok(Outcome::Member(4)), "the address is free");
-    refused(&mut state, up(2), Fault::Invalid, "for ever");
+    refused(&mut state, up(2), Fault::Invalid, "permanently removed");
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn a_job_and_its_first_effect_are_one_step_and_cancelling_it_undoes_that() {
     stepped(&mut state, drain, Step::Pause);
     assert_eq!((&state.jobs()[&drain].stage, state.jobs()[&drain].finished_ms), (&Stage::Paused, 0));
     let old = Command::ChangeJob { id: drain, revision: 1, step: Step::Resume, at_ms: 9 };
-    refused(&mut state, old, Fault::Conflict, "somebody else");
+    refused(&mut state, old, Fault::Conflict, "changed concurrently");
     stepped(&mut state, drain, Step::Cancel);
     assert_eq!((node_state(&state, 2), state.jobs()[&drain].finished_ms), (NodeState::Up, 9));
 
@@ -277,10 +277,10 @@ fn what_was_wanted_of_a_node_before_a_job_empties_it_counts_no_more() {
     let set = |state| Command::SetNodeState { id: N(2), state };
     let job = start_job(&mut state, Kind::Drain(N(2)));
     refused(&mut state, set(NodeState::Up), Fault::Conflict, "jobs cancel 1");
-    refused(&mut state, set(NodeState::Lost), Fault::Conflict, "empties node 2");
+    refused(&mut state, set(NodeState::Lost), Fault::Conflict, "is draining node 2");
     stepped(&mut state, job, Step::Cancel);
     apply(&mut state, set(NodeState::Lost)).unwrap();
-    refused(&mut state, start(Kind::Add(N(2)), false), Fault::Conflict, "by itself when it is back");
+    refused(&mut state, start(Kind::Add(N(2)), false), Fault::Conflict, "automatically when it returns");
     refused(&mut state, start(Kind::Add(N(3)), false), Fault::Conflict, "already");
     let many = Command::SetReplicationFactor { factor: 10 };
     refused(&mut state, many, Fault::Invalid, "at most 9");
@@ -304,7 +304,7 @@ fn of_two_jobs_that_contradict_each_other_the_second_is_refused_with_the_number_
             &mut state,
             start(kind, false),
             Fault::Conflict,
-            "job 1 (drain 2) is at work and concerns node 2",
+            "job 1 (drain 2) is active and also involves node 2",
         );
     }
     assert_eq!(node_state(&state, 4), NodeState::Joining, "a refusal brings nobody in");
@@ -355,7 +355,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
     assert_eq!(answered(&mut state, first.clone()), id, "it runs");
     emptied(&mut state, 2, 4);
     assert_eq!(answered(&mut state, first.clone()), id, "its own moves are no reason to refuse it");
-    refused(&mut state, at(&settled(), Kind::Drain(N(3))), Fault::Conflict, "which is at");
+    refused(&mut state, at(&settled(), Kind::Drain(N(3))), Fault::Conflict, "which is now at");
     assert_eq!((node_state(&state, 3), state.jobs()), (NodeState::Up, &before));
     stepped(&mut state, id, Step::Finish);
     assert_eq!(node_state(&state, 2), NodeState::Gone);
@@ -364,7 +364,7 @@ fn who_asks_again_for_what_is_at_work_or_done_is_told_that_job_whatever_the_epoc
     // Node 2 already has a replacement. This is remembered even after the job is pruned.
     apply(&mut state, add(5)).unwrap();
     let other = Kind::Replace { old: N(2), new: N(5) };
-    refused(&mut state, start(other, true), Fault::Conflict, "node 4 has taken its place");
+    refused(&mut state, start(other, true), Fault::Conflict, "replaced by node 4");
     state.jobs.all.clear();
     assert_eq!(apply(&mut state, start(replace, true)), Ok(Outcome::Done));
     assert_eq!(apply(&mut state, start(Kind::Remove(N(2)), false)), Ok(Outcome::Done));
@@ -459,11 +459,11 @@ fn a_node_is_lost_as_soon_as_somebody_who_knows_says_so() {
     refused(&mut state, start(heal(4), true), Fault::Conflict, "holds nothing");
     refused(&mut state, start(heal(9), true), Fault::NotFound, "no node 9");
     apply(&mut state, Command::SetNodeState { id: N(3), state: NodeState::Gone }).unwrap();
-    refused(&mut state, start(heal(3), true), Fault::Invalid, "gone for ever");
+    refused(&mut state, start(heal(3), true), Fault::Invalid, "permanently removed");
     start_job(&mut state, Kind::Add(N(4)));
     stepped(&mut state, id, Step::Finish);
     start_job(&mut state, Kind::Drain(N(2)));
-    refused(&mut state, start(heal(2), true), Fault::Conflict, "is at work");
+    refused(&mut state, start(heal(2), true), Fault::Conflict, "is active");
 }
 
 #[test]
@@ -475,7 +475,7 @@ fn requests_that_make_no_sense_are_refused() {
     refuse(Kind::Replace { old: N(2), new: N(2) }, Fault::Invalid, "cannot replace itself");
     refuse(Kind::Replace { old: N(9), new: N(4) }, Fault::NotFound, "no node 9");
     refuse(Kind::ReplicationFactor { from: 3, to: 3 }, Fault::Invalid, "3 already");
-    refuse(Kind::ReplicationFactor { from: 2, to: 1 }, Fault::Conflict, "look again");
+    refuse(Kind::ReplicationFactor { from: 2, to: 1 }, Fault::Conflict, "review the plan");
     refuse(Kind::ReplicationFactor { from: 3, to: 0 }, Fault::Invalid, "at least 1");
     let mut alone = first(true);
     refused(&mut alone, start(Kind::Drain(N(1)), false), Fault::Conflict, "add one first");
@@ -488,7 +488,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     let remove = start_job(&mut state, Kind::Remove(N(2)));
     assert_eq!(node_state(&state, 2), NodeState::Draining);
     let finish = change(&state, remove, Step::Finish);
-    refused(&mut state, finish, Fault::Conflict, "node 2 holds copies still");
+    refused(&mut state, finish, Fault::Conflict, "node 2 still holds copies");
     stepped(&mut state, remove, Step::Cancel);
 
     // A lost node is removed immediately, so its replacement cannot be cancelled.
@@ -499,7 +499,7 @@ fn who_is_removed_goes_when_it_is_empty_and_who_is_lost_goes_at_once() {
     };
     assert_eq!((node_state(&state, 2), node_state(&state, 4)), (NodeState::Gone, NodeState::Up));
     let cancel = change(&state, id, Step::Cancel);
-    refused(&mut state, cancel, Fault::Conflict, "gone for good");
+    refused(&mut state, cancel, Fault::Conflict, "permanently removed");
     refused(&mut state, start(Kind::Remove(N(3)), true), Fault::Conflict, "too few copies of shard 0");
 
     // The replacement is lost too. It held nothing yet, so another node can replace it.
@@ -579,7 +579,7 @@ fn moves_change_the_epoch_once_and_all_or_nothing_and_an_old_wish_is_refused() {
         &mut state,
         ask(3, &[Change::CutOver { shard: Shard(0), since }]),
         Fault::Conflict,
-        "that is over",
+        "has already ended",
     );
     // Shard 1 has not changed since, so its report is still valid.
     assert_eq!(
@@ -587,7 +587,7 @@ fn moves_change_the_epoch_once_and_all_or_nothing_and_an_old_wish_is_refused() {
         Ok(Outcome::Epoch(4))
     );
     let cancel = Change::Cancel { shard: Shard(1), since: 4 };
-    refused(&mut state, ask(4, &[cancel]), Fault::Conflict, "only goes on");
+    refused(&mut state, ask(4, &[cancel]), Fault::Conflict, "cannot be cancelled");
     assert_eq!(
         apply(&mut state, ask(4, &[Change::Finish { shard: Shard(1), since: 4 }])),
         Ok(Outcome::Epoch(5))
@@ -604,7 +604,7 @@ fn namespaces_have_plain_names_and_default_stays() {
         refused(&mut state, make(name), Fault::Invalid, "no name");
     }
     let delete = |name: &str| Command::DeleteNamespace { name: name.into() };
-    refused(&mut state, delete("default"), Fault::Invalid, "always there");
+    refused(&mut state, delete("default"), Fault::Invalid, "cannot be deleted");
     refused(&mut state, delete("other"), Fault::NotFound, "no namespace");
     apply(&mut state, delete("long-1_y")).unwrap();
     for n in 1..NAMESPACES_MAX {
@@ -640,7 +640,12 @@ fn features_and_copies_only_make_sense_within_bounds() {
     refused(&mut state, Command::SetReplicationFactor { factor: 0 }, Fault::Invalid, "at least 1");
     apply(&mut state, Command::SetReplicationFactor { factor: 2 }).unwrap();
     assert_eq!(state.replication_factor(), 2);
-    refused(&mut state, Command::RaiseFeatures { version: FEATURES + 1 }, Fault::Invalid, "never go back");
+    refused(
+        &mut state,
+        Command::RaiseFeatures { version: FEATURES + 1 },
+        Fault::Invalid,
+        "cannot be lowered",
+    );
     apply(&mut state, Command::RaiseFeatures { version: FEATURES }).unwrap();
 }
 
@@ -649,7 +654,7 @@ fn a_lease_has_one_holder_and_ends_only_if_nobody_renewed_it() {
     let mut state = first(true);
     let hold = |holder: &str, ttl_ms| Command::HoldLease { holder: holder.into(), ttl_ms };
     refused(&mut state, hold("", 1_000), Fault::Invalid, "a holder");
-    refused(&mut state, hold("operator", 1 << 40), Fault::Invalid, "renewed at least every");
+    refused(&mut state, hold("operator", 1 << 40), Fault::Invalid, "a duration of at most");
     apply(&mut state, hold("operator", 60_000)).unwrap();
     let renewals = |state: &State| state.settings().lease.as_ref().map(|lease| lease.renewals);
     let seen = renewals(&state).unwrap();
@@ -686,7 +691,7 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn the_format_page_shows_the_bytes_that_are_written() {
     let page = include_str!("../../../../docs/format/control-state.md");
-    let request = Request { token: 3, command: add(2) };
+    let request = CommandRequest { token: 3, command: add(2) };
     for bytes in [example().encode(), request.encode()] {
         assert!(page.contains(&hex(&bytes)), "docs/format/control-state.md does not show:\n{}", hex(&bytes));
     }
@@ -809,9 +814,9 @@ proptest! {
             // Occasionally adopt the target placement instead, as the leader would.
             let command = if token == 0 { state.adoption().unwrap_or(command) } else { command };
             let token = if token == 1 { 1 } else { at as u128 + 2 };
-            let request = Request { token, command };
+            let request = CommandRequest { token, command };
             let bytes = request.encode();
-            prop_assert_eq!(Request::decode(&bytes), Ok(request.clone()));
+            prop_assert_eq!(CommandRequest::decode(&bytes), Ok(request.clone()));
             let answer = state.apply(at as u64 + 1, &request);
             let copy = State::decode(&other.encode()).unwrap();
             other = copy;
@@ -848,7 +853,7 @@ proptest! {
             if let Ok(state) = State::decode(bytes) {
                 prop_assert_eq!(&state.encode(), bytes);
             }
-            if let Ok(request) = Request::decode(bytes) {
+            if let Ok(request) = CommandRequest::decode(bytes) {
                 prop_assert_eq!(&request.encode(), bytes);
             }
         }

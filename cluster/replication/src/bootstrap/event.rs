@@ -1,6 +1,6 @@
 //! The options, events and effects of [`super::Bootstrap`].
 
-use super::work::{Done, Local};
+use super::work::{BootstrapWork, Done};
 use cluster_core::machine;
 use model::Shard;
 
@@ -41,7 +41,7 @@ impl Default for Options {
 pub type Event = machine::Event<Done, Notice>;
 
 /// An output of bootstrap. Peers handle its requests with [`super::serve`]; [`super::perform`] runs its storage work.
-pub type Effect = machine::Effect<Local, Report>;
+pub type Effect = machine::Effect<BootstrapWork, Report>;
 
 /// A control message for bootstrap.
 #[derive(Clone, Debug)]

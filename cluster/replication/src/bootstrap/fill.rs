@@ -208,7 +208,7 @@ impl Fill {
     }
 
     /// Discards a peer's offer for window `at`. If a block then has no source left, chooses another offer.
-    pub fn forsake(&mut self, at: usize, peer: NodeId) {
+    pub fn drop_peer(&mut self, at: usize, peer: NodeId) {
         let Some(window) = self.windows.get_mut(at) else { return };
         window.offers.remove(&peer);
         let mut lost = Vec::new();
@@ -234,7 +234,7 @@ impl Fill {
         self.lists.remove(&peer);
         for at in 0..self.windows.len() {
             if self.windows[at].offers.contains_key(&peer) {
-                self.forsake(at, peer);
+                self.drop_peer(at, peer);
             }
         }
     }

@@ -4,8 +4,8 @@ use super::budget::Budget;
 use super::event::{Effect, Event, Filled, Notice, Options, Progress, Report};
 use super::fill::{Fill, Key, Phase, Stage, Tally};
 use super::given_up::GivenUp;
-use super::message::{Ask, PIECE_BYTES_MAX, Reply, Request};
-use super::work::{Done, Local};
+use super::message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
+use super::work::{BootstrapWork, Done};
 use bytes::Bytes;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::machine::{Level, Machine, Now};
@@ -38,11 +38,11 @@ const ROUND_MS: u64 = 3_000;
 const RATE_MS: u64 = 1_000;
 
 /// Identifies a fill: its shard and its [`Fill::number`].
-type Of = (Shard, u64);
+type CopyId = (Shard, u64);
 
 /// The subject of a pending request.
 #[derive(Clone, Debug)]
-enum What {
+enum RequestKind {
     /// A page of the block list, in the given listing round.
     List(u32),
     Tail(Key),
@@ -50,9 +50,9 @@ enum What {
 }
 
 struct Question {
-    of: Of,
+    of: CopyId,
     peer: NodeId,
-    what: What,
+    what: RequestKind,
     until_ms: u64,
 }
 
@@ -69,7 +69,7 @@ enum Task {
 
 struct Work {
     /// `None` for the cleanup at startup, which belongs to no fill.
-    of: Option<Of>,
+    of: Option<CopyId>,
     task: Task,
 }
 
@@ -252,7 +252,7 @@ impl Bootstrap {
             // On the first view, remove leftover partial imports, except for shards that are still moving here.
             let all = (0..view.shards()).map(|shard| Shard(shard as u16));
             let shards: Vec<Shard> = all.filter(|shard| !self.coming.contains_key(shard)).collect();
-            self.work(None, Task::Abandon, Local::Abandon { shards, only: None }, effects);
+            self.work(None, Task::Abandon, BootstrapWork::Abandon { shards, only: None }, effects);
         }
         let has_deleted = self.view.as_ref().is_some_and(|before| before.deleted < view.deleted);
         // Do not wait for requests to time out if their peer is down or removed.
@@ -264,7 +264,7 @@ impl Bootstrap {
         }
         for fill in self.fills.values_mut() {
             if has_deleted {
-                let why = "series were deleted: what other nodes had is listed anew";
+                let why = "series were deleted; listing the blocks of peers again";
                 fill.failure.get_or_insert_with(|| why.to_owned());
             }
             let peers = BTreeSet::from_iter(live(&view, fill.shard));
@@ -284,7 +284,7 @@ impl Bootstrap {
         self.coming.retain(|shard, coming| moves.get(shard) == Some(&coming.since));
         for fill in self.fills.values_mut().filter(|fill| moves.get(&fill.shard) != Some(&fill.since)) {
             fill.is_stopped = true;
-            fill.failure.get_or_insert_with(|| "it is not wanted any more".to_owned());
+            fill.failure.get_or_insert_with(|| "the copy is no longer needed".to_owned());
         }
         let is_idle = self.fills.is_empty() && self.waiting().next().is_none();
         if is_idle && moves.keys().any(|shard| !self.coming.contains_key(shard)) {
@@ -301,13 +301,13 @@ impl Bootstrap {
     }
 
     /// Returns the fill identified by `of`, unless it has failed or is ending.
-    fn fill(&mut self, of: Of) -> Option<&mut Fill> {
+    fn fill(&mut self, of: CopyId) -> Option<&mut Fill> {
         let goes_on =
             |fill: &&mut Fill| fill.number == of.1 && fill.phase != Phase::Ending && fill.failure.is_none();
         self.fills.get_mut(&of.0).filter(goes_on)
     }
 
-    fn work(&mut self, of: Option<Of>, task: Task, local: Local, effects: &mut Vec<Effect>) {
+    fn work(&mut self, of: Option<CopyId>, task: Task, local: BootstrapWork, effects: &mut Vec<Effect>) {
         let token = self.token();
         self.writes += usize::from(matches!(task, Task::Write(..)));
         self.works.insert(token, Work { of, task });
@@ -326,17 +326,17 @@ impl Bootstrap {
     fn ask(
         &mut self,
         now_ms: u64,
-        (of, peer): (Of, NodeId),
-        what: What,
-        ask: Ask,
+        (of, peer): (CopyId, NodeId),
+        what: RequestKind,
+        ask: BlockQuery,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let Some(view) = &self.view else { return false };
-        let len = if let Ask::Piece { len, .. } = ask { len } else { 0 };
+        let len = if let BlockQuery::Piece { len, .. } = ask { len } else { 0 };
         if !self.budget.take(len) {
             return false;
         }
-        let request = Request { epoch: view.epoch(), shard: of.0, ask }.encode();
+        let request = BlockRequest { epoch: view.epoch(), shard: of.0, ask }.encode();
         let (token, timeout_ms) = (self.token(), self.options.timeout_ms);
         self.peers.entry(peer).or_default().under_way += 1;
         let until_ms = now_ms + u64::from(timeout_ms) + GRACE_MS;
@@ -364,7 +364,7 @@ impl Bootstrap {
         let Some(question) = self.take(token) else { return };
         let reply = match Reply::decode(reply) {
             Ok(reply) => reply,
-            Err(malformed) => return self.lied(question, &malformed.to_string(), effects),
+            Err(malformed) => return self.on_invalid_data(question, &malformed.to_string(), effects),
         };
         let (of, peer) = (question.of, question.peer);
         let state = self.peers.entry(peer).or_default();
@@ -386,32 +386,32 @@ impl Bootstrap {
         let shard = fill.shard;
         match (question.what.clone(), reply) {
             (_, Reply::NotHeld { .. }) => fill.leave(peer),
-            (What::List(round), Reply::Blocks { .. }) if round != fill.round => {}
-            (What::List(_), Reply::Blocks { blocks, more }) => fill.listed(peer, blocks, more),
-            (What::Tail(key) | What::Piece(key, _), Reply::Gone | Reply::Damaged) => {
+            (RequestKind::List(round), Reply::Blocks { .. }) if round != fill.round => {}
+            (RequestKind::List(_), Reply::Blocks { blocks, more }) => fill.listed(peer, blocks, more),
+            (RequestKind::Tail(key) | RequestKind::Piece(key, _), Reply::Gone | Reply::Damaged) => {
                 fill.gave_back(&question.what);
-                fill.forsake(key.0, peer);
+                fill.drop_peer(key.0, peer);
                 self.failed += 1;
             }
-            (What::Tail(key), Reply::Piece(tail)) => {
+            (RequestKind::Tail(key), Reply::Piece(tail)) => {
                 let Some(copy) = fill.copies.get_mut(&key) else { return };
                 if tail.len() as u64 != copy.block.tail_bytes {
-                    return self.lied(question, "a tail of another length", effects);
+                    return self.on_invalid_data(question, "a block tail has an unexpected length", effects);
                 }
                 copy.stage = Stage::Beginning;
                 let (block, deleted) = (copy.block, self.view.as_ref().map_or(0, |view| view.deleted));
-                let local = Local::Begin { shard, block, tail, deleted };
+                let local = BootstrapWork::Begin { shard, block, tail, deleted };
                 self.work(Some(of), Task::Begin(key, peer), local, effects);
             }
-            (What::Piece(key, range), Reply::Piece(piece)) => {
+            (RequestKind::Piece(key, range), Reply::Piece(piece)) => {
                 let Some(copy) = fill.copies.get(&key) else { return };
                 if piece.len() as u64 != range.end - range.start {
-                    return self.lied(question, "a piece of another length", effects);
+                    return self.on_invalid_data(question, "a block piece has an unexpected length", effects);
                 }
-                let local = Local::Write { shard, id: copy.block.id, at: range.start, piece };
+                let local = BootstrapWork::Write { shard, id: copy.block.id, at: range.start, piece };
                 self.work(Some(of), Task::Write(key, peer, range), local, effects);
             }
-            _ => self.lied(question, "an answer to another question", effects),
+            _ => self.on_invalid_data(question, "unexpected response type", effects),
         }
     }
 
@@ -419,7 +419,7 @@ impl Bootstrap {
     fn restore(&mut self, question: Question) {
         let Some(fill) = self.fill(question.of) else { return };
         match &question.what {
-            What::List(round) if *round == fill.round => {
+            RequestKind::List(round) if *round == fill.round => {
                 if let Some(list) = fill.lists.get_mut(&question.peer) {
                     list.is_asked = false;
                 }
@@ -438,7 +438,10 @@ impl Bootstrap {
         let gives_up = state.failures >= PEER_FAILURES;
         self.restore(question);
         if gives_up {
-            let text = format!("node {peer} gives no blocks of shard {} and others for now: {why}", shard.0);
+            let text = format!(
+                "cannot fetch blocks from node {peer} for now, including those of shard {}: {why}",
+                shard.0
+            );
             effects.push(Effect::Log { level: Level::Info, text });
             self.lose(peer);
         }
@@ -451,16 +454,16 @@ impl Bootstrap {
 
     /// Handles a response that is malformed or does not match the peer's listing. The peer is no longer used for that
     /// window, or for the whole fill if the response was a list.
-    fn lied(&mut self, question: Question, why: &str, effects: &mut Vec<Effect>) {
+    fn on_invalid_data(&mut self, question: Question, why: &str, effects: &mut Vec<Effect>) {
         let Question { of, peer, what, .. } = question;
         let Some(fill) = self.fill(of) else { return };
         fill.gave_back(&what);
         match what {
-            What::List(_) => fill.leave(peer),
-            What::Tail(key) | What::Piece(key, _) => fill.forsake(key.0, peer),
+            RequestKind::List(_) => fill.leave(peer),
+            RequestKind::Tail(key) | RequestKind::Piece(key, _) => fill.drop_peer(key.0, peer),
         }
         self.refused += 1;
-        let text = format!("what node {peer} sent of shard {} was refused: {why}", of.0.0);
+        let text = format!("rejected a block that node {peer} sent for shard {}: {why}", of.0.0);
         effects.push(Effect::Log { level: Level::Warn, text });
     }
 
@@ -494,20 +497,32 @@ impl Bootstrap {
             }
             (Task::Finish(key), Done::Finished) => fill.finished(key),
             (Task::Begin(key, peer), Done::Refused(why)) => {
-                self.lied(Question { of, peer, what: What::Tail(key), until_ms: 0 }, &why, effects);
+                self.on_invalid_data(
+                    Question { of, peer, what: RequestKind::Tail(key), until_ms: 0 },
+                    &why,
+                    effects,
+                );
             }
             (Task::Write(key, peer, range), Done::Refused(why)) => {
-                self.lied(Question { of, peer, what: What::Piece(key, range), until_ms: 0 }, &why, effects);
+                self.on_invalid_data(
+                    Question { of, peer, what: RequestKind::Piece(key, range), until_ms: 0 },
+                    &why,
+                    effects,
+                );
             }
             (Task::Finish(key), Done::Refused(why)) => {
                 // Every page passed its checksum, so all peers with this file have the same bad content.
                 let sources = fill.copies.get(&key).map(|copy| copy.sources.clone());
                 for peer in sources.unwrap_or_default() {
-                    self.lied(Question { of, peer, what: What::Tail(key), until_ms: 0 }, &why, effects);
+                    self.on_invalid_data(
+                        Question { of, peer, what: RequestKind::Tail(key), until_ms: 0 },
+                        &why,
+                        effects,
+                    );
                 }
             }
             (_, Done::Failed(why)) => fill.failure = Some(why),
-            (_, done) => fill.failure = Some(format!("BUG: {done:?} came of other work")),
+            (_, done) => fill.failure = Some(format!("BUG: {done:?} does not match the pending operation")),
         }
     }
 
@@ -519,7 +534,7 @@ impl Bootstrap {
         *blocks += fill.tally.blocks;
     }
 
-    fn filled(&mut self, (shard, number): Of, effects: &mut Vec<Effect>) {
+    fn filled(&mut self, (shard, number): CopyId, effects: &mut Vec<Effect>) {
         if self.fills.get(&shard).is_none_or(|fill| fill.number != number) {
             return;
         }
@@ -598,14 +613,14 @@ impl Bootstrap {
                 self.work(
                     Some((shard, fill.number)),
                     Task::Survey,
-                    Local::Survey { shard, windows },
+                    BootstrapWork::Survey { shard, windows },
                     effects,
                 );
             }
             Phase::Surveying | Phase::Ending => {}
             Phase::Copying => {
                 for id in std::mem::take(&mut fill.dropped) {
-                    let local = Local::Abandon { shards: vec![shard], only: Some(id) };
+                    let local = BootstrapWork::Abandon { shards: vec![shard], only: Some(id) };
                     self.work(Some((shard, fill.number)), Task::Abandon, local, effects);
                 }
                 self.copy(now_ms, fill, effects);
@@ -635,7 +650,7 @@ impl Bootstrap {
         }
         fill.phase = Phase::Ending;
         let shards = vec![fill.shard];
-        self.work(of, Task::End, Local::Abandon { shards, only: None }, effects);
+        self.work(of, Task::End, BootstrapWork::Abandon { shards, only: None }, effects);
     }
 
     fn list(&mut self, now_ms: u64, fill: &mut Fill, effects: &mut Vec<Effect>) {
@@ -643,8 +658,8 @@ impl Bootstrap {
         for (peer, list) in &mut fill.lists {
             let may = !list.is_complete && !list.is_asked && self.has_room();
             if may && self.free(now_ms, &[*peer]).is_some() {
-                let ask = Ask::Blocks { after: list.blocks.last().map(|block| block.id) };
-                list.is_asked = self.ask(now_ms, (of, *peer), What::List(round), ask, effects);
+                let ask = BlockQuery::Blocks { after: list.blocks.last().map(|block| block.id) };
+                list.is_asked = self.ask(now_ms, (of, *peer), RequestKind::List(round), ask, effects);
             }
         }
     }
@@ -676,8 +691,8 @@ impl Bootstrap {
             Stage::Tail => {
                 let source = self.has_room().then(|| self.free(now_ms, &copy.sources)).flatten();
                 let Some(peer) = source else { return };
-                let ask = Ask::Piece { id, at: copy.block.tail_at(), len: copy.block.tail_bytes };
-                if self.ask(now_ms, (of, peer), What::Tail(key), ask, effects) {
+                let ask = BlockQuery::Piece { id, at: copy.block.tail_at(), len: copy.block.tail_bytes };
+                if self.ask(now_ms, (of, peer), RequestKind::Tail(key), ask, effects) {
                     copy.stage = Stage::TailAsked;
                 }
             }
@@ -686,8 +701,8 @@ impl Bootstrap {
                     && let Some(peer) = self.free(now_ms, &copy.sources)
                     && let Some(range) = copy.todo.pop_front()
                 {
-                    let ask = Ask::Piece { id, at: range.start, len: range.end - range.start };
-                    if !self.ask(now_ms, (of, peer), What::Piece(key, range.clone()), ask, effects) {
+                    let ask = BlockQuery::Piece { id, at: range.start, len: range.end - range.start };
+                    if !self.ask(now_ms, (of, peer), RequestKind::Piece(key, range.clone()), ask, effects) {
                         copy.todo.push_front(range);
                         break;
                     }
@@ -695,7 +710,7 @@ impl Bootstrap {
                 }
                 if copy.todo.is_empty() && copy.under_way == 0 {
                     copy.stage = Stage::Finishing;
-                    self.work(Some(of), Task::Finish(key), Local::Finish { shard, id }, effects);
+                    self.work(Some(of), Task::Finish(key), BootstrapWork::Finish { shard, id }, effects);
                 }
             }
             Stage::TailAsked | Stage::Beginning | Stage::Finishing => {}
@@ -705,11 +720,11 @@ impl Bootstrap {
 
 impl Fill {
     /// Requeues a tail or piece whose request failed or returned bad data.
-    fn gave_back(&mut self, what: &What) {
-        let (What::Tail(key) | What::Piece(key, _)) = what else { return };
+    fn gave_back(&mut self, what: &RequestKind) {
+        let (RequestKind::Tail(key) | RequestKind::Piece(key, _)) = what else { return };
         let Some(copy) = self.copies.get_mut(key) else { return };
         match what {
-            What::Piece(_, range) => {
+            RequestKind::Piece(_, range) => {
                 copy.under_way -= 1;
                 copy.todo.push_front(range.clone());
             }

@@ -19,16 +19,16 @@ const REASON_MAX: usize = 512;
 
 /// A bootstrap request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct BlockRequest {
     /// The sender's placement epoch.
     pub epoch: u64,
     pub shard: Shard,
-    pub ask: Ask,
+    pub ask: BlockQuery,
 }
 
 /// The operation requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum BlockQuery {
     /// Lists the sealed blocks in id order, one page at a time.
     Blocks {
         /// Only ids greater than this are listed. `None` starts at the beginning.
@@ -44,17 +44,17 @@ pub enum Ask {
     },
 }
 
-/// The response to a [`Request`].
+/// The response to a [`BlockRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The response to [`Ask::Blocks`].
+    /// The response to [`BlockQuery::Blocks`].
     Blocks {
         /// Sorted by id.
         blocks: Vec<SealedBlock>,
         /// Whether another page follows.
         more: bool,
     },
-    /// The response to [`Ask::Piece`], with exactly the requested number of bytes.
+    /// The response to [`BlockQuery::Piece`], with exactly the requested number of bytes.
     Piece(Bytes),
     /// The block no longer exists.
     Gone,
@@ -125,19 +125,19 @@ fn block(input: &mut Reader<'_>) -> Result<SealedBlock, Malformed> {
     Ok(SealedBlock { id, range: window, span, samples, bytes, tail_bytes, seal, digest })
 }
 
-impl Request {
+impl BlockRequest {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
         out.u64(self.epoch);
         out.varint(u64::from(self.shard.0));
         match self.ask {
-            Ask::Blocks { after: None } => out.u8(1),
-            Ask::Blocks { after: Some(after) } => {
+            BlockQuery::Blocks { after: None } => out.u8(1),
+            BlockQuery::Blocks { after: Some(after) } => {
                 out.u8(2);
                 out.u128(after);
             }
-            Ask::Piece { id, at, len } => {
+            BlockQuery::Piece { id, at, len } => {
                 out.u8(3);
                 out.u128(id);
                 out.varint(at);
@@ -147,25 +147,25 @@ impl Request {
         out.0
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
-        let mut input = Reader::new(bytes, "question for blocks");
+    pub fn decode(bytes: &[u8]) -> Result<BlockRequest, Malformed> {
+        let mut input = Reader::new(bytes, "block request");
         version(&mut input)?;
         let epoch = input.u64()?;
         let shard = input.shard()?;
         let ask = match input.u8()? {
-            1 => Ask::Blocks { after: None },
-            2 => Ask::Blocks { after: Some(input.u128()?) },
+            1 => BlockQuery::Blocks { after: None },
+            2 => BlockQuery::Blocks { after: Some(input.u128()?) },
             3 => {
                 let (id, at, len) = (input.u128()?, input.varint()?, input.varint()?);
                 if len == 0 || len > PIECE_BYTES_MAX {
                     return Err(input.malformed());
                 }
-                Ask::Piece { id, at, len }
+                BlockQuery::Piece { id, at, len }
             }
             _ => return Err(input.malformed()),
         };
         input.end()?;
-        Ok(Request { epoch, shard, ask })
+        Ok(BlockRequest { epoch, shard, ask })
     }
 }
 
@@ -228,7 +228,7 @@ impl Reply {
 
     /// Decodes a response without copying the bytes of a piece.
     pub fn decode(bytes: Bytes) -> Result<Reply, Malformed> {
-        let mut input = Reader::new(&bytes, "answer with blocks");
+        let mut input = Reader::new(&bytes, "block response");
         version(&mut input)?;
         let reply = match input.u8()? {
             1 => {

@@ -48,5 +48,5 @@ mod work;
 pub use event::{Effect, Event, Filled, Notice, Options, Progress, Report};
 pub use given_up::is_given_up;
 pub use machine::Bootstrap;
-pub use message::{Ask, PIECE_BYTES_MAX, Reply, Request};
-pub use work::{Done, Local, perform, serve};
+pub use message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
+pub use work::{BootstrapWork, Done, perform, serve};

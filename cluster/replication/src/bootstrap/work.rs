@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::message::{self, Ask, PAGE_BLOCKS, Reply, Request};
+use super::message::{self, BlockQuery, BlockRequest, PAGE_BLOCKS, Reply};
 use bytes::Bytes;
 use cluster_core::view::View;
 use cluster_core::wire::Malformed;
@@ -10,7 +10,7 @@ use model::{Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, Ti
 
 /// A storage operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum BootstrapWork {
     /// Reads the ids of the local blocks and the digests of `windows`.
     Survey { shard: Shard, windows: Vec<TimeRange> },
     /// Begins or resumes the import of a block.
@@ -41,19 +41,19 @@ pub enum Local {
     },
 }
 
-/// The result of a [`Local`] operation.
+/// The result of a [`BootstrapWork`] operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// The result of [`Local::Survey`].
+    /// The result of [`BootstrapWork::Survey`].
     Surveyed {
         /// Ids of the local blocks, in ascending order.
         ids: Vec<u128>,
         /// One digest per window, in the order requested.
         digests: Vec<Digest>,
     },
-    /// The result of [`Local::Begin`].
+    /// The result of [`BootstrapWork::Begin`].
     Begun(Import),
-    /// Success of [`Local::Write`], [`Local::Finish`] or [`Local::Abandon`].
+    /// Success of [`BootstrapWork::Write`], [`BootstrapWork::Finish`] or [`BootstrapWork::Abandon`].
     Finished,
     /// The data from the peer failed verification. Nothing was changed.
     Refused(String),
@@ -62,7 +62,7 @@ pub enum Done {
 }
 
 /// Executes a storage operation on `replica`.
-pub fn perform(replica: &dyn Replica, local: Local) -> Done {
+pub fn perform(replica: &dyn Replica, local: BootstrapWork) -> Done {
     match try_perform(replica, local) {
         Ok(done) => done,
         Err(error @ Error::Corrupt { .. }) => Done::Refused(error.to_string()),
@@ -70,21 +70,21 @@ pub fn perform(replica: &dyn Replica, local: Local) -> Done {
     }
 }
 
-fn try_perform(replica: &dyn Replica, local: Local) -> Result<Done, Error> {
+fn try_perform(replica: &dyn Replica, local: BootstrapWork) -> Result<Done, Error> {
     let sealed = files(replica)?;
     match local {
-        Local::Survey { shard, windows } => {
+        BootstrapWork::Survey { shard, windows } => {
             let mut ids: Vec<u128> = sealed.list(shard)?.iter().map(|block| block.id).collect();
             ids.sort_unstable();
             let digests = windows.into_iter().map(|window| replica.digest(shard, window));
             return Ok(Done::Surveyed { ids, digests: digests.collect::<Result<_, _>>()? });
         }
-        Local::Begin { shard, block, tail, deleted } => {
+        BootstrapWork::Begin { shard, block, tail, deleted } => {
             return Ok(Done::Begun(sealed.begin_import(shard, &block, &tail, deleted)?));
         }
-        Local::Write { shard, id, at, piece } => sealed.import(shard, id, at, &piece)?,
-        Local::Finish { shard, id } => sealed.finish_import(shard, id)?,
-        Local::Abandon { shards, only } => {
+        BootstrapWork::Write { shard, id, at, piece } => sealed.import(shard, id, at, &piece)?,
+        BootstrapWork::Finish { shard, id } => sealed.finish_import(shard, id)?,
+        BootstrapWork::Abandon { shards, only } => {
             shards.into_iter().try_for_each(|shard| sealed.abandon_imports(shard, only))?;
         }
     }
@@ -98,7 +98,7 @@ fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
 /// Handles a bootstrap request from a peer that the transport has authenticated. Checks the epoch and that this node
 /// holds a readable replica of the shard. Returns an error only if the request is malformed.
 pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let Request { epoch, shard, ask } = Request::decode(request)?;
+    let BlockRequest { epoch, shard, ask } = BlockRequest::decode(request)?;
     let known = view.epoch();
     let refusal = if epoch < known {
         Reply::Stale { epoch: known }
@@ -116,10 +116,10 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     Ok(refusal.encode())
 }
 
-fn look(replica: &dyn Replica, shard: Shard, ask: Ask) -> Result<Vec<u8>, Error> {
+fn look(replica: &dyn Replica, shard: Shard, ask: BlockQuery) -> Result<Vec<u8>, Error> {
     let sealed = files(replica)?;
     match ask {
-        Ask::Blocks { after } => {
+        BlockQuery::Blocks { after } => {
             let mut blocks = sealed.list(shard)?;
             blocks.retain(|block| after.is_none_or(|after| block.id > after));
             blocks.sort_unstable_by_key(|block| block.id);
@@ -127,7 +127,7 @@ fn look(replica: &dyn Replica, shard: Shard, ask: Ask) -> Result<Vec<u8>, Error>
             blocks.truncate(PAGE_BLOCKS);
             Ok(Reply::Blocks { blocks, more }.encode())
         }
-        Ask::Piece { id, at, len } => {
+        BlockQuery::Piece { id, at, len } => {
             let piece = message::piece(len, |into| sealed.read(shard, id, at, into))?;
             Ok(piece.unwrap_or_else(|| Reply::Gone.encode()))
         }

@@ -2,7 +2,7 @@
 
 use super::replay::{self, Replay, Replayed, Situation};
 use super::{Chunk, Store};
-use crate::write::{Most, Session};
+use crate::write::{FrameLimits, Session};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::NodeId;
@@ -23,11 +23,11 @@ const REPLY_MS: u32 = 10_000;
 const BYTES_PER_SECOND: u64 = 8 << 20;
 
 type Event = machine::Event<Done, Infallible>;
-type Effect = machine::Effect<Local, Infallible>;
+type Effect = machine::Effect<HintWork, Infallible>;
 
 /// An operation on the store. Operations must be performed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum HintWork {
     /// [`Store::commit`].
     Commit,
     /// [`Store::expire`].
@@ -40,42 +40,42 @@ pub enum Local {
     Forget(NodeId),
 }
 
-/// The result of a [`Local`].
+/// The result of a [`HintWork`].
 #[derive(Debug)]
 pub struct Done {
-    /// The hints loaded by [`Local::Load`], or the disk error of any operation.
+    /// The hints loaded by [`HintWork::Load`], or the disk error of any operation.
     pub loaded: Result<Option<Chunk>, disk::Error>,
     /// The nodes that have pending hints after the operation.
     waiting: Vec<NodeId>,
 }
 
 /// Performs an operation on the store. Blocks.
-pub fn perform(store: &Store, now: Timestamp, local: Local) -> Done {
+pub fn perform(store: &Store, now: Timestamp, local: HintWork) -> Done {
     let loaded = match local {
-        Local::Commit => store.commit().map(|()| None),
-        Local::Expire => store.expire(now).map(|()| None),
-        Local::Load(node) => store.load(node, now),
-        Local::Remove(node, segment) => store.remove(node, segment).map(|()| None),
-        Local::Forget(node) => store.forget(node).map(|()| None),
+        HintWork::Commit => store.commit().map(|()| None),
+        HintWork::Expire => store.expire(now).map(|()| None),
+        HintWork::Load(node) => store.load(node, now),
+        HintWork::Remove(node, segment) => store.remove(node, segment).map(|()| None),
+        HintWork::Forget(node) => store.forget(node).map(|()| None),
     };
     Done { loaded, waiting: store.nodes().into_iter().map(|(node, _)| node).collect() }
 }
 
 /// Delivery settings, fixed for the lifetime of the process.
-pub struct Terms {
+pub struct DeliveryOptions {
     /// The session to put in frame headers.
     pub session: Session,
     /// The local replica, used to look up labels.
     pub replica: Arc<dyn Replica>,
     /// Size limits of a frame.
-    pub most: Most,
+    pub frame_limits: FrameLimits,
     /// Maximum age of a hint.
     pub age_max_ms: u64,
 }
 
 /// State machine that sends missed writes to nodes that have come back.
 pub struct Delivery {
-    terms: Terms,
+    options: DeliveryOptions,
     view: Option<Arc<View>>,
     replays: BTreeMap<NodeId, Replay>,
     /// Maps each pending token to the node whose replay is waiting for the result.
@@ -112,9 +112,9 @@ impl Machine for Delivery {
 
 impl Delivery {
     /// Creates the state machine. It learns which nodes have hints from the result of its first commit.
-    pub fn new(terms: Terms) -> Delivery {
+    pub fn new(options: DeliveryOptions) -> Delivery {
         Delivery {
-            terms,
+            options,
             view: None,
             replays: BTreeMap::new(),
             awaited: BTreeMap::new(),
@@ -140,11 +140,11 @@ impl Delivery {
     fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if now.ms >= self.commit_at_ms {
             self.commit_at_ms = now.ms + COMMIT_MS;
-            self.committing = self.committing.or_else(|| Some(self.work(Local::Commit, effects)));
+            self.committing = self.committing.or_else(|| Some(self.work(HintWork::Commit, effects)));
         }
         if now.ms >= self.expire_at_ms {
             self.expire_at_ms = now.ms + EXPIRE_MS;
-            self.work(Local::Expire, effects);
+            self.work(HintWork::Expire, effects);
         }
         for node in self.replays.keys().copied().collect::<Vec<_>>() {
             self.step_replay(now, node, replay::Event::Tick, effects);
@@ -160,12 +160,12 @@ impl Delivery {
             if view.nodes.contains_key(&node) {
                 self.replays.entry(node).or_insert_with(|| Replay::new(node, BYTES_PER_SECOND));
             } else if !planted(Mistake::KeepHintsOfRemoved) {
-                self.work(Local::Forget(node), effects);
+                self.work(HintWork::Forget(node), effects);
             }
         }
     }
 
-    fn work(&mut self, local: Local, effects: &mut Vec<Effect>) -> u64 {
+    fn work(&mut self, local: HintWork, effects: &mut Vec<Effect>) -> u64 {
         self.tokens += 1;
         effects.push(Effect::Work { token: self.tokens, local });
         self.tokens
@@ -181,12 +181,12 @@ impl Delivery {
         let (Some(view), Some(replay)) = (&self.view, self.replays.get_mut(&node)) else { return };
         let situation = Situation {
             now_ms: now.ms,
-            oldest: Timestamp(now.wall.0.saturating_sub_unsigned(self.terms.age_max_ms)),
+            oldest: Timestamp(now.wall.0.saturating_sub_unsigned(self.options.age_max_ms)),
             view,
-            session: self.terms.session,
-            replica: &*self.terms.replica,
+            session: self.options.session,
+            replica: &*self.options.replica,
             timeout_ms: REPLY_MS,
-            most: self.terms.most,
+            frame_limits: self.options.frame_limits,
         };
         let (before, why_dropped) = (replay.replayed(), replay.why_dropped().to_owned());
         let why_refused = replay.why_refused().map(str::to_owned);
@@ -202,22 +202,18 @@ impl Delivery {
             effects.push(Effect::Log { level: Level::Warn, text });
         };
         if after.dropped > before.dropped && (before.dropped == 0 || why_dropped != replay.why_dropped()) {
-            warn(
-                "a write that a node missed was dropped, for good; repair brings its rows",
-                replay.why_dropped(),
-            );
+            warn("dropped a hint; repair will deliver its rows instead", replay.why_dropped());
         }
         if let Some(why) = replay.why_refused().filter(|why| why_refused.as_deref() != Some(why)) {
-            warn(
-                "a node does not take the writes that it missed; they are kept, and sent again until they expire",
-                why,
-            );
+            warn("a node rejects its hints; retrying until they expire", why);
         }
         match wanted {
             None => {}
-            Some(replay::Effect::Remove(segment)) => drop(self.work(Local::Remove(node, segment), effects)),
+            Some(replay::Effect::Remove(segment)) => {
+                drop(self.work(HintWork::Remove(node, segment), effects))
+            }
             Some(replay::Effect::Load) => {
-                let token = self.work(Local::Load(node), effects);
+                let token = self.work(HintWork::Load(node), effects);
                 self.awaited.insert(token, node);
             }
             Some(replay::Effect::Send(frame)) => {

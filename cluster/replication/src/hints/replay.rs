@@ -13,7 +13,7 @@
 
 use crate::hints::{Chunk, Hint};
 use crate::rows::{self, Decoder, Limits, NoNumbers, sections};
-use crate::write::{Header, Most, Reply, Session, encode_sections, pieces};
+use crate::write::{FrameLimits, Header, Reply, Session, encode_sections, pieces};
 use bytes::Bytes;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
@@ -42,7 +42,7 @@ pub struct Situation<'a> {
     /// Timeout for a reply.
     pub timeout_ms: u32,
     /// Size limits of a frame.
-    pub most: Most,
+    pub frame_limits: FrameLimits,
 }
 
 /// An input to a [`Replay`].
@@ -270,7 +270,7 @@ impl Replay {
             }
             while let Some(part) = self.current.parts.front() {
                 match held(situation.view, self.node, &part.sections) {
-                    Some(sections) if sections.len() > situation.most.bytes => {
+                    Some(sections) if sections.len() > situation.frame_limits.bytes => {
                         self.current.parts.pop_front();
                         self.give_up("a histogram does not fit into a frame");
                     }
@@ -332,7 +332,7 @@ impl Replay {
         }
         sent.series = labelled;
         if only.len() < positions.len() {
-            self.give_up("it lacks series whose labels are not known here any more");
+            self.give_up("it lacks series whose labels this node no longer has");
         }
         for sections in encoded(situation, &sent, &only).into_iter().rev() {
             self.current.parts.push_front(SectionGroup { sections, round: 2 });
@@ -343,7 +343,7 @@ impl Replay {
 /// Encodes the series in `only` as groups of sections that each fit into a frame.
 fn encoded(situation: &Situation<'_>, batch: &Batch, only: &[u32]) -> Vec<Vec<u8>> {
     let shards = situation.view.shards();
-    match pieces(batch, Some(only), &situation.most) {
+    match pieces(batch, Some(only), &situation.frame_limits) {
         None if only.is_empty() => Vec::new(),
         None => vec![encode_sections(batch, Some(only), shards)],
         Some(pieces) => pieces.iter().map(|piece| encode_sections(&piece.batch, None, shards)).collect(),
@@ -363,17 +363,17 @@ fn decode(
 /// Splits a hint into parts that fit into frames. An oversized hint dates from before large writes were split.
 fn parts(situation: &Situation<'_>, hint: &[u8]) -> Result<VecDeque<SectionGroup>, rows::Error> {
     let part = |sections: Vec<u8>| SectionGroup { sections, round: 1 };
-    let most = situation.most.bytes;
-    if hint.len() <= most {
+    let bytes_max = situation.frame_limits.bytes;
+    if hint.len() <= bytes_max {
         return Ok(VecDeque::from([part(hint.to_vec())]));
     }
     let (mut parts, mut gathered) = (VecDeque::new(), Vec::new());
     for section in sections(hint) {
         let section = section?;
-        if gathered.len() + section.bytes.len() > most && !gathered.is_empty() {
+        if gathered.len() + section.bytes.len() > bytes_max && !gathered.is_empty() {
             parts.push_back(part(std::mem::take(&mut gathered)));
         }
-        if section.bytes.len() <= most {
+        if section.bytes.len() <= bytes_max {
             gathered.extend_from_slice(section.bytes);
             continue;
         }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::rows::Limits;
-use crate::write::{Header, Missed, Most, Received, Receiver, Reply, Session};
+use crate::write::{FrameLimits, Header, Missed, Received, Receiver, Reply, Session};
 use cluster_core::placement::NodeId;
 use cluster_core::view::{Health, View};
 use cluster_testing::{KEY, Memory, batch, labels, view};
@@ -120,8 +120,8 @@ fn the_oldest_hints_make_room_and_old_ones_expire() {
 
 /// Returns the context for a step of the sending node.
 fn situation<'a>(now_ms: u64, view: &'a View, replica: &'a Memory) -> Situation<'a> {
-    let (session, most) = (Session::new(1, 1), Most::of_frame(16 << 20));
-    Situation { now_ms, oldest: Timestamp(0), view, session, replica, timeout_ms: 1000, most }
+    let (session, frame_limits) = (Session::new(1, 1), FrameLimits::of_frame(16 << 20));
+    Situation { now_ms, oldest: Timestamp(0), view, session, replica, timeout_ms: 1000, frame_limits }
 }
 
 fn chunk(hints: impl IntoIterator<Item = Vec<u8>>) -> Option<Chunk> {
@@ -218,7 +218,7 @@ fn a_replay_waits_for_the_node_sends_everything_and_brings_labels_where_they_are
     let expected = ["a", "b", "c"].map(|name| KEY.id(labels(name, &[]).as_bytes()));
     assert_eq!(ids, expected.into());
     assert_eq!(replay.replayed(), Replayed { delivered: 2, dropped: 1, expired_bytes: 0 });
-    assert!(replay.why_dropped().contains("labels are not known"), "{}", replay.why_dropped());
+    assert!(replay.why_dropped().contains("labels this node no longer has"), "{}", replay.why_dropped());
     assert_eq!(store.nodes(), []);
 }
 
@@ -240,19 +240,19 @@ fn a_hint_that_is_too_large_for_a_frame_goes_out_in_several_and_so_do_the_labels
         encoder.push_batch(crate::rows::Name::Id(rows.series[0].id), &rows, &rows.series[0]);
         encoder.finish(rows.series[0].id.shard(SHARDS), 0, &mut hint);
     }
-    let most = Most { bytes: 1500, ..Most::of_frame(0) };
-    assert!(hint.len() > 10 * most.bytes);
+    let frame_limits = FrameLimits { bytes: 1500, ..FrameLimits::of_frame(0) };
+    assert!(hint.len() > 10 * frame_limits.bytes);
     let view = view(1, 3, 3, SHARDS);
     let mut replay = Replay::new(NODE, u64::MAX);
     let mut effect = None;
     let mut frames = 0;
     for now_ms in 0..10_000 {
-        let situation = Situation { most, ..situation(now_ms, &view, &own) };
+        let situation = Situation { frame_limits, ..situation(now_ms, &view, &own) };
         effect = match effect {
             None => replay.step(&situation, Event::Tick),
             Some(Effect::Load) => replay.step(&situation, Event::Loaded(chunk([hint.clone()]))),
             Some(Effect::Send(frame)) => {
-                assert!(frame.len() <= most.bytes + Header::BYTES, "{}", frame.len());
+                assert!(frame.len() <= frame_limits.bytes + Header::BYTES, "{}", frame.len());
                 frames += 1;
                 replay.step(&situation, Event::Reply(&target.receive(&frame)))
             }

@@ -1,37 +1,34 @@
 //! Validates a response as its chunks arrive.
 
-use super::coordinator::Why;
+use super::coordinator::FailureReason;
 use super::packed::Unpacker;
 use super::wire::Chunk;
 use crate::rows;
 use model::{Digest, Labels, Matcher, Samples, SeriesId, Shard, ShardSet, TimeRange};
 
 /// The result of processing one chunk.
-pub(super) enum Taken<'a> {
+pub(super) enum ChunkOutcome<'a> {
     /// The header arrived, so the replica is working on the request.
     Begun,
     /// A content chunk, which the caller must still validate.
     Content(Chunk<'a>),
     Complete {
         shards: ShardSet,
-        refused: Vec<(Shard, Why)>,
+        refused: Vec<(Shard, FailureReason)>,
         truncated: bool,
         warnings: Vec<String>,
     },
     /// The request's series limit was exceeded.
-    Limit {
-        max: u64,
-        got: u64,
-    },
+    Limit { max: u64, got: u64 },
     /// The request was refused, or the response is invalid.
-    Failed(Why),
+    Failed(FailureReason),
 }
 
 /// The state of a response that is being received.
 pub(super) struct Incoming {
     /// The requested shards.
     asked: ShardSet,
-    header: Option<(ShardSet, Vec<(Shard, Why)>)>,
+    header: Option<(ShardSet, Vec<(Shard, FailureReason)>)>,
     /// Number of content items received so far, to check against the count in the end chunk.
     count: u64,
     pub open: bool,
@@ -53,22 +50,22 @@ impl Incoming {
     }
 
     /// Decodes the next chunk and checks that it is valid at this point of the stream.
-    pub fn take<'a>(&mut self, bytes: &'a [u8]) -> Taken<'a> {
-        let malformed = |what: &str| Taken::Failed(Why::Malformed(what.to_owned()));
+    pub fn take<'a>(&mut self, bytes: &'a [u8]) -> ChunkOutcome<'a> {
+        let malformed = |what: &str| ChunkOutcome::Failed(FailureReason::Malformed(what.to_owned()));
         let chunk = match Chunk::decode(bytes) {
             Ok(chunk) => chunk,
             Err(error) => return malformed(&error.to_string()),
         };
         match (chunk, &mut self.header) {
-            (Chunk::Refused(why), _) => Taken::Failed(why),
-            (Chunk::Limit { max, got }, _) => Taken::Limit { max, got },
+            (Chunk::Refused(why), _) => ChunkOutcome::Failed(why),
+            (Chunk::Limit { max, got }, _) => ChunkOutcome::Limit { max, got },
             (Chunk::Header { shards, refused }, header @ None) => {
                 let answers = shards.iter().chain(refused.iter().map(|(shard, _)| *shard));
                 if !answers.into_iter().all(|shard| self.asked.contains(shard)) {
-                    return malformed("it answers for shards that it was not asked for");
+                    return malformed("it covers shards that were not requested");
                 }
                 *header = Some((shards, refused));
-                Taken::Begun
+                ChunkOutcome::Begun
             }
             (_, None) => malformed("its header is missing"),
             (Chunk::Header { .. }, Some(_)) => malformed("it has two headers"),
@@ -76,11 +73,11 @@ impl Incoming {
             {
                 true => {
                     let (shards, refused) = (shards.clone(), refused.clone());
-                    Taken::Complete { shards, refused, truncated, warnings }
+                    ChunkOutcome::Complete { shards, refused, truncated, warnings }
                 }
                 false => malformed("a part of it is missing"),
             },
-            (content, Some(_)) => Taken::Content(content),
+            (content, Some(_)) => ChunkOutcome::Content(content),
         }
     }
 }
@@ -126,16 +123,16 @@ impl Received {
             let follows = self.sections.last().is_some_and(|before| before.id == id);
             let is_expected = (rules.expected)(id, labels.is_some()) || follows && labels.is_none();
             if !is_expected {
-                return Err("it gives a series that it was not asked for".into());
+                return Err("it contains a series that was not requested".into());
             }
             if let Some(labels) = &labels {
                 let matches = |m: &Matcher| m.matches(labels.get(&m.name).unwrap_or(""));
                 if !rules.matchers.iter().all(matches) {
-                    return Err("it gives a series that does not match".into());
+                    return Err("it contains a series that does not match the selector".into());
                 }
             }
             if !lies_in(&samples, rules.range) {
-                return Err("it gives samples outside the range".into());
+                return Err("it contains samples outside the time range".into());
             }
             self.sections.push(Packed {
                 id,

@@ -52,7 +52,7 @@ pub enum Mode {
 
 /// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct ReplicaRead {
     /// Request number, unique within this read.
     pub number: u32,
     /// The target node, which may be the local one.
@@ -65,7 +65,7 @@ pub struct Ask {
 
 /// The reason why a replica gave no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum FailureReason {
     /// The replica's data in the requested range failed a checksum.
     Damaged(String),
     /// The replica has no readable copy of the shard.
@@ -81,21 +81,21 @@ pub enum Why {
     Malformed(String),
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for FailureReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Damaged(what) => write!(f, "damaged: {what}"),
-            Why::NotHeld => f.write_str("it holds no copy"),
-            Why::Stale(epoch) => write!(f, "it knows the newer placement {epoch}"),
-            Why::Behind(epoch) => write!(f, "it knows only the older placement {epoch}"),
-            Why::TimedOut => f.write_str("timed out"),
-            Why::Failed(what) => f.write_str(what),
-            Why::Malformed(what) => write!(f, "its answer was refused: {what}"),
+            FailureReason::Damaged(what) => write!(f, "damaged: {what}"),
+            FailureReason::NotHeld => f.write_str("it holds no copy"),
+            FailureReason::Stale(epoch) => write!(f, "it knows the newer placement {epoch}"),
+            FailureReason::Behind(epoch) => write!(f, "it knows only the older placement {epoch}"),
+            FailureReason::TimedOut => f.write_str("timed out"),
+            FailureReason::Failed(what) => f.write_str(what),
+            FailureReason::Malformed(what) => write!(f, "its answer was refused: {what}"),
         }
     }
 }
 
-/// An input to the [`Coordinator`]. `number` refers to [`Ask::number`].
+/// An input to the [`Coordinator`]. `number` refers to [`ReplicaRead::number`].
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A chunk of a response arrived.
@@ -106,12 +106,12 @@ pub enum Event {
         /// The shards that the response covers.
         shards: ShardSet,
         /// The shards that the replica refused, with the reasons.
-        refused: Vec<(Shard, Why)>,
+        refused: Vec<(Shard, FailureReason)>,
     },
     /// A request failed.
-    Failed { number: u32, why: Why },
+    Failed { number: u32, why: FailureReason },
     /// Invalidates a node's earlier responses, because the node failed before it delivered the remaining data.
-    Withdrawn { node: NodeId, why: Why },
+    Withdrawn { node: NodeId, why: FailureReason },
     /// Time has passed.
     Tick,
 }
@@ -119,7 +119,7 @@ pub enum Event {
 /// A record that a replica responded for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The [`Ask::number`] of the request.
+    /// The [`ReplicaRead::number`] of the request.
     pub number: u32,
     pub node: NodeId,
     pub mode: Mode,
@@ -143,7 +143,7 @@ pub enum Outcome {
 enum State {
     Pending { mode: Mode, number: u32 },
     Answered { mode: Mode, number: u32 },
-    Failed(Why),
+    Failed(FailureReason),
 }
 
 #[derive(Clone, Debug)]
@@ -221,7 +221,7 @@ impl Coordinator {
     }
 
     /// Handles an event and returns the requests to send. The first event must be [`Event::Tick`].
-    pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Ask> {
+    pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<ReplicaRead> {
         match event {
             Event::Heard { number } => {
                 if let Some(ask) = self.asks.get_mut(number as usize) {
@@ -241,7 +241,7 @@ impl Coordinator {
         for number in 0..self.asks.len() {
             let ask = &mut self.asks[number];
             if ask.open && now_ms >= self.plan.deadline_ms {
-                self.failed(number as u32, &Why::TimedOut);
+                self.failed(number as u32, &FailureReason::TimedOut);
             } else if ask.open && now_ms >= ask.heard_ms.saturating_add(ask.patience_ms) {
                 ask.slow = true;
             }
@@ -266,7 +266,9 @@ impl Coordinator {
 
     /// Returns whether any request failed because a placement change has not yet reached every node.
     pub fn is_behind(&self) -> bool {
-        let passing = |why: &Why| matches!(why, Why::Stale(_) | Why::Behind(_) | Why::NotHeld);
+        let passing = |why: &FailureReason| {
+            matches!(why, FailureReason::Stale(_) | FailureReason::Behind(_) | FailureReason::NotHeld)
+        };
         let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
         tried.any(|tried| matches!(&tried.state, State::Failed(why) if passing(why)))
     }
@@ -299,11 +301,11 @@ impl Coordinator {
         Some(Outcome::Done { answers, warnings })
     }
 
-    fn answered(&mut self, number: u32, covered: &ShardSet, refused: Vec<(Shard, Why)>) {
+    fn answered(&mut self, number: u32, covered: &ShardSet, refused: Vec<(Shard, FailureReason)>) {
         if let Some(ask) = self.asks.get_mut(number as usize) {
             ask.open = false;
         }
-        let refused: BTreeMap<Shard, Why> = refused.into_iter().collect();
+        let refused: BTreeMap<Shard, FailureReason> = refused.into_iter().collect();
         for (shard, reading) in &mut self.shards {
             let Some(at) = reading.pending(number) else { continue };
             let mut tried = reading.tried.remove(at);
@@ -311,13 +313,13 @@ impl Coordinator {
             tried.state = match refused.get(shard) {
                 Some(why) => State::Failed(why.clone()),
                 None if covered.contains(*shard) => State::Answered { mode, number },
-                None => State::Failed(Why::Malformed("it says nothing of the shard".into())),
+                None => State::Failed(FailureReason::Malformed("it omits the shard".into())),
             };
             reading.tried.push(tried);
         }
     }
 
-    fn failed(&mut self, number: u32, why: &Why) {
+    fn failed(&mut self, number: u32, why: &FailureReason) {
         if let Some(ask) = self.asks.get_mut(number as usize) {
             ask.open = false;
         }
@@ -329,7 +331,7 @@ impl Coordinator {
     }
 
     /// Returns the requests that are still needed. Shards with the same node and parameters share one request.
-    fn ask(&mut self, now_ms: u64) -> Vec<Ask> {
+    fn ask(&mut self, now_ms: u64) -> Vec<ReplicaRead> {
         if now_ms >= self.plan.deadline_ms {
             return Vec::new();
         }
@@ -354,7 +356,7 @@ impl Coordinator {
                 false => self.plan.hedge_after_ms,
             };
             self.asks.push(Pending { node, heard_ms: now_ms, patience_ms, slow: false, open: true });
-            asks.push(Ask { number, node, shards: shards.into_iter().collect(), mode, damaged });
+            asks.push(ReplicaRead { number, node, shards: shards.into_iter().collect(), mode, damaged });
         }
         asks
     }
@@ -488,7 +490,7 @@ impl Reading {
         }
         // No untried replica is left. Use a damaged copy if it is the only copy or partial results are allowed.
         // Otherwise ask a replica that sent digests for its rows, if that can still produce a result.
-        let gaps = |t: &&Tried| matches!(t.state, State::Failed(Why::Damaged(_))) && !t.damaged;
+        let gaps = |t: &&Tried| matches!(t.state, State::Failed(FailureReason::Damaged(_))) && !t.damaged;
         if self.replicas == 1 || plan.partial {
             let mode = Mode::Whole;
             wanted.extend(self.tried.iter().filter(gaps).map(|tried| (tried.node, mode, true)));

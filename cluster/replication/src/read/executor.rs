@@ -116,7 +116,7 @@ impl Inbox {
     pub fn put(&mut self, chunk: Vec<u8>) -> Result<(), Stop> {
         let Mailbox { post, queued, bytes_max } = &self.mailbox;
         if queued.load(Ordering::Relaxed) > *bytes_max {
-            self.fail("more came than could be taken");
+            self.fail("the queued responses exceed `limits.query_fetch_bytes_max`");
             return Err(Stop);
         }
         queued.fetch_add(chunk.len() as u64, Ordering::Relaxed);

@@ -1,9 +1,9 @@
 //! State machine for a label or series lookup. The result is the union over a quorum of each shard's replicas.
 
-use super::answer::{Incoming, Taken};
-use super::coordinator::{self, Ask, Coordinator, Mode, Outcome, Plan, Why};
+use super::answer::{ChunkOutcome, Incoming};
+use super::coordinator::{self, Coordinator, FailureReason, Mode, Outcome, Plan, ReplicaRead};
 use super::select::{Bounds, Effect, Event, over_bytes};
-use super::wire::{Body, Chunk, Question, What};
+use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
 use model::{Error, LabelQuery, Labels, Limited, ShardSet, labels};
@@ -13,19 +13,19 @@ use std::sync::Arc;
 /// A lookup in progress. The local replica is queried like a remote one, through [`super::serve`].
 pub struct Lookup {
     view: Arc<View>,
-    what: What,
+    what: LookupKind,
     query: LabelQuery,
     plan: Plan,
     bounds: Bounds,
     coordinator: Coordinator,
     received: u64,
-    incoming: BTreeMap<u32, (Incoming, Got)>,
+    incoming: BTreeMap<u32, (Incoming, Collected)>,
     end: Option<Result<Limited<Vec<u8>>, Error>>,
 }
 
 /// The response of one replica.
 #[derive(Default)]
-struct Got {
+struct Collected {
     items: Vec<Vec<u8>>,
     truncated: bool,
     warnings: Vec<String>,
@@ -33,7 +33,7 @@ struct Got {
 
 impl Lookup {
     /// Creates a lookup. Its first event must be [`Event::Tick`].
-    pub fn new(view: Arc<View>, what: What, query: LabelQuery, plan: Plan, bounds: Bounds) -> Lookup {
+    pub fn new(view: Arc<View>, what: LookupKind, query: LabelQuery, plan: Plan, bounds: Bounds) -> Lookup {
         let all = ShardSet::all(view.shards());
         let shards = query.shards.as_ref().unwrap_or(&all);
         let plan = Plan { digests: false, ..plan };
@@ -48,13 +48,13 @@ impl Lookup {
             return Vec::new();
         }
         let event = match event {
-            Event::Own { .. } => unreachable!("BUG: a lookup does not read the own replica apart"),
+            Event::Own { .. } => unreachable!("BUG: a lookup got a direct read of the local replica"),
             Event::Chunk { number, bytes } => match self.chunk(number, &bytes) {
                 Some(event) => event,
                 None => return Vec::new(),
             },
             Event::Failed { number, why } => match self.incoming.get(&number) {
-                Some((incoming, _)) if incoming.open => self.failed(number, Why::Failed(why)),
+                Some((incoming, _)) if incoming.open => self.failed(number, FailureReason::Failed(why)),
                 _ => return Vec::new(),
             },
             Event::Tick => coordinator::Event::Tick,
@@ -108,10 +108,10 @@ impl Lookup {
         Ok(Limited { items, truncated, warnings: found.warnings })
     }
 
-    fn begin(&mut self, now_ms: u64, ask: Ask) -> Effect {
-        let Ask { number, node: to, shards, mode, damaged } = ask;
+    fn begin(&mut self, now_ms: u64, ask: ReplicaRead) -> Effect {
+        let ReplicaRead { number, node: to, shards, mode, damaged } = ask;
         debug_assert_eq!(mode, Mode::Whole);
-        self.incoming.insert(number, (Incoming::new(shards.clone()), Got::default()));
+        self.incoming.insert(number, (Incoming::new(shards.clone()), Collected::default()));
         let query = LabelQuery { shards: Some(shards), ..self.query.clone() };
         let timeout_ms = self.plan.deadline_ms.saturating_sub(now_ms);
         let body = Body::Lookup { what: self.what.clone(), query, damaged };
@@ -119,10 +119,10 @@ impl Lookup {
         Effect::Send { number, to, request, timeout_ms }
     }
 
-    fn failed(&mut self, number: u32, why: Why) -> coordinator::Event {
+    fn failed(&mut self, number: u32, why: FailureReason) -> coordinator::Event {
         if let Some((incoming, got)) = self.incoming.get_mut(&number) {
             incoming.open = false;
-            *got = Got::default();
+            *got = Collected::default();
         }
         coordinator::Event::Failed { number, why }
     }
@@ -136,9 +136,9 @@ impl Lookup {
         }
         let (incoming, got) = self.incoming.get_mut(&number).filter(|(incoming, _)| incoming.open)?;
         let why = match incoming.take(bytes) {
-            Taken::Begun => return Some(coordinator::Event::Heard { number }),
-            Taken::Content(Chunk::Items(items)) => {
-                let is_series = self.what == What::Series;
+            ChunkOutcome::Begun => return Some(coordinator::Event::Heard { number }),
+            ChunkOutcome::Content(Chunk::Items(items)) => {
+                let is_series = self.what == LookupKind::Series;
                 let is_right = |item: &&[u8]| match is_series {
                     true => {
                         labels::is_canonical(item)
@@ -151,20 +151,20 @@ impl Lookup {
                     got.items.extend(items.into_iter().map(<[u8]>::to_vec));
                     return Some(coordinator::Event::Heard { number });
                 }
-                Why::Malformed("it gives what was not asked for".into())
+                FailureReason::Malformed("unexpected chunk type".into())
             }
-            Taken::Content(_) => Why::Malformed("it gives what was not asked for".into()),
-            Taken::Complete { shards, refused, truncated, warnings } => {
+            ChunkOutcome::Content(_) => FailureReason::Malformed("unexpected chunk type".into()),
+            ChunkOutcome::Complete { shards, refused, truncated, warnings } => {
                 incoming.open = false;
                 (got.truncated, got.warnings) = (truncated, warnings);
                 return Some(coordinator::Event::Answered { number, shards, refused });
             }
-            Taken::Limit { max, got } => {
-                let (what, key) = ("series looked at", "limits.query_series_max");
+            ChunkOutcome::Limit { max, got } => {
+                let (what, key) = ("series examined by one lookup", "limits.query_series_max");
                 self.end = Some(Err(Error::Limit { what, key, max, got }));
                 return None;
             }
-            Taken::Failed(why) => why,
+            ChunkOutcome::Failed(why) => why,
         };
         Some(self.failed(number, why))
     }

@@ -15,7 +15,7 @@
 //! only for series that differ or are missing.
 //!
 //! [`Coordinator`] counts responses without looking at their content. [`Select`] and [`Lookup`] handle the content.
-//! [`Request`] retries them when the placement changes. [`ClusterSource`] performs the effects on the query's thread.
+//! [`ClientRead`] retries them when the placement changes. [`ClusterSource`] performs the effects on the query's thread.
 //!
 //! Invariants:
 //!
@@ -29,10 +29,10 @@ mod attempts;
 mod coordinator;
 mod digests;
 mod executor;
+mod hedge_delay;
 mod lookup;
 mod own;
 mod packed;
-mod patience;
 pub mod request;
 mod select;
 mod serve;
@@ -45,15 +45,15 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use coordinator::{Answer, Ask, Coordinator, Event as Heard, Mode, Outcome, Plan, Why};
+pub use coordinator::{Answer, Coordinator, Event as Heard, FailureReason, Mode, Outcome, Plan, ReplicaRead};
 pub use executor::{Executor, Inbox, Post};
+pub use hedge_delay::HedgeDelay;
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
-pub use patience::Patience;
-pub use request::{Options, Request, Shared};
+pub use request::{ClientRead, Options, Shared};
 pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};
 pub use set::Set;
 pub use source::{Asker, ClusterSource};
 pub use summary::{Piece, Summaries};
-pub use wire::{Body, Group, Question, What};
+pub use wire::{Body, Group, LookupKind, Question};

@@ -1,6 +1,6 @@
 //! Reads of the local replica. They bypass the wire format, so samples are read lazily as on a single node.
 
-use super::coordinator::Why;
+use super::coordinator::FailureReason;
 use super::digests::digests;
 use super::serve::readable;
 use super::summary::{Summaries, summaries};
@@ -62,7 +62,7 @@ pub struct Own {
     /// The matching series of the readable shards.
     pub(super) set: Arc<dyn SeriesSet>,
     pub(super) shards: ShardSet,
-    pub(super) refused: Vec<(Shard, Why)>,
+    pub(super) refused: Vec<(Shard, FailureReason)>,
 }
 
 impl OwnAsk {

@@ -8,9 +8,9 @@
 
 use super::attempts::Attempts;
 use super::coordinator::Plan;
+use super::hedge_delay::HedgeDelay;
 use super::lookup::Lookup;
 use super::own::{OwnAnswer, OwnAsk};
-use super::patience::Patience;
 use super::select::{self, Bounds, Select};
 use super::serve::{Stop, serve};
 use cluster_core::faults::{Mistake, planted};
@@ -41,11 +41,11 @@ pub struct Options {
 }
 
 /// State shared by all reads on a node. The lock is held only briefly.
-pub struct Shared(Mutex<Experience>);
+pub struct Shared(Mutex<PeerStats>);
 
 /// Latency and load statistics about the other nodes.
-struct Experience {
-    patience: Patience,
+struct PeerStats {
+    hedge_delay: HedgeDelay,
     /// Number of in-flight requests per node.
     load: BTreeMap<NodeId, u64>,
 }
@@ -53,7 +53,7 @@ struct Experience {
 impl Default for Shared {
     /// Limits the hedging delay to between 20 ms and one second.
     fn default() -> Shared {
-        Shared(Mutex::new(Experience { patience: Patience::new(20, 1000), load: BTreeMap::new() }))
+        Shared(Mutex::new(PeerStats { hedge_delay: HedgeDelay::new(20, 1000), load: BTreeMap::new() }))
     }
 }
 
@@ -89,7 +89,7 @@ macro_rules! reader {
 }
 reader!(Select, Lookup);
 
-/// Identifies one remote or local read within a [`Request`].
+/// Identifies one remote or local read within a [`ClientRead`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token {
     pub(super) attempt: u32,
@@ -97,9 +97,9 @@ pub struct Token {
     pub(super) number: u32,
 }
 
-/// An input to a [`Request`].
+/// An input to a [`ClientRead`].
 pub enum Event {
-    /// The time from [`Request::wake_at_ms`] was reached. Carries the node's current view. Always the first event.
+    /// The time from [`ClientRead::wake_at_ms`] was reached. Carries the node's current view. Always the first event.
     Tick(Arc<View>),
     /// A chunk of a response.
     Chunk(Token, Vec<u8>),
@@ -109,7 +109,7 @@ pub enum Event {
     Own(Token, OwnAnswer),
 }
 
-/// An action that a [`Request`] asks its caller to perform.
+/// An action that a [`ClientRead`] asks its caller to perform.
 pub enum Effect {
     /// Send a request to a peer and stream the response back in chunks.
     Ask {
@@ -120,27 +120,27 @@ pub enum Effect {
         timeout_ms: u64,
     },
     /// Read the local replica, on a thread that may block.
-    Work(Local),
+    Work(LocalRead),
     /// Cancel all in-flight requests to peers.
     Cancel,
 }
 
 /// A read of the local replica.
-pub struct Local {
+pub struct LocalRead {
     pub token: Token,
     view: Arc<View>,
     threads: usize,
     deadline_ms: u64,
-    way: Way,
+    way: LocalAccess,
 }
 
-enum Way {
+enum LocalAccess {
     Direct(OwnAsk),
     /// An encoded request, which the local replica serves as it would for a peer.
     Served(Vec<u8>),
 }
 
-impl Local {
+impl LocalRead {
     /// Performs the read, passes any chunks to `emit`, and returns the final event. Blocks.
     pub fn perform(
         self,
@@ -148,12 +148,12 @@ impl Local {
         now_ms: &(dyn Fn() -> u64 + Sync),
         mut emit: impl FnMut(Vec<u8>) -> Result<(), Stop>,
     ) -> Event {
-        let Local { token, view, threads, deadline_ms, way } = self;
+        let LocalRead { token, view, threads, deadline_ms, way } = self;
         match way {
-            Way::Direct(ask) => {
+            LocalAccess::Direct(ask) => {
                 Event::Own(token, ask.perform(&view, replica, threads, &|| now_ms() >= deadline_ms))
             }
-            Way::Served(question) => {
+            LocalAccess::Served(question) => {
                 // `serve` fails only if the reader has stopped or the deadline has passed.
                 let _ = serve(&view, replica, &question, 1, now_ms, &mut emit);
                 Event::Failed(token, "the answer ended".to_owned())
@@ -166,7 +166,7 @@ impl Local {
 pub(super) type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
 
 /// The state machine for one client read, across all its attempts.
-pub struct Request<R> {
+pub struct ClientRead<R> {
     begin: Begin<R>,
     options: Options,
     shared: Arc<Shared>,
@@ -192,7 +192,7 @@ struct Asked {
     silence_ms: u64,
 }
 
-impl<R: Reader> Machine for Request<R> {
+impl<R: Reader> Machine for ClientRead<R> {
     type Event = Event;
     type Effect = Effect;
 
@@ -216,11 +216,11 @@ impl<R: Reader> Machine for Request<R> {
     }
 }
 
-impl<R: Reader> Request<R> {
-    pub(super) fn new(begin: Begin<R>, options: Options, shared: Arc<Shared>, now_ms: u64) -> Request<R> {
+impl<R: Reader> ClientRead<R> {
+    pub(super) fn new(begin: Begin<R>, options: Options, shared: Arc<Shared>, now_ms: u64) -> ClientRead<R> {
         let attempts = Attempts::until(now_ms.saturating_add(options.timeout_ms));
         let stage = Stage::Waiting(now_ms);
-        Request {
+        ClientRead {
             begin,
             options,
             shared,
@@ -268,13 +268,13 @@ impl<R: Reader> Request<R> {
     }
 
     fn plan(&self) -> Plan {
-        let Experience { patience, load } = &*self.shared.0.lock();
+        let PeerStats { hedge_delay, load } = &*self.shared.0.lock();
         let is_lax = self.attempts.made() > 0 && planted(Mistake::RetryAtOne);
         Plan {
             consistency: if is_lax { Consistency::One } else { self.options.consistency },
             partial: self.options.partial,
             digests: true,
-            hedge_after_ms: patience.hedge_after_ms(),
+            hedge_after_ms: hedge_delay.hedge_after_ms(),
             deadline_ms: self.attempts.deadline_ms(),
             load: load.clone(),
         }
@@ -285,13 +285,13 @@ impl<R: Reader> Request<R> {
         let token = |number| Token { attempt: self.attempts.made(), reader, number };
         let (threads, deadline_ms) = (self.options.threads, self.attempts.deadline_ms());
         let work = |number, way| {
-            Effect::Work(Local { token: token(number), view: view.clone(), threads, deadline_ms, way })
+            Effect::Work(LocalRead { token: token(number), view: view.clone(), threads, deadline_ms, way })
         };
         for effect in self.readers[reader].step(now_ms, event) {
             effects.push(match effect {
-                select::Effect::Own(ask) => work(ask.number, Way::Direct(ask)),
+                select::Effect::Own(ask) => work(ask.number, LocalAccess::Direct(ask)),
                 select::Effect::Send { number, to, request, .. } if to == view.me => {
-                    work(number, Way::Served(request))
+                    work(number, LocalAccess::Served(request))
                 }
                 select::Effect::Send { number, to, request, timeout_ms } => {
                     *self.shared.0.lock().load.entry(to).or_default() += 1;
@@ -308,14 +308,14 @@ impl<R: Reader> Request<R> {
         if !matches!(self.stage, Stage::Reading(_)) || !self.readers.iter().all(R::is_done) {
             return;
         }
-        let Experience { patience, load } = &mut *self.shared.0.lock();
+        let PeerStats { hedge_delay, load } = &mut *self.shared.0.lock();
         for asked in std::mem::take(&mut self.asked).into_values() {
             if let Some(load) = load.get_mut(&asked.node) {
                 *load = load.saturating_sub(1);
             }
             // For a peer that never responded, the elapsed time is a lower bound on its latency.
             let silence = if asked.heard_ms == asked.since_ms { now_ms - asked.since_ms } else { 0 };
-            patience.note(asked.silence_ms.max(silence));
+            hedge_delay.note(asked.silence_ms.max(silence));
         }
         let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), now_ms);
         self.stage = again.map_or(Stage::Over, |after_ms| Stage::Waiting(now_ms + after_ms));

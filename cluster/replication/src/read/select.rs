@@ -8,8 +8,8 @@
 //!
 //! Replicas are compared once, for the selection's whole range. After that, reading costs the same as on a single node.
 
-use super::answer::{Incoming, Received, Rules, Taken};
-use super::coordinator::{self, Answer, Ask, Coordinator, Mode, Outcome, Plan, Why};
+use super::answer::{ChunkOutcome, Incoming, Received, Rules};
+use super::coordinator::{self, Answer, Coordinator, FailureReason, Mode, Outcome, Plan, ReplicaRead};
 use super::own::{Own, OwnAnswer, OwnAsk, OwnWork};
 use super::packed::Unpacker;
 use super::set::{FetchedRows, Set};
@@ -94,7 +94,7 @@ pub struct Select {
     own: Vec<Own>,
     /// Local digest computations, finished or pending, indexed by request number.
     stretches: Vec<Stretch>,
-    incoming: BTreeMap<u32, (Incoming, Got)>,
+    incoming: BTreeMap<u32, (Incoming, Collected)>,
     union: Option<Union>,
     fetches: BTreeMap<u32, Fetch>,
     fetch_number: u32,
@@ -106,7 +106,7 @@ pub struct Select {
 
 enum Summary {
     /// The summary is being computed. The listed requests are held back until it is ready.
-    Awaited(Vec<Ask>),
+    Awaited(Vec<ReplicaRead>),
     Known(Summaries),
 }
 
@@ -120,7 +120,7 @@ struct Stretch {
 
 /// The response of one replica.
 #[derive(Default)]
-struct Got {
+struct Collected {
     compared: Compared,
     digests: Vec<(SeriesId, u64)>,
     rows: Received,
@@ -175,13 +175,13 @@ impl Select {
             Event::Own { number, answer } => self.own(now_ms, number, answer),
             Event::Chunk { number, bytes } if number < FETCHES => self.chunk(now_ms, number, bytes),
             Event::Chunk { number, bytes } => self.fetched(now_ms, number, bytes),
-            Event::Failed { number, why } => self.failed(now_ms, number, Why::Failed(why)),
+            Event::Failed { number, why } => self.failed(now_ms, number, FailureReason::Failed(why)),
             Event::Tick => {
                 let late = |fetch: &Fetch| fetch.incoming.open && now_ms >= self.fetch_until_ms(fetch);
                 let late: Vec<u32> = self.fetches.iter().filter(|(_, f)| late(f)).map(|(n, _)| *n).collect();
                 let mut asks = Vec::new();
                 for number in late {
-                    asks.extend(self.failed(now_ms, number, Why::TimedOut));
+                    asks.extend(self.failed(now_ms, number, FailureReason::TimedOut));
                 }
                 asks.extend(self.coordinator.step(now_ms, coordinator::Event::Tick));
                 asks
@@ -200,7 +200,7 @@ impl Select {
     }
 
     /// On the first step, returns the effect that computes the local summary, if peers will be compared with it.
-    fn summarize(&self, is_first: bool, asks: &[Ask]) -> Option<Effect> {
+    fn summarize(&self, is_first: bool, asks: &[ReplicaRead]) -> Option<Effect> {
         let is_compared =
             self.plan.consistency != Consistency::One && asks.iter().any(|ask| ask.mode == Mode::Digests);
         let own = asks.iter().find(|ask| ask.node == self.view.me && !ask.damaged)?;
@@ -221,8 +221,8 @@ impl Select {
         if !self.coordinator.can_do_without(fetch.node) {
             return self.plan.deadline_ms;
         }
-        let patience = self.plan.hedge_after_ms.saturating_mul(FETCH_PATIENCE).max(FETCH_PATIENCE_MIN_MS);
-        self.plan.deadline_ms.min(fetch.heard_ms.saturating_add(patience))
+        let hedge_delay = self.plan.hedge_after_ms.saturating_mul(FETCH_PATIENCE).max(FETCH_PATIENCE_MIN_MS);
+        self.plan.deadline_ms.min(fetch.heard_ms.saturating_add(hedge_delay))
     }
 
     /// Returns whether [`Select::finish`] can be called.
@@ -280,13 +280,13 @@ impl Select {
         self.coordinator.wait_until(self.plan.deadline_ms - left / FETCH_SHARE);
     }
 
-    fn begin(&mut self, now_ms: u64, asks: Vec<Ask>, effects: &mut Vec<Effect>) {
+    fn begin(&mut self, now_ms: u64, asks: Vec<ReplicaRead>, effects: &mut Vec<Effect>) {
         for ask in asks {
             if let Summary::Awaited(waiting) = &mut self.summary {
                 waiting.push(ask);
                 continue;
             }
-            let Ask { number, node, shards, mode, damaged } = ask;
+            let ReplicaRead { number, node, shards, mode, damaged } = ask;
             let selection = Selection { shards: Some(shards.clone()), ..self.selection.clone() };
             if node == self.view.me {
                 let work = OwnWork::Select { selection, damaged };
@@ -294,7 +294,7 @@ impl Select {
                 continue;
             }
             let summaries = self.summaries(mode, &shards);
-            self.incoming.insert(number, (Incoming::new(shards), Got::default()));
+            self.incoming.insert(number, (Incoming::new(shards), Collected::default()));
             let body = Body::Select { selection, mode, damaged, summaries };
             effects.push(self.send(now_ms, number, node, body));
         }
@@ -317,7 +317,7 @@ impl Select {
         Effect::Send { number, to, request, timeout_ms }
     }
 
-    fn own(&mut self, now_ms: u64, number: u32, answer: OwnAnswer) -> Vec<Ask> {
+    fn own(&mut self, now_ms: u64, number: u32, answer: OwnAnswer) -> Vec<ReplicaRead> {
         let event = match answer {
             OwnAnswer::Summary(known) => {
                 return match std::mem::replace(&mut self.summary, Summary::Known(known)) {
@@ -342,13 +342,13 @@ impl Select {
                 return Vec::new();
             }
             OwnAnswer::Select(Err(error)) => {
-                coordinator::Event::Failed { number, why: Why::Failed(error.to_string()) }
+                coordinator::Event::Failed { number, why: FailureReason::Failed(error.to_string()) }
             }
             OwnAnswer::Digests(Err(error)) => {
                 let why = match error {
-                    Error::Canceled => Why::TimedOut,
+                    Error::Canceled => FailureReason::TimedOut,
                     // Treat any other error as damage to the local copy.
-                    error => Why::Damaged(error.to_string()),
+                    error => FailureReason::Damaged(error.to_string()),
                 };
                 self.own.clear();
                 self.stretches.clear();
@@ -375,7 +375,7 @@ impl Select {
         self.end = Some(Err(Error::Limit { what, key, max, got }));
     }
 
-    fn chunk(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<Ask> {
+    fn chunk(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<ReplicaRead> {
         if !self.count(bytes.len()) {
             return Vec::new();
         }
@@ -385,12 +385,14 @@ impl Select {
         };
         let shards = self.view.shards();
         let event = match incoming.take(&bytes) {
-            Taken::Begun => Ok(coordinator::Event::Heard { number }),
-            Taken::Content(Chunk::Compared(compared)) => {
+            ChunkOutcome::Begun => Ok(coordinator::Event::Heard { number }),
+            ChunkOutcome::Content(Chunk::Compared(compared)) => {
                 let is_first = got.digests.is_empty() && got.compared == Compared::default();
                 let known = match &self.summary {
                     Summary::Known(known) => known,
-                    Summary::Awaited(_) => unreachable!("BUG: somebody was asked before the summary"),
+                    Summary::Awaited(_) => {
+                        unreachable!("BUG: a peer was asked before the local summary was ready")
+                    }
                 };
                 let was_told = |shards: &ShardSet| shards.iter().all(|shard| known.contains_key(&shard));
                 let was_told = was_told(&compared.equal) && was_told(&compared.partly);
@@ -400,20 +402,22 @@ impl Select {
                 got.compared = compared;
                 match is_first && was_told && right {
                     true => Ok(coordinator::Event::Heard { number }),
-                    false => Err(Why::Malformed("it compares what it was not asked to".into())),
+                    false => Err(FailureReason::Malformed(
+                        "it contains a comparison that was not requested".into(),
+                    )),
                 }
             }
-            Taken::Content(Chunk::Digests(digests)) => {
+            ChunkOutcome::Content(Chunk::Digests(digests)) => {
                 let is_due = |shard| incoming.covers(shard) && !got.compared.equal.contains(shard);
                 let right = digests.iter().all(|(id, _)| is_due(id.shard(shards)));
                 got.digests.extend(digests.iter());
                 incoming.add(digests.iter().len() as u64);
                 match right {
                     true => Ok(coordinator::Event::Heard { number }),
-                    false => Err(Why::Malformed("it gives series of other shards".into())),
+                    false => Err(FailureReason::Malformed("it contains series of other shards".into())),
                 }
             }
-            Taken::Content(Chunk::Sections(_)) => {
+            ChunkOutcome::Content(Chunk::Sections(_)) => {
                 let expected = |id: SeriesId, labels: bool| labels && incoming.covers(id.shard(shards));
                 let (matchers, range) = (&self.selection.matchers[..], self.selection.range);
                 let rules = Rules { matchers, range, expected: &expected };
@@ -422,25 +426,25 @@ impl Select {
                         incoming.add(count);
                         Ok(coordinator::Event::Heard { number })
                     }
-                    Err(what) => Err(Why::Malformed(what)),
+                    Err(what) => Err(FailureReason::Malformed(what)),
                 }
             }
-            Taken::Content(_) => Err(Why::Malformed("it gives what was not asked for".into())),
-            Taken::Complete { shards, refused, .. } => {
+            ChunkOutcome::Content(_) => Err(FailureReason::Malformed("unexpected chunk type".into())),
+            ChunkOutcome::Complete { shards, refused, .. } => {
                 let mut ids: Vec<SeriesId> = got.digests.iter().map(|(id, _)| *id).collect();
                 ids.sort_unstable();
                 if ids.is_sorted_by(|a, b| a < b) {
                     incoming.open = false;
                     Ok(coordinator::Event::Answered { number, shards, refused })
                 } else {
-                    Err(Why::Malformed("it gives a series twice".into()))
+                    Err(FailureReason::Malformed("it contains a series twice".into()))
                 }
             }
-            Taken::Limit { max, got } => {
+            ChunkOutcome::Limit { max, got } => {
                 self.over_series(max, got);
                 return Vec::new();
             }
-            Taken::Failed(why) => Err(why),
+            ChunkOutcome::Failed(why) => Err(why),
         };
         match event {
             Ok(event) => self.coordinator.step(now_ms, event),
@@ -449,7 +453,7 @@ impl Select {
     }
 
     /// Handles the end of a response stream, which is a failure unless the response was complete.
-    fn failed(&mut self, now_ms: u64, number: u32, why: Why) -> Vec<Ask> {
+    fn failed(&mut self, now_ms: u64, number: u32, why: FailureReason) -> Vec<ReplicaRead> {
         if number < FETCHES {
             let Some((incoming, got)) = self.incoming.get_mut(&number) else {
                 return self.coordinator.step(now_ms, coordinator::Event::Failed { number, why });
@@ -457,7 +461,7 @@ impl Select {
             if !std::mem::take(&mut incoming.open) {
                 return Vec::new();
             }
-            *got = Got::default();
+            *got = Collected::default();
             return self.coordinator.step(now_ms, coordinator::Event::Failed { number, why });
         }
         match self.fetches.get(&number) {
@@ -473,7 +477,7 @@ impl Select {
         }
     }
 
-    fn fetched(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<Ask> {
+    fn fetched(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<ReplicaRead> {
         if !self.count(bytes.len()) {
             return Vec::new();
         }
@@ -482,8 +486,8 @@ impl Select {
         };
         fetch.heard_ms = now_ms;
         let failed = match fetch.incoming.take(&bytes) {
-            Taken::Begun => None,
-            Taken::Content(Chunk::Sections(_)) => {
+            ChunkOutcome::Begun => None,
+            ChunkOutcome::Content(Chunk::Sections(_)) => {
                 let wanted = &fetch.wanted;
                 let expected =
                     |id: SeriesId, labels: bool| wanted.get(&id).is_some_and(|(need, _)| *need == labels);
@@ -500,23 +504,23 @@ impl Select {
                         }
                         None
                     }
-                    Err(what) => Some(Why::Malformed(what)),
+                    Err(what) => Some(FailureReason::Malformed(what)),
                 }
             }
-            Taken::Content(_) => Some(Why::Malformed("it gives what was not asked for".into())),
-            Taken::Complete { refused, .. } => {
+            ChunkOutcome::Content(_) => Some(FailureReason::Malformed("unexpected chunk type".into())),
+            ChunkOutcome::Complete { refused, .. } => {
                 let missing = fetch.wanted.values().any(|(_, came)| !came);
                 match refused.into_iter().next() {
                     Some((_, why)) => Some(why),
-                    None if missing => Some(Why::Failed("it lost series while it was read".into())),
+                    None if missing => Some(FailureReason::Failed("it lost series while it was read".into())),
                     None => {
                         fetch.incoming.open = false;
                         None
                     }
                 }
             }
-            Taken::Limit { .. } => Some(Why::Malformed("it gives what was not asked for".into())),
-            Taken::Failed(why) => Some(why),
+            ChunkOutcome::Limit { .. } => Some(FailureReason::Malformed("unexpected chunk type".into())),
+            ChunkOutcome::Failed(why) => Some(why),
         };
         failed.map_or(Vec::new(), |why| self.failed(now_ms, number, why))
     }

@@ -1,10 +1,10 @@
 //! The replica side of a read: serves requests from the local copies.
 
-use super::coordinator::{Mode, Why};
+use super::coordinator::{FailureReason, Mode};
 use super::digests::digests;
 use super::packed::{self, Named};
 use super::summary::Compared;
-use super::wire::{Body, CHUNK_BYTES, Chunk, Group, Question, What, push_digest};
+use super::wire::{Body, CHUNK_BYTES, Chunk, Group, LookupKind, Question, push_digest};
 use crate::rows::Encoder;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
@@ -32,12 +32,13 @@ pub fn serve(
 ) -> Result<(), Stop> {
     let request = match Question::decode(request) {
         Ok(request) => request,
-        Err(error) => return emit(Chunk::Refused(Why::Malformed(error.to_string())).encode()),
+        Err(error) => return emit(Chunk::Refused(FailureReason::Malformed(error.to_string())).encode()),
     };
     let epoch = view.epoch();
     let is_placed = !matches!(request.body, Body::Metadata { .. } | Body::Exemplars { .. });
     if is_placed && request.epoch != epoch && !planted(Mistake::ReadAnyEpoch) {
-        let why = if request.epoch < epoch { Why::Stale(epoch) } else { Why::Behind(epoch) };
+        let why =
+            if request.epoch < epoch { FailureReason::Stale(epoch) } else { FailureReason::Behind(epoch) };
         return emit(Chunk::Refused(why).encode());
     }
     let deadline = now_ms().saturating_add(request.timeout_ms);
@@ -47,7 +48,9 @@ pub fn serve(
         Ok(()) => Ok(()),
         Err(End::Stop) => Err(Stop),
         Err(End::Error(Error::Limit { max, got, .. })) => (answer.emit)(Chunk::Limit { max, got }.encode()),
-        Err(End::Error(error)) => (answer.emit)(Chunk::Refused(Why::Failed(error.to_string())).encode()),
+        Err(End::Error(error)) => {
+            (answer.emit)(Chunk::Refused(FailureReason::Failed(error.to_string())).encode())
+        }
     }
 }
 
@@ -58,7 +61,7 @@ pub(super) fn readable(
     shards: &ShardSet,
     range: TimeRange,
     damaged: bool,
-) -> (ShardSet, Vec<(Shard, Why)>) {
+) -> (ShardSet, Vec<(Shard, FailureReason)>) {
     let held = view.readable_at(view.me);
     let mut bad: BTreeMap<Shard, String> = BTreeMap::new();
     if !damaged && !planted(Mistake::ReadDamaged) {
@@ -69,8 +72,8 @@ pub(super) fn readable(
     let mut answered = ShardSet::default();
     for shard in shards.iter() {
         match bad.remove(&shard) {
-            _ if !held.contains(shard) => refused.push((shard, Why::NotHeld)),
-            Some(what) => refused.push((shard, Why::Damaged(what))),
+            _ if !held.contains(shard) => refused.push((shard, FailureReason::NotHeld)),
+            Some(what) => refused.push((shard, FailureReason::Damaged(what))),
             None => drop(answered.insert(shard)),
         }
     }
@@ -144,12 +147,12 @@ impl Answer<'_> {
                 let shards = query.shards.take().unwrap_or_default();
                 query.shards = Some(self.header(&shards, query.range, damaged)?);
                 let (truncated, warnings, count) = match what {
-                    What::Series => {
+                    LookupKind::Series => {
                         let found = self.replica.series(&query)?;
                         let items = found.items.iter().map(|labels| labels.as_bytes());
                         (found.truncated, found.warnings, self.items(items)?)
                     }
-                    What::Names => {
+                    LookupKind::Names => {
                         let found = self.replica.label_names(&query)?;
                         (
                             found.truncated,
@@ -157,7 +160,7 @@ impl Answer<'_> {
                             self.items(found.items.iter().map(|s| s.as_bytes()))?,
                         )
                     }
-                    What::Values(name) => {
+                    LookupKind::Values(name) => {
                         let found = self.replica.label_values(&name, &query)?;
                         (
                             found.truncated,
@@ -279,7 +282,7 @@ impl Answer<'_> {
             self.check()?;
             rest = match next {
                 Some(next) if next > rest[0] => &rest[rest.partition_point(|id| *id < next)..],
-                Some(next) => unreachable!("BUG: the export of {next:?} does not get on"),
+                Some(next) => unreachable!("BUG: the export of {next:?} makes no progress"),
                 None => &[],
             };
         }

@@ -1,15 +1,15 @@
-//! The cluster as a [`Source`]: performs the effects of a [`Request`].
+//! The cluster as a [`Source`]: performs the effects of a [`ClientRead`].
 //!
 //! Calls block, as in every `Source`. The requests for all selectors of a query are sent first. The local replica is
 //! then read on a separate thread, while the calling thread processes responses as they arrive.
 
-use super::coordinator::Why;
+use super::coordinator::FailureReason;
 use super::executor::{Executor, Inbox, Mailbox, block_on, queue};
 use super::lookup::Lookup;
-use super::request::{Begin, Effect, Event, Options, Reader, Request, Shared, Token};
+use super::request::{Begin, ClientRead, Effect, Event, Options, Reader, Shared, Token};
 use super::select::Select;
 use super::set::Set;
-use super::wire::{Body, Chunk, Question, What};
+use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::view::{Health, View};
@@ -88,7 +88,7 @@ impl<A: Asker> ClusterSource<A> {
     }
 
     /// Looks up series, label names or label values.
-    pub async fn lookup_on(&self, executor: impl Executor, what: What, query: &LabelQuery) -> Lookup {
+    pub async fn lookup_on(&self, executor: impl Executor, what: LookupKind, query: &LabelQuery) -> Lookup {
         let (range, shards) = self.kept(query.range, query.shards.as_ref());
         let query = LabelQuery { range, shards, ..query.clone() };
         let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
@@ -99,7 +99,8 @@ impl<A: Asker> ClusterSource<A> {
 
     /// Performs a read's effects until it finishes, and returns the readers of its last attempt.
     async fn run<R: Reader>(&self, mut executor: impl Executor, begin: Begin<R>) -> Vec<R> {
-        let mut request = Request::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
+        let mut request =
+            ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
         let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
         let (mut effects, mut asked) = (Vec::new(), Vec::new());
         while let Some(wake_at_ms) = request.wake_at_ms() {
@@ -143,13 +144,13 @@ impl<A: Asker> ClusterSource<A> {
         }
     }
 
-    fn lookup(&self, what: What, query: &LabelQuery) -> Lookup {
+    fn lookup(&self, what: LookupKind, query: &LabelQuery) -> Lookup {
         block_on(async |executor| self.lookup_on(executor, what, query).await)
     }
 
     /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
     /// Returns the address and failure reason of each node that did not respond completely.
-    fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, Why)> {
+    fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, FailureReason)> {
         let view = (self.view)();
         let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
         let deadline = self.asker.now_ms().saturating_add(wait);
@@ -160,7 +161,7 @@ impl<A: Asker> ClusterSource<A> {
         let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
         for (number, (id, peer)) in (0..).zip(others) {
             if peer.health == Health::Down {
-                silent.push((peer.address.clone(), Why::Failed("it does not answer".to_owned())));
+                silent.push((peer.address.clone(), FailureReason::Failed("it does not answer".to_owned())));
                 continue;
             }
             let token = Token { number, ..Token::default() };
@@ -182,15 +183,15 @@ impl<A: Asker> ClusterSource<A> {
                         take(chunk);
                         continue;
                     }
-                    Err(malformed) => (token, Why::Malformed(malformed.to_string())),
+                    Err(malformed) => (token, FailureReason::Malformed(malformed.to_string())),
                 },
-                Event::Failed(token, why) => (token, Why::Failed(why)),
+                Event::Failed(token, why) => (token, FailureReason::Failed(why)),
                 Event::Own(..) | Event::Tick(_) => continue,
             };
             // A connection that closes after a complete response is not a failure.
             silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
         }
-        silent.extend(open.into_values().map(|address| (address.clone(), Why::TimedOut)));
+        silent.extend(open.into_values().map(|address| (address.clone(), FailureReason::TimedOut)));
         silent
     }
 
@@ -211,15 +212,15 @@ impl<A: Asker> Source for ClusterSource<A> {
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        self.lookup(What::Series, query).series()
+        self.lookup(LookupKind::Series, query).series()
     }
 
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.lookup(What::Names, query).texts()
+        self.lookup(LookupKind::Names, query).texts()
     }
 
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.lookup(What::Values(name.to_owned()), query).texts()
+        self.lookup(LookupKind::Values(name.to_owned()), query).texts()
     }
 
     /// Returns the local metadata. Asks the other nodes only if there is none.
@@ -257,10 +258,10 @@ impl<A: Asker> Source for ClusterSource<A> {
             }
         });
         let warning = |(address, why)| match why {
-            Why::Malformed(_) => {
-                format!("{address} does not know the question for exemplars: is its release older?")
+            FailureReason::Malformed(_) => {
+                format!("{address} does not support exemplar queries; it may run an older release")
             }
-            why => format!("exemplars may be missing that only {address} has: {why}"),
+            why => format!("exemplars that only {address} has may be missing: {why}"),
         };
         let warnings = silent.into_iter().map(warning).collect();
         Ok(Limited { items: found.into_iter().collect(), truncated: false, warnings })

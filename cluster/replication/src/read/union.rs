@@ -81,7 +81,7 @@ impl Union {
                 }
                 None => {
                     let labels = same[0].labels.clone();
-                    self.other(id, labels.expect("BUG: rows without labels were let in"), digest)
+                    self.other(id, labels.expect("BUG: rows without labels were accepted"), digest)
                 }
             };
             rows.extend((first..first + same.len()).map(|at| (series, at as u32)));

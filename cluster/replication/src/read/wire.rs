@@ -5,7 +5,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::coordinator::{Mode, Why};
+use super::coordinator::{FailureReason, Mode};
 use super::summary::{Compared, Piece, Summaries};
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{
@@ -54,7 +54,7 @@ pub enum Body {
     Fetch { range: TimeRange, groups: Vec<Group> },
     /// Look up series, label names or label values. The query must list its shards.
     Lookup {
-        what: What,
+        what: LookupKind,
         query: LabelQuery,
         /// Whether to include shards that are known to be damaged.
         damaged: bool,
@@ -84,7 +84,7 @@ pub struct Group {
 
 /// The kind of item that a lookup returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum LookupKind {
     /// Label sets, as canonical bytes.
     Series,
     /// Label names.
@@ -97,9 +97,9 @@ pub enum What {
 #[derive(Debug)]
 pub(super) enum Chunk<'a> {
     /// `H`: the shards that the response covers, and the refused shards with their reasons.
-    Header { shards: ShardSet, refused: Vec<(Shard, Why)> },
+    Header { shards: ShardSet, refused: Vec<(Shard, FailureReason)> },
     /// `R`: the whole request is refused.
-    Refused(Why),
+    Refused(FailureReason),
     /// `P`: the result of comparing summaries. Precedes all digests.
     Compared(Compared),
     /// `D`: pairs of series id and the lower 64 bits of the series' digest.
@@ -178,9 +178,9 @@ impl Question {
             Body::Lookup { what, query, damaged } => {
                 out.u8(b'L');
                 let (number, name) = match what {
-                    What::Series => (0, ""),
-                    What::Names => (1, ""),
-                    What::Values(name) => (2, &name[..]),
+                    LookupKind::Series => (0, ""),
+                    LookupKind::Names => (1, ""),
+                    LookupKind::Values(name) => (2, &name[..]),
                 };
                 out.u8(number);
                 out.bytes(name.as_bytes());
@@ -234,9 +234,9 @@ impl Question {
             b'L' => {
                 let (number, name, damaged) = (r.u8()?, r.string()?, r.bool()?);
                 let what = match number {
-                    0 if name.is_empty() => What::Series,
-                    1 if name.is_empty() => What::Names,
-                    2 => What::Values(name),
+                    0 if name.is_empty() => LookupKind::Series,
+                    1 if name.is_empty() => LookupKind::Names,
+                    2 => LookupKind::Values(name),
                     _ => return Err(bad),
                 };
                 let shards = Some(shards(&mut r)?);
@@ -494,31 +494,31 @@ fn selectors(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Vec<Matcher>>, M
     Ok(selectors)
 }
 
-fn put_why(out: &mut Writer, why: &Why) {
+fn put_why(out: &mut Writer, why: &FailureReason) {
     let (code, epoch, text) = match why {
-        Why::Damaged(text) => (0, 0, &text[..]),
-        Why::NotHeld => (1, 0, ""),
-        Why::Stale(epoch) => (2, *epoch, ""),
-        Why::Behind(epoch) => (3, *epoch, ""),
-        Why::TimedOut => (4, 0, ""),
-        Why::Failed(text) => (5, 0, &text[..]),
-        Why::Malformed(text) => (6, 0, &text[..]),
+        FailureReason::Damaged(text) => (0, 0, &text[..]),
+        FailureReason::NotHeld => (1, 0, ""),
+        FailureReason::Stale(epoch) => (2, *epoch, ""),
+        FailureReason::Behind(epoch) => (3, *epoch, ""),
+        FailureReason::TimedOut => (4, 0, ""),
+        FailureReason::Failed(text) => (5, 0, &text[..]),
+        FailureReason::Malformed(text) => (6, 0, &text[..]),
     };
     out.u8(code);
     out.varint(epoch);
     out.bytes(text.as_bytes());
 }
 
-fn why(r: &mut Reader<'_>) -> Result<Why, Malformed> {
+fn why(r: &mut Reader<'_>) -> Result<FailureReason, Malformed> {
     let (code, epoch, text) = (r.u8()?, r.varint()?, r.string()?);
     Ok(match code {
-        0 => Why::Damaged(text),
-        1 => Why::NotHeld,
-        2 => Why::Stale(epoch),
-        3 => Why::Behind(epoch),
-        4 => Why::TimedOut,
-        5 => Why::Failed(text),
-        6 => Why::Malformed(text),
+        0 => FailureReason::Damaged(text),
+        1 => FailureReason::NotHeld,
+        2 => FailureReason::Stale(epoch),
+        3 => FailureReason::Behind(epoch),
+        4 => FailureReason::TimedOut,
+        5 => FailureReason::Failed(text),
+        6 => FailureReason::Malformed(text),
         _ => return Err(r.malformed()),
     })
 }
@@ -543,20 +543,21 @@ mod tests {
         let end = hex(&Chunk::End { truncated: false, warnings: vec![], count: 1 }.encode());
         assert!(page.contains(&format!("`{end}`")), "{end}");
         let shards = [Shard(0), Shard(3)].into_iter().collect();
-        let header = hex(&Chunk::Header { shards, refused: vec![(Shard(2), Why::NotHeld)] }.encode());
+        let header =
+            hex(&Chunk::Header { shards, refused: vec![(Shard(2), FailureReason::NotHeld)] }.encode());
         assert!(page.contains(&format!("`{header}`")), "{header}");
         assert!(PAGE.contains(&format!("This page describes version {VERSION}.")));
         for kind in ["S", "F", "L", "M", "X", "H", "P", "D", "I", "E", "R"] {
             assert!(PAGE.contains(&format!("| `{kind}` ")), "{kind}");
         }
         let whys = [
-            Why::Damaged(String::new()),
-            Why::NotHeld,
-            Why::Stale(0),
-            Why::Behind(0),
-            Why::TimedOut,
-            Why::Failed(String::new()),
-            Why::Malformed(String::new()),
+            FailureReason::Damaged(String::new()),
+            FailureReason::NotHeld,
+            FailureReason::Stale(0),
+            FailureReason::Behind(0),
+            FailureReason::TimedOut,
+            FailureReason::Failed(String::new()),
+            FailureReason::Malformed(String::new()),
         ];
         for (code, why) in whys.iter().enumerate() {
             let mut out = Writer::default();

@@ -1,11 +1,11 @@
 //! The repair scheduler: decides which ranges to pull from which peer, and when.
 
 use super::copying::Copying;
-use super::message::{Ask, Reply, Request};
+use super::message::{RepairQuery, RepairRequest, Reply};
 use super::pair::{Pair, back_off};
 use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
-use super::work::{Done, Local};
+use super::work::{Done, RepairWork};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
@@ -32,7 +32,7 @@ const DAMAGE_MS: u64 = 5_000;
 /// Time to keep waiting for a response after its timeout.
 const GRACE_MS: u64 = 2_000;
 /// Consecutive pulls with digest mismatches before a warning is logged. Concurrent writes explain a single one.
-const UNLIKE_TOLD: u32 = 3;
+const MISMATCHES_BEFORE_WARNING: u32 = 3;
 
 /// Scheduling and rate limits for repair.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,7 @@ impl Default for Options {
 pub type Event = machine::Event<Done, Notice>;
 
 /// An action for the caller. Peers handle requests with [`super::serve`]; local work is done by [`super::perform`].
-pub type Effect = machine::Effect<Local, Copied>;
+pub type Effect = machine::Effect<RepairWork, Copied>;
 
 /// The moving shards whose local copy is complete, each with its move's epoch
 /// ([`cluster_core::placement::Placement::changed`]).
@@ -139,11 +139,11 @@ pub struct Progress {
 }
 
 /// The repair state of one damaged range on this node.
-struct Wound {
+struct DamageRepair {
     damage: Damage,
     /// The peers pulled from since the damage was detected, and whether each was undamaged in that range.
     pulled: BTreeMap<NodeId, bool>,
-    /// Whether a [`Local::Mend`] is in progress. After a failure, it is retried at `not_before_ms`.
+    /// Whether a [`RepairWork::Mend`] is in progress. After a failure, it is retried at `not_before_ms`.
     mending: bool,
     not_before_ms: u64,
 }
@@ -154,18 +154,18 @@ enum Waiting {
         token: u64,
         until_ms: u64,
         /// The request, kept if it may be retried under another epoch.
-        ask: Option<Ask>,
+        ask: Option<RepairQuery>,
     },
     /// The peer has a different placement. The request is retried at `at_ms`.
     Placement {
-        ask: Ask,
+        ask: RepairQuery,
         at_ms: u64,
     },
     Here {
         token: u64,
     },
     /// The rate limit is exhausted.
-    Budget(Ask),
+    Budget(RepairQuery),
 }
 
 struct Running {
@@ -176,14 +176,14 @@ struct Running {
 }
 
 /// A pull suspended in favor of more urgent work, with the request to send when it resumes.
-struct Resting {
+struct PausedPull {
     pull: Pull,
-    ask: Ask,
+    ask: RepairQuery,
     since_ms: u64,
 }
 
 /// A candidate for the next pull.
-enum Wish {
+enum PullCandidate {
     Damage(Shard, NodeId),
     /// The last field is the epoch at which the move began.
     Copy(Shard, NodeId, u64),
@@ -193,14 +193,14 @@ enum Wish {
     Old(Shard, NodeId),
 }
 
-impl Wish {
+impl PullCandidate {
     fn rank(&self) -> Rank {
         match self {
-            Wish::Damage(..) => Rank::Damage,
-            Wish::Copy(..) => Rank::Copy,
-            Wish::Suspect(_) => Rank::Suspect,
-            Wish::Recent(..) => Rank::Recent,
-            Wish::Old(..) => Rank::Old,
+            PullCandidate::Damage(..) => Rank::Damage,
+            PullCandidate::Copy(..) => Rank::Copy,
+            PullCandidate::Suspect(_) => Rank::Suspect,
+            PullCandidate::Recent(..) => Rank::Recent,
+            PullCandidate::Old(..) => Rank::Old,
         }
     }
 }
@@ -212,15 +212,15 @@ pub struct Repair {
     pairs: BTreeMap<(Shard, NodeId), Pair>,
     running: BTreeMap<Shard, Running>,
     /// Suspended pulls, at most one per shard, peer and rank.
-    resting: BTreeMap<(Shard, NodeId, Rank), Resting>,
+    resting: BTreeMap<(Shard, NodeId, Rank), PausedPull>,
     pulled: Pulled,
     pulled_since_ms: u64,
     copying: BTreeMap<Shard, Copying>,
     copied: Vec<(Shard, u64)>,
     /// Per shard, the epoch of the latest move for which bootstrap has finished.
     filled: BTreeMap<Shard, u64>,
-    wounds: BTreeMap<u64, Wound>,
-    /// Maps the token of each pending [`Local::Mend`] to its damage number.
+    wounds: BTreeMap<u64, DamageRepair>,
+    /// Maps the token of each pending [`RepairWork::Mend`] to its damage number.
     mending: BTreeMap<u64, u64>,
     damage_asked: Option<u64>,
     damage_due_ms: u64,
@@ -248,7 +248,7 @@ impl Machine for Repair {
                 if let Some(mut running) = self.take(waits) {
                     self.allowance -= i64::try_from(reply.len()).unwrap_or(i64::MAX);
                     let reply = Reply::decode(&reply);
-                    let Some(reply) = self.put_off(now, &mut running, reply) else {
+                    let Some(reply) = self.postpone(now, &mut running, reply) else {
                         self.running.insert(running.pull.shard, running);
                         return self.end(now, effects);
                     };
@@ -365,7 +365,7 @@ impl Repair {
 
     /// Schedules a retry and returns `None` if a copy pass's request was rejected for a different epoch, up to
     /// [`AGAIN_MAX`] times. Otherwise returns the reply.
-    fn put_off<E>(
+    fn postpone<E>(
         &self,
         now: Now,
         running: &mut Running,
@@ -469,7 +469,7 @@ impl Repair {
         }
         let due = |waiting: &Waiting| matches!(waiting, Waiting::Placement { at_ms, .. } if *at_ms <= now.ms);
         while let Some(Running { pull, waiting: Waiting::Placement { ask, .. }, again }) = self.take(due) {
-            self.go_on(now, pull, Next::Ask(ask), again, effects);
+            self.resume_pull(now, pull, Next::Ask(ask), again, effects);
         }
         while self.allowance > 0 {
             let Some(Running { pull, waiting: Waiting::Budget(ask), .. }) =
@@ -483,31 +483,31 @@ impl Repair {
             self.damage_due_ms = now.ms + DAMAGE_MS;
             let token = self.next_token();
             self.damage_asked = Some(token);
-            effects.push(Effect::Work { token, local: Local::Damage });
+            effects.push(Effect::Work { token, local: RepairWork::Damage });
         }
         self.mend(now, effects);
     }
 
     /// Performs a pull's next action.
     fn proceed(&mut self, now: Now, pull: Pull, next: Next, effects: &mut Vec<Effect>) {
-        self.go_on(now, pull, next, 0, effects);
+        self.resume_pull(now, pull, next, 0, effects);
     }
 
-    fn go_on(&mut self, now: Now, mut pull: Pull, next: Next, again: u32, effects: &mut Vec<Effect>) {
+    fn resume_pull(&mut self, now: Now, mut pull: Pull, next: Next, again: u32, effects: &mut Vec<Effect>) {
         let Some(view) = &self.view else { return };
         let shard = pull.shard;
         let waiting = match next {
             Next::Ask(ask) if Pull::may_rest(&ask) && self.is_outranked(now, &pull) => {
                 let key = (shard, pull.peer, pull.cause.rank());
-                self.resting.insert(key, Resting { pull, ask, since_ms: now.ms });
+                self.resting.insert(key, PausedPull { pull, ask, since_ms: now.ms });
                 return;
             }
-            Next::Ask(ask @ Ask::Export { .. }) if self.allowance <= 0 => Waiting::Budget(ask),
+            Next::Ask(ask @ RepairQuery::Export { .. }) if self.allowance <= 0 => Waiting::Budget(ask),
             Next::Ask(ask) => {
                 let timeout_ms = self.options.timeout_ms;
                 pull.deleted = view.deleted;
                 let kept = matches!(pull.cause, Cause::Copy(_)).then(|| ask.clone());
-                let request = Request { epoch: view.epoch(), timeout_ms, shard, ask }.encode();
+                let request = RepairRequest { epoch: view.epoch(), timeout_ms, shard, ask }.encode();
                 let token = self.next_token();
                 effects.push(Effect::Ask { token, peer: pull.peer, request, timeout_ms });
                 Waiting::Peer { token, until_ms: now.ms + u64::from(timeout_ms) + GRACE_MS, ask: kept }
@@ -549,7 +549,7 @@ impl Repair {
                         wound.not_before_ms = now.ms + RETRY_MS;
                     }
                     let text = format!(
-                        "damage {number} is repaired and could not be marked so: {other:?}; it is tried again"
+                        "damage {number} is repaired, but recording that failed: {other:?}; retrying"
                     );
                     effects.push(Effect::Log { level: Level::Warn, text });
                 }
@@ -572,7 +572,8 @@ impl Repair {
                 if let Some(copying) = self.copying.get_mut(&damage.shard) {
                     copying.restart();
                 }
-                let wound = Wound { pulled: BTreeMap::new(), mending: false, not_before_ms: 0, damage };
+                let wound =
+                    DamageRepair { pulled: BTreeMap::new(), mending: false, not_before_ms: 0, damage };
                 self.wounds.insert(wound.damage.number, wound);
             }
         }
@@ -603,7 +604,8 @@ impl Repair {
                     (
                         Level::Error,
                         format!(
-                            "every replica is damaged there: what is left of all of them was put together, and samples may be lost for good; restore them from a backup ({place})"
+                            "every replica is damaged there: their remaining samples were merged, and some may be \
+                             permanently lost; restore them from a backup ({place})"
                         ),
                     )
                 }
@@ -618,7 +620,7 @@ impl Repair {
             if let Some(wound) = self.wounds.get_mut(&number) {
                 wound.mending = true;
             }
-            effects.push(Effect::Work { token, local: Local::Mend { number } });
+            effects.push(Effect::Work { token, local: RepairWork::Mend { number } });
         }
     }
 
@@ -630,7 +632,7 @@ impl Repair {
                 true => {
                     self.token = self.token.wrapping_add(1);
                     copying.syncing.insert(pull.peer, self.token);
-                    effects.push(Effect::Work { token: self.token, local: Local::Sync });
+                    effects.push(Effect::Work { token: self.token, local: RepairWork::Sync });
                 }
                 false => copying.ended(now.ms, pull.peer, false),
             }
@@ -644,7 +646,7 @@ impl Repair {
                 if matches!(pull.cause, Cause::Damage(_)) { RETRY_MS } else { options.recent_interval_ms };
             pair.not_before_ms = now.ms + back_off(first, pair.unlike, options.old_interval_ms);
         }
-        let told = pair.unlike == UNLIKE_TOLD;
+        let told = pair.unlike == MISMATCHES_BEFORE_WARNING;
         match pull.cause {
             Cause::Recent => {
                 pair.recent_due_ms = now.ms + options.recent_interval_ms;
@@ -665,7 +667,8 @@ impl Repair {
         }
         if told {
             let text = format!(
-                "{} sends rows of shard {} that do not have the digests that it tells, {UNLIKE_TOLD} times in a row; it is asked less often",
+                "{} sends rows of shard {} that do not match its digests, {MISMATCHES_BEFORE_WARNING} times in a row; repairing \
+                 from it less often",
                 self.name(pull.peer),
                 pull.shard.0
             );
@@ -694,11 +697,11 @@ impl Repair {
             Fault::Lie(why) => {
                 self.progress.refused += 1;
                 pair.not_before_ms = now.ms + longest;
-                Some(format!("{name} was asked to repair shard {shard} and its answer is refused: {why}"))
+                Some(format!("rejected the repair response of {name} for shard {shard}: {why}"))
             }
             // Log only the first of consecutive failures.
             Fault::Own(why) if pair.failures == 1 => {
-                Some(format!("repair of shard {shard} is put off: {why}"))
+                Some(format!("repair of shard {shard} is postponed: {why}"))
             }
             _ => None,
         };
@@ -762,13 +765,13 @@ impl Repair {
     /// Returns the most urgent work that can start: damage, then copies of moving shards, then reported differences
     /// (newest first), then the longest-overdue recent round, then the longest-overdue old round. A recent round that
     /// is a whole interval overdue comes before reported differences.
-    fn most_urgent(&self, now: Now) -> Option<Wish> {
+    fn most_urgent(&self, now: Now) -> Option<PullCandidate> {
         let view = self.view.as_deref()?;
         for wound in self.wounds.values().filter(|wound| !wound.mending) {
             let shard = wound.damage.shard;
             let wanted = |peer: &NodeId| !wound.pulled.contains_key(peer) && self.is_ready(now, shard, *peer);
             if let Some(peer) = others(view, shard).into_iter().find(wanted) {
-                return Some(Wish::Damage(shard, peer));
+                return Some(PullCandidate::Damage(shard, peer));
             }
         }
         let may = |shard: Shard, copying: &Copying| {
@@ -778,7 +781,7 @@ impl Repair {
         for (shard, copying) in making {
             let ready = |peer: &NodeId| self.is_up(*peer) && !self.running.contains_key(shard);
             if let Some(peer) = copying.sources(view, *shard, now.ms).into_iter().find(ready) {
-                return Some(Wish::Copy(*shard, peer, copying.since));
+                return Some(PullCandidate::Copy(*shard, peer, copying.since));
             }
         }
         let due_by = |ms: u64, of: fn(&Pair) -> u64| {
@@ -787,22 +790,24 @@ impl Repair {
                 .min_by_key(|(_, pair)| of(pair))
                 .map(|(key, _)| *key)
         };
-        let recent =
-            |ms| due_by(ms, |pair| pair.recent_due_ms).map(|(shard, peer)| Wish::Recent(shard, peer));
+        let recent = |ms| {
+            due_by(ms, |pair| pair.recent_due_ms).map(|(shard, peer)| PullCandidate::Recent(shard, peer))
+        };
         let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
         // Reports with fewer failed attempts come first.
         if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
             // Reads beside writes report differences without end, and only for the ranges that they read.
             let overdue = now.ms.checked_sub(self.options.recent_interval_ms).and_then(recent);
-            return overdue.or(Some(Wish::Suspect(at)));
+            return overdue.or(Some(PullCandidate::Suspect(at)));
         }
-        let old = || due_by(now.ms, |pair| pair.old_due_ms).map(|(shard, peer)| Wish::Old(shard, peer));
+        let old =
+            || due_by(now.ms, |pair| pair.old_due_ms).map(|(shard, peer)| PullCandidate::Old(shard, peer));
         recent(now.ms).or_else(old)
     }
 
     /// Creates or resumes the pull for `wish`, and returns it with its first action.
-    fn take_up(&mut self, now: Now, wish: Wish) -> Option<(Pull, Next)> {
-        if let Wish::Recent(shard, peer) | Wish::Old(shard, peer) = wish
+    fn take_up(&mut self, now: Now, wish: PullCandidate) -> Option<(Pull, Next)> {
+        if let PullCandidate::Recent(shard, peer) | PullCandidate::Old(shard, peer) = wish
             && let Some(mut resting) = self.resting.remove(&(shard, peer, wish.rank()))
         {
             // Exclude the suspension from the pull's duration.
@@ -822,7 +827,7 @@ impl Repair {
             (range.min <= range.max).then_some(range)
         };
         let (shard, peer, cause, ranges) = match wish {
-            Wish::Damage(shard, peer) => {
+            PullCandidate::Damage(shard, peer) => {
                 // One pull covers all damaged ranges of the shard.
                 let damages: Vec<Damage> = self
                     .wounds
@@ -837,7 +842,7 @@ impl Repair {
                 ranges.dedup();
                 (shard, peer, Cause::Damage(damages), ranges)
             }
-            Wish::Copy(shard, peer, since) => {
+            PullCandidate::Copy(shard, peer, since) => {
                 // The old replicas delete the shard afterwards, so compare all time regardless of the local clock and
                 // retention. Writes keep arriving, so digest mismatches are not held against the peer.
                 let all = windows::split(TimeRange::ALL);
@@ -845,19 +850,19 @@ impl Repair {
                 let next = pull.onward();
                 return Some((pull, next));
             }
-            Wish::Suspect(at) => {
+            PullCandidate::Suspect(at) => {
                 let (shard, peer, range, tries) = self.suspects.remove(at)?;
                 let ranges = kept(range, settled).map_or(Vec::new(), windows::split);
                 (shard, peer, Cause::Suspect(range, tries), ranges)
             }
-            Wish::Recent(shard, peer) => {
+            PullCandidate::Recent(shard, peer) => {
                 let mut recent = windows::recent(settled, self.options.recent_ms, floor);
                 if planted(Mistake::SkipRecentWindows) {
                     recent.clear();
                 }
                 (shard, peer, Cause::Recent, recent)
             }
-            Wish::Old(shard, peer) => {
+            PullCandidate::Old(shard, peer) => {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
                 let old = kept(TimeRange::ALL, before).map_or(Vec::new(), windows::split);
                 (shard, peer, Cause::Old, old)
@@ -892,7 +897,7 @@ enum Healing {
 ///
 /// A row that this replica acknowledged is on at least a majority minus one of the other replicas. Any majority of the
 /// others therefore includes a replica that has it.
-fn healing(view: &View, wound: &Wound) -> Option<Healing> {
+fn healing(view: &View, wound: &DamageRepair) -> Option<Healing> {
     let shard = wound.damage.shard;
     if !view.placement.replicas(shard).iter().any(|replica| replica.node == view.me) {
         return Some(Healing::NotHeld);

@@ -18,18 +18,18 @@ const REASON_MAX: usize = 512;
 
 /// A repair request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct RepairRequest {
     /// The sender's placement epoch.
     pub epoch: u64,
     /// How long the sender waits for the reply.
     pub timeout_ms: u32,
     pub shard: Shard,
-    pub ask: Ask,
+    pub ask: RepairQuery,
 }
 
 /// The operation that a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum RepairQuery {
     /// Get the digest of each range.
     Digests(Vec<TimeRange>),
     /// Get one page of digests of the series that have samples in `range`.
@@ -54,19 +54,19 @@ pub struct Seen {
     pub damaged: bool,
 }
 
-/// The reply to a [`Request`].
+/// The reply to a [`RepairRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// For [`Ask::Digests`]: one entry per range, in the same order.
+    /// For [`RepairQuery::Digests`]: one entry per range, in the same order.
     Digests(Vec<Seen>),
-    /// For [`Ask::Series`].
+    /// For [`RepairQuery::Series`].
     Series {
         /// The series and their digests, sorted by id.
         series: Vec<(SeriesId, Digest)>,
         /// The first id of the next page, if there is one.
         next: Option<SeriesId>,
     },
-    /// For [`Ask::Export`].
+    /// For [`RepairQuery::Export`].
     Rows {
         /// Sections in the format of [`crate::rows`].
         rows: Vec<u8>,
@@ -130,24 +130,24 @@ fn list<'a, T>(
     if all.len() > max { Err(input.malformed()) } else { Ok(all) }
 }
 
-impl Request {
+impl RepairRequest {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u64(self.epoch);
         out.varint(u64::from(self.timeout_ms));
         out.varint(u64::from(self.shard.0));
         match &self.ask {
-            Ask::Digests(ranges) => {
+            RepairQuery::Digests(ranges) => {
                 out.u8(1);
                 out.count(ranges.len());
                 ranges.iter().for_each(|range| put_range(&mut out, *range));
             }
-            Ask::Series { range, from } => {
+            RepairQuery::Series { range, from } => {
                 out.u8(2);
                 put_range(&mut out, *range);
                 out.u128(from.0);
             }
-            Ask::Export { range, series } => {
+            RepairQuery::Export { range, series } => {
                 out.u8(3);
                 put_range(&mut out, *range);
                 out.count(series.len());
@@ -158,26 +158,26 @@ impl Request {
     }
 
     /// Decodes untrusted bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Request, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<RepairRequest, Malformed> {
         let mut input = Reader::new(bytes, "repair request");
         let epoch = input.u64()?;
         let timeout_ms = input.varint_u32()?;
         let shard = input.shard()?;
         let ask = match input.u8()? {
-            1 => Ask::Digests(list(&mut input, RANGES_MAX, range)?),
-            2 => Ask::Series { range: range(&mut input)?, from: SeriesId(input.u128()?) },
+            1 => RepairQuery::Digests(list(&mut input, RANGES_MAX, range)?),
+            2 => RepairQuery::Series { range: range(&mut input)?, from: SeriesId(input.u128()?) },
             3 => {
                 let range = range(&mut input)?;
                 let series = list(&mut input, EXPORT_SERIES_MAX, |input| Ok(SeriesId(input.u128()?)))?;
                 if !series.is_sorted_by(|a, b| a < b) {
                     return Err(input.malformed());
                 }
-                Ask::Export { range, series }
+                RepairQuery::Export { range, series }
             }
             _ => return Err(input.malformed()),
         };
         input.end()?;
-        Ok(Request { epoch, timeout_ms, shard, ask })
+        Ok(RepairRequest { epoch, timeout_ms, shard, ask })
     }
 }
 

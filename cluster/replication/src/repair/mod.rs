@@ -46,5 +46,5 @@ mod windows;
 mod work;
 
 pub use machine::{Copied, Effect, Event, Notice, Options, Progress, Repair};
-pub use message::{EXPORT_BYTES_MAX, Reply, Request};
-pub use work::{Done, Local, perform, serve};
+pub use message::{EXPORT_BYTES_MAX, RepairRequest, Reply};
+pub use work::{Done, RepairWork, perform, serve};

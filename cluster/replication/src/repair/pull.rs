@@ -9,9 +9,9 @@
 //!                                                       └ done ──┴── next page ─────┴────────────┘
 //! ```
 
-use super::message::{Ask, EXPORT_SERIES_MAX, Reply, Seen};
+use super::message::{EXPORT_SERIES_MAX, RepairQuery, Reply, Seen};
 use super::windows::{is_leaf, split};
-use super::work::{Done, Local};
+use super::work::{Done, RepairWork};
 use cluster_core::placement::NodeId;
 use model::{Damage, Digest, SeriesId, Shard, TimeRange};
 use std::cmp::Reverse;
@@ -57,8 +57,8 @@ pub(super) enum Rank {
 /// The next action of a pull.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    Ask(Ask),
-    Work(Local),
+    Ask(RepairQuery),
+    Work(RepairWork),
     Finished,
     Failed(Fault),
 }
@@ -201,8 +201,8 @@ impl Pull {
     }
 
     /// Returns whether `ask` starts a new range or window, so that the pull can be suspended indefinitely before it.
-    pub fn may_rest(ask: &Ask) -> bool {
-        matches!(ask, Ask::Digests(_) | Ask::Series { from: SeriesId(0), .. })
+    pub fn may_rest(ask: &RepairQuery) -> bool {
+        matches!(ask, RepairQuery::Digests(_) | RepairQuery::Series { from: SeriesId(0), .. })
     }
 
     /// Starts on the next differing window or the next batch of ranges, or finishes the pull.
@@ -219,7 +219,7 @@ impl Pull {
             return Next::Finished;
         }
         self.state = State::Theirs(batch.clone());
-        Next::Ask(Ask::Digests(batch))
+        Next::Ask(RepairQuery::Digests(batch))
     }
 
     fn page(&mut self, mut leaf: Leaf, from: SeriesId) -> Next {
@@ -227,7 +227,7 @@ impl Pull {
         if leaf.pages > PAGES_MAX {
             return Next::Failed(Fault::Lie(format!("more than {PAGES_MAX} pages of series in one window")));
         }
-        let ask = Ask::Series { range: leaf.range, from };
+        let ask = RepairQuery::Series { range: leaf.range, from };
         self.state = State::Page(leaf);
         Next::Ask(ask)
     }
@@ -245,13 +245,13 @@ impl Pull {
             (State::Theirs(ranges), Reply::Digests(seen)) if ranges.len() == seen.len() => {
                 let damaged = ranges.iter().zip(&seen).filter(|(_, seen)| seen.damaged);
                 self.damaged.extend(damaged.map(|(range, _)| *range));
-                let local = Local::Digests { shard: self.shard, ranges: ranges.clone() };
+                let local = RepairWork::Digests { shard: self.shard, ranges: ranges.clone() };
                 self.state = State::Ours(ranges, seen);
                 Next::Work(local)
             }
             (State::Page(mut leaf), Reply::Series { series, next }) => {
                 leaf.sum += series.iter().map(|series| series.1).sum();
-                let local = Local::Differ { shard: self.shard, range: leaf.range, theirs: series };
+                let local = RepairWork::Differ { shard: self.shard, range: leaf.range, theirs: series };
                 self.state = State::Differ(leaf, next);
                 Next::Work(local)
             }
@@ -263,10 +263,10 @@ impl Pull {
                 };
                 if done == 0 || next.is_some_and(|next| wanted[..asked].get(done).is_none_or(|w| w.0 != next))
                 {
-                    return Next::Failed(Fault::Lie("rows that lead nowhere".to_owned()));
+                    return Next::Failed(Fault::Lie("a page of rows makes no progress".to_owned()));
                 }
                 self.tally.bytes += rows.len() as u64;
-                let local = Local::Apply {
+                let local = RepairWork::Apply {
                     shard: self.shard,
                     range: leaf.range,
                     wanted: wanted[..done].to_vec(),
@@ -276,7 +276,7 @@ impl Pull {
                 self.state = State::Apply { leaf, wanted, done, page };
                 Next::Work(local)
             }
-            _ => Next::Failed(Fault::Lie("the answer to another question".to_owned())),
+            _ => Next::Failed(Fault::Lie("unexpected response type".to_owned())),
         }
     }
 
@@ -341,7 +341,7 @@ impl Pull {
     fn rows(&mut self, leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, page: Option<SeriesId>) -> Next {
         let asked = wanted.len().min(EXPORT_SERIES_MAX);
         let series = wanted[..asked].iter().map(|(id, _)| *id).collect();
-        let ask = Ask::Export { range: leaf.range, series };
+        let ask = RepairQuery::Export { range: leaf.range, series };
         self.state = State::Rows { leaf, wanted, asked, page };
         Next::Ask(ask)
     }

@@ -1,4 +1,4 @@
-use super::message::{Ask, Seen};
+use super::message::{RepairQuery, Seen};
 use super::windows::WINDOW_MS;
 use super::*;
 use cluster_core::machine::{Level, Machine as _, Now};
@@ -36,13 +36,13 @@ impl Dice {
 }
 
 /// Replaces a node's correct reply with a false one.
-type Lie = fn(&mut Dice, Request, Reply) -> Reply;
+type Lie = fn(&mut Dice, RepairRequest, Reply) -> Reply;
 
 enum Message {
     Question { from: usize, to: usize, token: u64, request: Vec<u8> },
     Answer { to: usize, token: u64, reply: Vec<u8> },
     Fails { to: usize, token: u64 },
-    Work { node: usize, life: u32, token: u64, local: Local },
+    Work { node: usize, life: u32, token: u64, local: RepairWork },
 }
 
 struct Node {
@@ -170,7 +170,7 @@ impl Net {
                 assert!(replies.is_empty());
                 if let Some((_, lie)) = self.lie.filter(|(liar, _)| *liar == to) {
                     let honest = Reply::decode(&reply).unwrap();
-                    reply = lie(&mut self.dice, Request::decode(&request).unwrap(), honest).encode();
+                    reply = lie(&mut self.dice, RepairRequest::decode(&request).unwrap(), honest).encode();
                 }
                 if self.dice.percent(self.twice) {
                     self.send(Message::Answer { to: from, token, reply: reply.clone() });
@@ -333,14 +333,14 @@ proptest! {
         let range = |&(a, b): &(i64, i64)| TimeRange::new(a.min(b), a.max(b));
         let series: Vec<SeriesId> = ids.into_iter().map(SeriesId).collect();
         let ask = match which {
-            0 => Ask::Digests(times.iter().map(range).collect()),
-            1 => Ask::Series { range: range(&times[0]), from: SeriesId(7) },
-            _ => Ask::Export { range: range(&times[0]), series: series.clone() },
+            0 => RepairQuery::Digests(times.iter().map(range).collect()),
+            1 => RepairQuery::Series { range: range(&times[0]), from: SeriesId(7) },
+            _ => RepairQuery::Export { range: range(&times[0]), series: series.clone() },
         };
-        let request = Request { epoch, timeout_ms, shard: Shard(shard), ask };
+        let request = RepairRequest { epoch, timeout_ms, shard: Shard(shard), ask };
         let bytes = request.encode();
-        prop_assert_eq!(Request::decode(&bytes), Ok(request));
-        prop_assert!(Request::decode(&bytes[..at.index(bytes.len())]).is_err());
+        prop_assert_eq!(RepairRequest::decode(&bytes), Ok(request));
+        prop_assert!(RepairRequest::decode(&bytes[..at.index(bytes.len())]).is_err());
         let digests: Vec<(SeriesId, Digest)> = series.iter().map(|id| (*id, Digest(id.0 >> 3))).collect();
         let reply = match which {
             0 => Reply::Digests(digests.iter().map(|d| Seen { digest: d.1, damaged }).collect()),
@@ -355,7 +355,7 @@ proptest! {
             let decoded = Reply::decode(&reply.encode()).unwrap();
             prop_assert_eq!(std::mem::discriminant(&decoded), std::mem::discriminant(&reply));
         }
-        let _ = (Request::decode(&junk), Reply::decode(&junk));
+        let _ = (RepairRequest::decode(&junk), Reply::decode(&junk));
     }
 }
 
@@ -489,7 +489,7 @@ fn lied_to(lie: Lie) -> (Net, Memory) {
 #[test]
 fn rows_that_were_not_asked_for_are_refused_with_the_address() {
     let (net, all) = lied_to(|_, request, reply| match (request.ask, reply) {
-        (Ask::Export { series, .. }, Reply::Rows { .. }) => {
+        (RepairQuery::Export { series, .. }, Reply::Rows { .. }) => {
             // Reply with a series that was not requested.
             let other = Memory::new(SHARDS);
             other.put(&testing::labels("invented", &[]), &[(WALL - 200_000, 666.0)]);
@@ -510,7 +510,7 @@ fn rows_that_were_not_asked_for_are_refused_with_the_address() {
     let progress = net.nodes[0].repair.progress(net.now());
     assert!(progress.refused > 0);
     let told = net.logs.iter().find(|log| log.0 == 0 && log.1 == Level::Warn).unwrap();
-    assert!(told.2.contains("node-2:7421") && told.2.contains("refused"), "{}", told.2);
+    assert!(told.2.contains("node-2:7421") && told.2.contains("rejected"), "{}", told.2);
 }
 
 #[test]
@@ -552,11 +552,13 @@ fn answers_that_make_no_sense_change_nothing_and_do_not_loop() {
     let lies: [Lie; 4] = [
         |_, _, _| Reply::Digests(Vec::new()),
         |_, request, reply| match request.ask {
-            Ask::Export { series, .. } => Reply::Rows { rows: Vec::new(), next: series.first().copied() },
+            RepairQuery::Export { series, .. } => {
+                Reply::Rows { rows: Vec::new(), next: series.first().copied() }
+            }
             _ => reply,
         },
         |_, request, reply| match request.ask {
-            Ask::Export { .. } => Reply::Rows { rows: vec![1, 2, 3], next: None },
+            RepairQuery::Export { .. } => Reply::Rows { rows: vec![1, 2, 3], next: None },
             _ => reply,
         },
         |_, _, _| Reply::Series { series: Vec::new(), next: None },
@@ -575,8 +577,8 @@ fn another_placement_is_answered_so_and_nothing_is_done() {
     let net = Net::new(4, 3, 8);
     let node = &net.nodes[0];
     let ask = |epoch, shard| {
-        let ask = Ask::Digests(vec![TimeRange::ALL]);
-        let request = Request { epoch, timeout_ms: 1, shard: Shard(shard), ask }.encode();
+        let ask = RepairQuery::Digests(vec![TimeRange::ALL]);
+        let request = RepairRequest { epoch, timeout_ms: 1, shard: Shard(shard), ask }.encode();
         let mut replies = Vec::new();
         serve(&node.view, &node.replica, NodeId(2), &request, &mut |reply| replies.push(reply)).unwrap();
         Reply::decode(&replies[0]).unwrap()
@@ -639,12 +641,12 @@ fn rows_that_are_here_and_not_yet_durable_are_waited_for() {
     let theirs = &net.nodes[1].replica;
     theirs.put(&series(1), &[(5, 1.0)]);
     let mut replies = Vec::new();
-    let ask = Ask::Export { range, series: vec![id(1)] };
-    let request = Request { epoch: net.nodes[1].view.epoch(), timeout_ms: 1, shard, ask }.encode();
+    let ask = RepairQuery::Export { range, series: vec![id(1)] };
+    let request = RepairRequest { epoch: net.nodes[1].view.epoch(), timeout_ms: 1, shard, ask }.encode();
     serve(&net.nodes[1].view, theirs, NodeId(1), &request, &mut |reply| replies.push(reply)).unwrap();
     let Ok(Reply::Rows { rows, .. }) = Reply::decode(&replies[0]) else { panic!("no rows") };
     let wanted = theirs.series_digests(shard, range).unwrap();
-    let apply = || Local::Apply { shard, range, wanted: wanted.clone(), rows: rows.clone(), deleted: 0 };
+    let apply = || RepairWork::Apply { shard, range, wanted: wanted.clone(), rows: rows.clone(), deleted: 0 };
     let own = &net.nodes[0].replica;
     own.lag(true);
     assert!(matches!(perform(own, apply()), Done::Failed(_)));
@@ -694,17 +696,17 @@ impl Alone {
     }
 
     /// Performs local work until the machine sends a request, and returns that request.
-    fn next(&mut self) -> Option<(u64, Request)> {
+    fn next(&mut self) -> Option<(u64, RepairRequest)> {
         while let Some(effect) = self.effects.pop() {
             match effect {
                 Effect::Ask { token, request, .. } => {
-                    return Some((token, Request::decode(&request).unwrap()));
+                    return Some((token, RepairRequest::decode(&request).unwrap()));
                 }
-                Effect::Work { token, local: Local::Digests { ranges, .. } } => {
+                Effect::Work { token, local: RepairWork::Digests { ranges, .. } } => {
                     let done = Done::Digests(vec![Digest::default(); ranges.len()]);
                     self.step(Event::Done { token, done });
                 }
-                Effect::Work { token, local: Local::Differ { .. } } => {
+                Effect::Work { token, local: RepairWork::Differ { .. } } => {
                     self.step(Event::Done { token, done: Done::Differ(Vec::new()) });
                 }
                 other => panic!("{other:?}"),
@@ -713,16 +715,16 @@ impl Alone {
         None
     }
 
-    fn answer(&mut self, token: u64, ask: &Ask) {
+    fn answer(&mut self, token: u64, ask: &RepairQuery) {
         let reply = match ask {
-            Ask::Digests(ranges) => Reply::Digests(
+            RepairQuery::Digests(ranges) => Reply::Digests(
                 ranges.iter().map(|range| Seen { digest: (self.digest)(*range), damaged: false }).collect(),
             ),
-            Ask::Series { range, .. } => {
+            RepairQuery::Series { range, .. } => {
                 // One series, which the local side then reports as equal.
                 Reply::Series { series: vec![(SeriesId(1), (self.digest)(*range))], next: None }
             }
-            Ask::Export { .. } => panic!("everything is here"),
+            RepairQuery::Export { .. } => panic!("everything is here"),
         };
         self.step(Event::Answer { token, reply: reply.encode().into() });
     }
@@ -737,7 +739,7 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
     let suspect = |times: i64| TimeRange::new(WALL - year / 2 + times, WALL - year / 2 + 5);
     let (mut leaves, mut heard) = (Vec::new(), Vec::new());
     while let Some((token, request)) = alone.next() {
-        if let Ask::Series { range, .. } = request.ask {
+        if let RepairQuery::Series { range, .. } = request.ask {
             leaves.push(range);
         }
         // Report a difference once during the recent round and once during the old round.
@@ -773,7 +775,7 @@ fn a_stream_of_reported_differences_does_not_starve_the_recent_round() {
     let mut rounds = Vec::new();
     for second in 0..=300 {
         let (token, request) = alone.next().unwrap();
-        if request.ask != Ask::Digests(vec![reported]) {
+        if request.ask != RepairQuery::Digests(vec![reported]) {
             rounds.push(alone.now.ms);
         }
         alone.now.ms = second * 1_000;
@@ -797,7 +799,7 @@ fn of_reported_differences_the_newest_comes_first_and_nothing_that_may_be_under_
     let mut leaves = Vec::new();
     while leaves.len() < 4 {
         let (token, request) = alone.next().unwrap();
-        if let Ask::Series { range, .. } = request.ask {
+        if let RepairQuery::Series { range, .. } = request.ask {
             leaves.push(range);
         }
         alone.answer(token, &request.ask);
@@ -874,11 +876,11 @@ fn the_format_page_shows_the_bytes_that_are_sent() {
     let page = include_str!("../../../../docs/format/repair.md");
     let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let range = TimeRange::new(-1, 7_199_999);
-    let request = |ask| hex(Request { epoch: 3, timeout_ms: 30_000, shard: Shard(5), ask }.encode());
+    let request = |ask| hex(RepairRequest { epoch: 3, timeout_ms: 30_000, shard: Shard(5), ask }.encode());
     let shown = [
-        request(Ask::Digests(vec![range])),
-        request(Ask::Series { range, from: SeriesId(9) }),
-        request(Ask::Export { range, series: vec![SeriesId(9)] }),
+        request(RepairQuery::Digests(vec![range])),
+        request(RepairQuery::Series { range, from: SeriesId(9) }),
+        request(RepairQuery::Export { range, series: vec![SeriesId(9)] }),
         hex(Reply::Digests(vec![Seen { digest: Digest(1), damaged: true }]).encode()),
         hex(Reply::Series { series: vec![(SeriesId(9), Digest(1))], next: None }.encode()),
         hex(Reply::Rows { rows: vec![0xaa], next: Some(SeriesId(9)) }.encode()),
@@ -909,14 +911,14 @@ fn what_is_about_to_expire_is_not_compared_whoever_says_how_long_it_is_kept() {
         while let Some(effect) = effects.pop() {
             let event = match effect {
                 Effect::Ask { token, request, .. } => {
-                    let Ask::Digests(ranges) = Request::decode(&request).unwrap().ask else {
+                    let RepairQuery::Digests(ranges) = RepairRequest::decode(&request).unwrap().ask else {
                         panic!("all is equal")
                     };
                     oldest = ranges.iter().map(|range| range.min.0).min().unwrap().min(oldest);
                     let seen = Seen { digest: Digest::default(), damaged: false };
                     Event::Answer { token, reply: Reply::Digests(vec![seen; ranges.len()]).encode().into() }
                 }
-                Effect::Work { token, local: Local::Digests { ranges, .. } } => {
+                Effect::Work { token, local: RepairWork::Digests { ranges, .. } } => {
                     Event::Done { token, done: Done::Digests(vec![Digest::default(); ranges.len()]) }
                 }
                 other => panic!("{other:?}"),
@@ -972,6 +974,6 @@ fn rows_are_durable_before_their_damage_is_crossed_out() {
         (Memory::new(SHARDS), testing::batch(&[(testing::labels("m", &[]), vec![(1, 1.0)])]));
     replica.damage_at(damage(5, 1, TimeRange::ALL));
     replica.append_replicated(&batch, None, i64::MAX).unwrap();
-    assert_eq!(perform(&replica, Local::Mend { number: 5 }), Done::Mended);
+    assert_eq!(perform(&replica, RepairWork::Mend { number: 5 }), Done::Mended);
     assert!(replica.has_durably(batch.series[0].id, 1, 1.0));
 }

@@ -3,7 +3,9 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::machine::Notice;
-use super::message::{Ask, EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, Reply, Request, Seen};
+use super::message::{
+    EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, RepairQuery, RepairRequest, Reply, Seen,
+};
 use crate::rows::{self, Decoder, Encoder, Limits, Name, NoNumbers};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
@@ -18,7 +20,7 @@ use std::task::{Context, Poll, Waker};
 
 /// An operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum RepairWork {
     /// Compute the digest of each range.
     Digests { shard: Shard, ranges: Vec<TimeRange> },
     /// Find the series in a page of the peer's digests that differ from the local data.
@@ -50,14 +52,14 @@ pub enum Local {
     },
 }
 
-/// The result of a [`Local`] operation.
+/// The result of a [`RepairWork`] operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// For [`Local::Digests`]: one digest per range, in the same order.
+    /// For [`RepairWork::Digests`]: one digest per range, in the same order.
     Digests(Vec<Digest>),
-    /// For [`Local::Differ`]: the differing series with the peer's digests, sorted by id.
+    /// For [`RepairWork::Differ`]: the differing series with the peer's digests, sorted by id.
     Differ(Vec<(SeriesId, Digest)>),
-    /// For [`Local::Apply`].
+    /// For [`RepairWork::Apply`].
     Applied {
         /// Number of rows received.
         fetched: u64,
@@ -68,30 +70,30 @@ pub enum Done {
         /// Number of series that were not received. They are included in `unlike`.
         missing: u32,
     },
-    /// For [`Local::Apply`]: the rows were malformed or not requested. Nothing was appended.
+    /// For [`RepairWork::Apply`]: the rows were malformed or not requested. Nothing was appended.
     Refused(String),
-    /// For [`Local::Sync`].
+    /// For [`RepairWork::Sync`].
     Synced,
-    /// For [`Local::Damage`].
+    /// For [`RepairWork::Damage`].
     Damage(Vec<Damage>),
-    /// For [`Local::Mend`].
+    /// For [`RepairWork::Mend`].
     Mended,
     /// The operation failed.
     Failed(String),
 }
 
 /// Performs an operation on the local replica. Blocks.
-pub fn perform(replica: &dyn Replica, local: Local) -> Done {
+pub fn perform(replica: &dyn Replica, local: RepairWork) -> Done {
     try_perform(replica, local).unwrap_or_else(|e| Done::Failed(e.to_string()))
 }
 
-fn try_perform(replica: &dyn Replica, local: Local) -> Result<Done, Error> {
+fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> {
     Ok(match local {
-        Local::Digests { shard, ranges } => {
+        RepairWork::Digests { shard, ranges } => {
             let digests = ranges.into_iter().map(|range| replica.digest(shard, range));
             Done::Digests(digests.collect::<Result<_, _>>()?)
         }
-        Local::Differ { shard, range, theirs } => {
+        RepairWork::Differ { shard, range, theirs } => {
             let ours = replica.series_digests(shard, range)?;
             let same = |(id, digest): &(SeriesId, Digest)| {
                 let at = ours.binary_search_by_key(id, |own| own.0).ok();
@@ -100,15 +102,15 @@ fn try_perform(replica: &dyn Replica, local: Local) -> Result<Done, Error> {
             };
             Done::Differ(theirs.into_iter().filter(|series| !same(series)).collect())
         }
-        Local::Apply { shard, range, wanted, rows, deleted } => {
+        RepairWork::Apply { shard, range, wanted, rows, deleted } => {
             apply(replica, (shard, range), &wanted, &rows, deleted)?
         }
-        Local::Sync => {
+        RepairWork::Sync => {
             replica.commit()?;
             Done::Synced
         }
-        Local::Damage => Done::Damage(replica.damage()),
-        Local::Mend { number } => {
+        RepairWork::Damage => Done::Damage(replica.damage()),
+        RepairWork::Mend { number } => {
             // Commit first: the compared digests include rows that are only in memory, for example after a failed sync.
             replica.commit()?;
             replica.mended(number)?;
@@ -290,10 +292,10 @@ pub fn serve(
     request: &[u8],
     emit: &mut dyn FnMut(Vec<u8>),
 ) -> Result<Option<Notice>, Malformed> {
-    let request = Request::decode(request)?;
+    let request = RepairRequest::decode(request)?;
     let shard = request.shard;
     let differs = match &request.ask {
-        Ask::Series { range, from: SeriesId(0) } => Some(*range),
+        RepairQuery::Series { range, from: SeriesId(0) } => Some(*range),
         _ => None,
     };
     let reply = answer(view, replica, request);
@@ -302,7 +304,7 @@ pub fn serve(
     Ok(suspect.map(|range| Notice::Suspect { shard, range, peer: Some(from) }))
 }
 
-fn answer(view: &View, replica: &dyn Replica, request: Request) -> Reply {
+fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
     let (epoch, shard) = (view.epoch(), request.shard);
     if request.epoch < epoch {
         return Reply::Stale { epoch };
@@ -316,9 +318,9 @@ fn answer(view: &View, replica: &dyn Replica, request: Request) -> Reply {
     look(replica, shard, request.ask).unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
 }
 
-fn look(replica: &dyn Replica, shard: Shard, ask: Ask) -> Result<Reply, Error> {
+fn look(replica: &dyn Replica, shard: Shard, ask: RepairQuery) -> Result<Reply, Error> {
     Ok(match ask {
-        Ask::Digests(ranges) => {
+        RepairQuery::Digests(ranges) => {
             let digests =
                 ranges.iter().map(|range| replica.digest(shard, *range)).collect::<Result<Vec<_>, _>>()?;
             // List the damage after computing the digests, to include any that the scan has just found.
@@ -329,13 +331,13 @@ fn look(replica: &dyn Replica, shard: Shard, ask: Ask) -> Result<Reply, Error> {
                 ranges.iter().zip(digests).map(|(range, digest)| Seen { digest, damaged: damaged(range) });
             Reply::Digests(seen.collect())
         }
-        Ask::Series { range, from } => {
+        RepairQuery::Series { range, from } => {
             let all = replica.series_digests(shard, range)?;
             let rest = all.get(all.partition_point(|series| series.0 < from)..).unwrap_or(&[]);
             let (page, behind) = rest.split_at_checked(PAGE_SERIES).unwrap_or((rest, &[]));
             Reply::Series { series: page.to_vec(), next: behind.first().map(|series| series.0) }
         }
-        Ask::Export { range, series } => {
+        RepairQuery::Export { range, series } => {
             let mut batch = Batch::default();
             let next = replica.export(shard, range, &series, EXPORT_BYTES_MAX, &mut batch)?;
             Reply::Rows { rows: encode(shard, &batch), next }

@@ -36,7 +36,7 @@ pub enum Error {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// A size limit was exceeded.
-    #[error("{what}: {got} is more than the {max} that are taken at once")]
+    #[error("{what}: {got} exceeds the limit of {max} per message")]
     TooMuch {
         /// The name of the limited quantity.
         what: &'static str,

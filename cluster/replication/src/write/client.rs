@@ -2,9 +2,9 @@
 //! holds back the cluster's first write, and replicates the pieces in order ([`PieceWrite`]).
 //!
 //! ```text
-//!                                    ┌─ first write ─► ProposeHasData ─► Changed ─┐
-//!                                    │                                            ▼
-//! begin ─► Append (every piece) ─► Appended ─────────────────────────► piece 0, piece 1, … ─► Answer
+//!                                    ┌─ first write ─► ProposeHasData ─► ViewChanged ─┐
+//!                                    │                                                ▼
+//! begin ─► Append (every piece) ─► Appended ────────────────────────────────────► piece 0, piece 1, … ─► Answer
 //! ```
 //!
 //! The state machine does no I/O. The placement may change or the deadline may pass between any two events.
@@ -13,7 +13,7 @@
 //! that, the placement may be replaced entirely.
 
 use super::request::{Conditions, Decision, PieceWrite};
-use super::{Effect, Event, Taken, Terms, Try, pieces};
+use super::{AppendSummary, AttemptId, Effect, Event, WriteOptions, pieces};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
@@ -27,7 +27,7 @@ pub struct ClientWrite {
     /// For each piece, the indices of its series in the client's batch. Empty if the batch was not split.
     origins: Vec<Vec<u32>>,
     /// The combined result of the pieces' first local appends.
-    summary: Taken,
+    summary: AppendSummary,
     /// Number of pieces with a result. Pieces are sent one at a time, so that a write takes no more space in the peer
     /// queues than a single piece.
     decided: usize,
@@ -84,16 +84,16 @@ impl Machine for ClientWrite {
                 self.pieces[of.piece].on_failed(node, &why, is_busy);
                 self.drive(of.piece, effects, PieceWrite::advance);
             }
-            Event::Changed(view) => {
+            Event::ViewChanged(view) => {
                 self.conditions.view = view;
                 if self.gate == Gate::Proposing && self.conditions.view.has_data {
                     self.open(effects);
                 }
                 (0..self.pieces.len()).for_each(|at| self.pieces[at].on_view(&self.conditions, effects));
             }
-            Event::Crowded => self.conditions.is_crowded = true,
-            Event::NotNoted => self.on_proposal_failed(effects),
-            Event::Late => {
+            Event::MemoryPressure => self.conditions.is_short_of_memory = true,
+            Event::ProposalFailed => self.on_proposal_failed(effects),
+            Event::Deadline => {
                 self.conditions.is_late = true;
                 self.on_proposal_failed(effects);
                 (0..self.pieces.len()).for_each(|at| self.drive(at, effects, PieceWrite::advance));
@@ -105,15 +105,16 @@ impl Machine for ClientWrite {
 impl ClientWrite {
     /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
     pub fn begin(
-        options: Terms,
+        options: WriteOptions,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
         view: Arc<View>,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> ClientWrite {
-        let split = pieces(batch, only, &options.most);
-        let conditions = Conditions { options, view, now_ms: now.ms, is_late: false, is_crowded: false };
+        let split = pieces(batch, only, &options.frame_limits);
+        let conditions =
+            Conditions { options, view, now_ms: now.ms, is_late: false, is_short_of_memory: false };
         let mut begin = |at, batch, only| PieceWrite::begin(at, batch, only, &conditions, effects);
         let (pieces, origins) = match split {
             None => (vec![begin(0, batch.clone(), only.map(<[u32]>::to_vec))], Vec::new()),
@@ -123,7 +124,7 @@ impl ClientWrite {
                 .map(|(at, piece)| (begin(at, piece.batch, None), piece.series))
                 .unzip(),
         };
-        let (summary, gate) = (Taken::default(), Gate::Appending);
+        let (summary, gate) = (AppendSummary::default(), Gate::Appending);
         ClientWrite { conditions, pieces, origins, summary, decided: 0, outcome: Ok(()), gate }
     }
 
@@ -131,12 +132,12 @@ impl ClientWrite {
     ///
     /// # Errors
     /// Fails like [`model::Sink::append`].
-    pub fn append(&self, of: Try, replica: &dyn Replica) -> Result<Appended, Error> {
+    pub fn append(&self, of: AttemptId, replica: &dyn Replica) -> Result<Appended, Error> {
         self.pieces[of.piece].append(replica)
     }
 
     /// Adds a piece's result to the summary, and starts replication once all local appends are done.
-    fn on_first_append(&mut self, at: usize, mut summary: Taken, effects: &mut Vec<Effect>) {
+    fn on_first_append(&mut self, at: usize, mut summary: AppendSummary, effects: &mut Vec<Effect>) {
         if let Some(origins) = self.origins.get(at) {
             let rejected = summary.rejected.iter_mut().map(|rejection| &mut rejection.series);
             summary.unknown.iter_mut().chain(rejected).for_each(|index| *index = origins[*index as usize]);
@@ -156,7 +157,7 @@ impl ClientWrite {
         self.gate = Gate::Proposing;
         match self.conditions.is_late {
             true => self.on_proposal_failed(effects),
-            false => effects.push(Effect::Note),
+            false => effects.push(Effect::ProposeHasData),
         }
     }
 
@@ -200,7 +201,7 @@ impl ClientWrite {
     }
 
     /// Takes the combined result of the local appends. The initial effects must have been performed.
-    pub fn take_summary(&mut self) -> Taken {
+    pub fn take_summary(&mut self) -> AppendSummary {
         assert_ne!(self.gate, Gate::Appending, "BUG: the local appends have not finished");
         self.summary.unknown.sort_unstable();
         self.summary.unknown.dedup();
@@ -217,7 +218,7 @@ impl ClientWrite {
         &self.conditions.view
     }
 
-    /// Returns whether the write is waiting for [`Event::Changed`].
+    /// Returns whether the write is waiting for [`Event::ViewChanged`].
     pub fn awaits_view(&self) -> bool {
         self.gate == Gate::Proposing || self.pieces.iter().any(PieceWrite::awaits_view)
     }

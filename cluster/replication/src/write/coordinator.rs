@@ -12,7 +12,7 @@
 use super::bounds::Clipped;
 use super::dictionary::{Dictionary, Numbers};
 use super::pieces::indices;
-use super::{Header, Refused, Reply, Taken, Terms};
+use super::{AppendSummary, Header, Refused, Reply, WriteOptions};
 use crate::rows::{Encoder, Name};
 use bytes::Bytes;
 use cluster_core::faults::{Mistake, planted};
@@ -135,7 +135,7 @@ fn with_encoder<T>(encode: impl FnOnce(&mut Encoder) -> T) -> T {
 impl Coordinator {
     /// Starts a write of the series of `batch` whose indices are in `only`, or of all series.
     pub fn begin(
-        options: &Terms,
+        options: &WriteOptions,
         view: Arc<View>,
         now_ms: u64,
         batch: &Arc<Batch>,
@@ -206,7 +206,7 @@ impl Coordinator {
     /// shards, and the frames for the peers.
     ///
     /// Must be called before anything is sent, even if there was nothing to append locally.
-    pub fn on_local(&mut self, result: Result<Taken, Error>) -> (Taken, Vec<Outgoing>) {
+    pub fn on_local(&mut self, result: Result<AppendSummary, Error>) -> (AppendSummary, Vec<Outgoing>) {
         let me = self.view.me;
         let appended = result.is_ok();
         let mut summary =
@@ -346,7 +346,7 @@ impl Coordinator {
         let places: Vec<u32> = refused.iter().map(|one| one.position).collect();
         let (Some(missing), Some(unknown), Some(places)) = (find(missing), find(unknown), find(&places))
         else {
-            self.on_failed(from, "answers for series that it was not sent");
+            self.on_failed(from, "replied for series that it was not sent");
             return None;
         };
         for (index, one) in places.into_iter().zip(refused) {
@@ -368,7 +368,7 @@ impl Coordinator {
     fn repeat(&mut self, to: NodeId, missing: &[u32], unknown: &[u32]) -> Option<Outgoing> {
         let round = self.peers.get(&to)?.round + 1;
         if round > ROUNDS_MAX {
-            self.on_failed(to, "asks for the same series again and again");
+            self.on_failed(to, "repeatedly requests the same series");
             return None;
         }
         let mut body = Vec::new();
@@ -480,7 +480,7 @@ impl Coordinator {
             Verdict::Acknowledged { rejected } if rejected.is_empty() => Some(Ok(())),
             // Peers are at their series limit, although the local replica (if any) was not. A retry would not help.
             Verdict::Acknowledged { rejected } => Some(Err(Error::Limit {
-                what: "new series for replicas that are full",
+                what: "new series for replicas at their series limit",
                 key: "limits.series_max",
                 max: 0,
                 got: rejected.len() as u64,

@@ -87,9 +87,9 @@ const FAMILIES_MAX: usize = 1 << 16;
 
 /// Cache of the metadata that has already been broadcast.
 #[derive(Debug, Default)]
-pub struct Described(BTreeMap<String, Metadata>);
+pub struct MetadataCache(BTreeMap<String, Metadata>);
 
-impl Described {
+impl MetadataCache {
     /// Returns the entries that are new or differ from the cache, and records them as broadcast.
     pub fn changed(&mut self, metadata: &[Metadata]) -> Vec<Metadata> {
         let new = |one: &&Metadata| self.0.get(&one.family) != Some(*one);
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn only_what_changed_is_told() {
-        let mut told = Described::default();
+        let mut told = MetadataCache::default();
         let (a, b) = (metadata("a", "1"), metadata("b", "1"));
         assert_eq!(told.changed(&[a.clone(), b.clone()]).len(), 2);
         assert_eq!(told.changed(&[a.clone(), b.clone()]).len(), 0);

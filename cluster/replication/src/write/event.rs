@@ -1,6 +1,6 @@
 //! The options, events and effects of a write.
 
-use super::{Bounds, Dictionary, Missed, Most, Outgoing, Session};
+use super::{Bounds, Dictionary, FrameLimits, Missed, Outgoing, Session};
 use bytes::Bytes;
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The parameters of a write, fixed across its attempts.
 #[derive(Clone)]
-pub struct Terms {
+pub struct WriteOptions {
     /// How many replicas must acknowledge the rows. `None` uses the namespace's setting.
     pub consistency: Option<Consistency>,
     /// The range of accepted timestamps.
@@ -20,21 +20,21 @@ pub struct Terms {
     /// The session in which the series numbers are valid.
     pub session: Session,
     /// Size limits of a frame.
-    pub most: Most,
+    pub frame_limits: FrameLimits,
     /// The deadline for the whole write.
     pub deadline_ms: u64,
 }
 
 /// Identifies one attempt to write one piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Try {
+pub struct AttemptId {
     pub(super) piece: usize,
     pub(super) number: u32,
 }
 
 /// The part of [`Appended`] that is known before the rows are durable.
 #[derive(Clone, Debug, Default)]
-pub struct Taken {
+pub struct AppendSummary {
     /// Number of accepted rows.
     pub written: Written,
     /// Indices of the series that must be resubmitted with validated labels.
@@ -43,9 +43,9 @@ pub struct Taken {
     pub rejected: Vec<Rejection>,
 }
 
-impl Taken {
-    pub fn split(Appended { durable, written, unknown, rejected }: Appended) -> (Taken, Durable) {
-        (Taken { written, unknown, rejected }, durable)
+impl AppendSummary {
+    pub fn split(Appended { durable, written, unknown, rejected }: Appended) -> (AppendSummary, Durable) {
+        (AppendSummary { written, unknown, rejected }, durable)
     }
 }
 
@@ -53,42 +53,42 @@ impl Taken {
 #[derive(Debug)]
 pub enum Event {
     /// The result of [`Effect::Append`].
-    Appended(Try, Result<Taken, Error>),
+    Appended(AttemptId, Result<AppendSummary, Error>),
     /// The locally appended rows became durable, or failed to.
-    Durable(Try, Result<(), Error>),
+    Durable(AttemptId, Result<(), Error>),
     /// A peer replied to a frame.
-    Reply(Try, NodeId, Bytes),
+    Reply(AttemptId, NodeId, Bytes),
     /// A peer is unreachable or will not reply.
     Failed {
-        of: Try,
+        of: AttemptId,
         node: NodeId,
         /// Human-readable reason.
         why: String,
         /// Whether the cause is overload of the peer or of this node.
         is_busy: bool,
     },
-    /// [`Effect::Note`] failed. Success is reported as [`Event::Changed`].
-    NotNoted,
+    /// [`Effect::ProposeHasData`] failed. Success is reported as [`Event::ViewChanged`].
+    ProposalFailed,
     /// The view changed.
-    Changed(Arc<View>),
+    ViewChanged(Arc<View>),
     /// Writes that were answered but still wait for slow replicas use too much memory. Those replicas get hints
     /// instead.
-    Crowded,
+    MemoryPressure,
     /// The deadline has passed.
-    Late,
+    Deadline,
 }
 
 /// An action for the caller. Effects must be performed in order.
 #[derive(Debug)]
 pub enum Effect {
     /// Call [`ClientWrite::append`](super::ClientWrite::append), then wait until the rows are durable.
-    Append(Try),
+    Append(AttemptId),
     /// Send a frame.
-    Send(Try, Outgoing),
+    Send(AttemptId, Outgoing),
     /// Record in the control plane that the cluster has data.
-    Note,
+    ProposeHasData,
     /// Respond to the client.
     Answer(Result<(), Error>),
     /// Store missed rows as hints.
-    Keep(Vec<Missed>),
+    StoreHints(Vec<Missed>),
 }

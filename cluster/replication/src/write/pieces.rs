@@ -14,17 +14,17 @@ use std::sync::Arc;
 
 /// Size limits of one frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Most {
+pub struct FrameLimits {
     /// Maximum total size of the sections, in bytes.
     pub bytes: usize,
     /// Maximum number of series and rows.
     pub limits: Limits,
 }
 
-impl Most {
+impl FrameLimits {
     /// Returns the limits for frames of `bytes_max` bytes, including the header, with the default receiver limits.
-    pub fn of_frame(bytes_max: usize) -> Most {
-        Most { bytes: bytes_max.saturating_sub(Header::BYTES), limits: Limits::default() }
+    pub fn of_frame(bytes_max: usize) -> FrameLimits {
+        FrameLimits { bytes: bytes_max.saturating_sub(Header::BYTES), limits: Limits::default() }
     }
 }
 
@@ -96,24 +96,24 @@ impl Size {
         }
     }
 
-    fn fits(&self, most: &Most) -> bool {
-        self.bytes <= most.bytes
-            && self.series <= most.limits.series_max as usize
-            && self.rows <= most.limits.rows_max as usize
+    fn fits(&self, frame_limits: &FrameLimits) -> bool {
+        self.bytes <= frame_limits.bytes
+            && self.series <= frame_limits.limits.series_max as usize
+            && self.rows <= frame_limits.limits.rows_max as usize
     }
 }
 
-/// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `most`.
+/// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `frame_limits`.
 /// Returns `None` if they fit without splitting. A piece exceeds the limits only if a single histogram does.
-pub fn pieces(batch: &Batch, only: Option<&[u32]>, most: &Most) -> Option<Vec<Piece>> {
+pub fn pieces(batch: &Batch, only: Option<&[u32]>, frame_limits: &FrameLimits) -> Option<Vec<Piece>> {
     let wanted = || indices(batch, only);
     let sizes = wanted().map(|index| Size::of(batch, &batch.series[index as usize]));
-    if sizes.fold(Size::default(), Size::and).fits(most) {
+    if sizes.fold(Size::default(), Size::and).fits(frame_limits) {
         return None;
     }
     let mut cutter = Cutter {
         batch,
-        most,
+        frame_limits,
         piece: Batch::default(),
         series: Vec::new(),
         size: Size::default(),
@@ -127,7 +127,7 @@ pub fn pieces(batch: &Batch, only: Option<&[u32]>, most: &Most) -> Option<Vec<Pi
 /// Builds the pieces in order.
 struct Cutter<'a> {
     batch: &'a Batch,
-    most: &'a Most,
+    frame_limits: &'a FrameLimits,
     piece: Batch,
     series: Vec<u32>,
     size: Size,
@@ -138,25 +138,28 @@ impl Cutter<'_> {
     fn add(&mut self, index: u32) {
         let series = &self.batch.series[index as usize];
         let size = Size::of(self.batch, series);
-        if !self.size.and(size).fits(self.most) {
+        if !self.size.and(size).fits(self.frame_limits) {
             self.end();
         }
-        if size.fits(self.most) {
+        if size.fits(self.frame_limits) {
             return self.push(index, series.floats(), series.histograms(), size);
         }
         // The series alone is too large for one piece, so split its rows.
         let (mut floats, mut histograms) = (series.floats(), series.histograms());
         while !floats.is_empty() || !histograms.is_empty() {
             let mut size = Size { bytes: series_bytes(series), series: 1, rows: 0 };
-            let room = self.most.bytes.saturating_sub(size.bytes) / row_bytes(self.batch);
-            size.rows =
-                room.min(self.most.limits.rows_max as usize).clamp(1, floats.len().max(1)).min(floats.len());
+            let room = self.frame_limits.bytes.saturating_sub(size.bytes) / row_bytes(self.batch);
+            size.rows = room
+                .min(self.frame_limits.limits.rows_max as usize)
+                .clamp(1, floats.len().max(1))
+                .min(floats.len());
             size.bytes += size.rows * row_bytes(self.batch);
             let (from, until) = (floats.start, floats.start + size.rows);
             let first = histograms.start;
             while floats.end == until && !histograms.is_empty() {
                 let bytes = histogram_bytes(&self.batch.histograms[histograms.start]);
-                if size.bytes + bytes > self.most.bytes && (size.rows > 0 || histograms.start > first) {
+                if size.bytes + bytes > self.frame_limits.bytes && (size.rows > 0 || histograms.start > first)
+                {
                     break;
                 }
                 size.bytes += bytes;
@@ -321,9 +324,9 @@ mod tests {
         fn pieces_have_every_row_once_and_each_fits_into_a_frame(
             batch in a_batch(), bytes in 400usize..4000, rows_max in 5u32..60, series_max in 1u32..8, every in 1usize..3
         ) {
-            let most = Most { bytes, limits: Limits { series_max, rows_max } };
+            let frame_limits = FrameLimits { bytes, limits: Limits { series_max, rows_max } };
             let only: Vec<u32> = (0..batch.series.len() as u32).step_by(every).collect();
-            let Some(pieces) = pieces(&batch, Some(&only), &most) else {
+            let Some(pieces) = pieces(&batch, Some(&only), &frame_limits) else {
                 let mut whole = batch.clone();
                 whole.series = only.iter().map(|index| batch.series[*index as usize]).collect();
                 prop_assert!(longest(&whole) <= bytes);

@@ -78,7 +78,7 @@ impl Receiver {
         let reply = |reply| Received::now(header.round, reply);
         // A removed node may still have an open connection, and the epoch may not have changed since its removal.
         if view.gone.contains_key(&from) && !planted(Mistake::TakeFromRemoved) {
-            let why = format!("node {from} was removed from the cluster for ever");
+            let why = format!("node {from} was permanently removed from the cluster");
             return reply(Reply::Failed { why });
         }
         let epoch = view.epoch();

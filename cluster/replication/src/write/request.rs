@@ -11,7 +11,7 @@
 //! next placement. A node that copies a shard from it relies on this.
 
 use super::pieces::indices;
-use super::{Coordinator, Effect, Outgoing, Taken, Terms, Try};
+use super::{AppendSummary, AttemptId, Coordinator, Effect, Outgoing, WriteOptions};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
@@ -24,14 +24,14 @@ const RETRIES_MAX: u8 = 2;
 
 /// The inputs that all pieces of a write share.
 pub(super) struct Conditions {
-    pub options: Terms,
+    pub options: WriteOptions,
     /// The latest view given to the write.
     pub view: Arc<View>,
     pub now_ms: u64,
-    /// Whether [`Event::Late`](super::Event::Late) has arrived.
+    /// Whether [`Event::Deadline`](super::Event::Late) has arrived.
     pub is_late: bool,
-    /// Whether [`Event::Crowded`](super::Event::Crowded) has arrived.
-    pub is_crowded: bool,
+    /// Whether [`Event::MemoryPressure`](super::Event::Crowded) has arrived.
+    pub is_short_of_memory: bool,
 }
 
 /// The result of a piece, returned by the one step that decides it. [`PieceWrite::finish`] must follow.
@@ -39,7 +39,7 @@ pub(super) type Decision = Option<Result<(), Error>>;
 
 /// The replication of rows that fit into one frame, across all attempts.
 pub(super) struct PieceWrite {
-    attempt: Try,
+    attempt: AttemptId,
     batch: Arc<Batch>,
     /// Indices of the series to write, or `None` for the whole batch.
     only: Option<Vec<u32>>,
@@ -98,7 +98,7 @@ impl PieceWrite {
         conditions: &Conditions,
         effects: &mut Vec<Effect>,
     ) -> PieceWrite {
-        let attempt = Try { piece, number: 1 };
+        let attempt = AttemptId { piece, number: 1 };
         effects.push(Effect::Append(attempt));
         PieceWrite {
             attempt,
@@ -141,7 +141,7 @@ impl PieceWrite {
     ///
     /// # Errors
     /// Fails if the append failed and there is no other replica.
-    pub fn on_appended(&mut self, result: Result<Taken, Error>) -> Result<Taken, Error> {
+    pub fn on_appended(&mut self, result: Result<AppendSummary, Error>) -> Result<AppendSummary, Error> {
         let mut summary;
         (summary, self.held) = match &mut self.destination {
             Destination::Local { .. } => (result?, Vec::new()),
@@ -173,7 +173,7 @@ impl PieceWrite {
     /// Continues after the local append of a retry.
     pub fn resume(
         &mut self,
-        summary: &Taken,
+        summary: &AppendSummary,
         conditions: &Conditions,
         effects: &mut Vec<Effect>,
     ) -> Decision {
@@ -265,7 +265,7 @@ impl PieceWrite {
             return;
         }
         if let Destination::Replicas(coordinator) = &mut self.destination {
-            if conditions.is_late || conditions.is_crowded {
+            if conditions.is_late || conditions.is_short_of_memory {
                 coordinator.on_deadline();
             }
             if !coordinator.waiting().is_empty() {
@@ -273,7 +273,7 @@ impl PieceWrite {
             }
             let missed = coordinator.missed();
             if !missed.is_empty() {
-                effects.push(Effect::Keep(missed));
+                effects.push(Effect::StoreHints(missed));
             }
         }
         self.stage = Stage::Over;
@@ -283,7 +283,7 @@ impl PieceWrite {
         self.stage = Stage::Over;
     }
 
-    pub fn attempt(&self) -> Try {
+    pub fn attempt(&self) -> AttemptId {
         self.attempt
     }
 

@@ -35,7 +35,7 @@ struct Cluster {
 
 struct Request {
     coordinator: Coordinator,
-    summary: Taken,
+    summary: AppendSummary,
     local: Option<Durable>,
     frames: Vec<(NodeId, Bytes)>,
     replies: Vec<(NodeId, Vec<u8>)>,
@@ -61,23 +61,27 @@ impl Cluster {
         &self.nodes[&NodeId(node)].replica
     }
 
-    fn options(&self, consistency: Consistency) -> Terms {
-        Terms {
+    fn options(&self, consistency: Consistency) -> WriteOptions {
+        WriteOptions {
             consistency: Some(consistency),
             bounds: Bounds::ALL,
             dictionary: self.dictionary.clone(),
             session: Session::new(1, 5),
-            most: Most::of_frame(1 << 20),
+            frame_limits: FrameLimits::of_frame(1 << 20),
             deadline_ms: 1000,
         }
     }
 
-    fn begin(&self, options: Terms, batch: &Arc<Batch>, only: Option<&[u32]>) -> Request {
+    fn begin(&self, options: WriteOptions, batch: &Arc<Batch>, only: Option<&[u32]>) -> Request {
         let mut coordinator = Coordinator::begin(&options, self.nodes[&ME].view.clone(), 0, batch, only);
         let (result, local) = match coordinator.local() {
-            (_, []) => (Ok(Taken::default()), None),
+            (_, []) => (Ok(AppendSummary::default()), None),
             (batch, indices) => {
-                match self.nodes[&ME].replica.append_replicated(batch, Some(indices), 0).map(Taken::split) {
+                match self.nodes[&ME]
+                    .replica
+                    .append_replicated(batch, Some(indices), 0)
+                    .map(AppendSummary::split)
+                {
                     Ok((summary, durable)) => (Ok(summary), Some(durable)),
                     Err(error) => (Err(error), None),
                 }
@@ -306,7 +310,8 @@ fn what_is_out_of_bounds_reaches_nobody() {
     let mut cluster = Cluster::new(3, 3);
     let (up, down) = (labels("up", &[]), labels("down", &[]));
     let rows = batch(&[(up, vec![(5, 5.0), (50, 50.0), (7, 7.0), (500, 500.0)]), (down, vec![(500, 1.0)])]);
-    let options = Terms { bounds: Bounds { oldest: 10, newest: 100 }, ..cluster.options(Consistency::All) };
+    let options =
+        WriteOptions { bounds: Bounds { oldest: 10, newest: 100 }, ..cluster.options(Consistency::All) };
     let mut request = cluster.begin(options, &rows, None);
     cluster.settle(&mut request);
     assert_eq!(request.coordinator.verdict(), acknowledged());

@@ -20,7 +20,7 @@ async fn meet(one: Option<Arc<Tls>>, two: Option<Arc<Tls>>) -> (Running, Running
 async fn first_refusal(one: Option<Arc<Tls>>, two: Option<Arc<Tls>>) -> (Refusal, String) {
     let two = node(2, two).await;
     let address = two.0.address().to_string();
-    let asking = JoinIdentity { tls: one, ..stranger(1, SECRET) };
+    let asking = JoinIdentity { tls: one, ..join_identity(1, SECRET) };
     match join(&address, &asking, "please".into(), &Bounds::default(), LONG).await {
         Err(Error::Join { reason: Some(reason), why, .. }) => (reason, why),
         other => panic!("{other:?}"),
@@ -83,7 +83,7 @@ async fn only_a_token_that_may_be_older_than_tls_joins_in_clear() {
     ] {
         let old = Identity { token: Some(token.clone()), tls: None, ..identity(2) };
         let (old, _events) = start(old, Bounds::default(), &Peer::new(Manner::Echo)).await;
-        let asking = JoinIdentity { token: Some(token), tls: with(fallback), ..stranger(1, SECRET) };
+        let asking = JoinIdentity { token: Some(token), tls: with(fallback), ..join_identity(1, SECRET) };
         match join(&old.address().to_string(), &asking, "please".into(), &Bounds::default(), LONG).await {
             Ok(_) => assert!(joins, "{fallback:?}"),
             Err(error) => assert!(!joins && error.to_string().contains("does not speak TLS"), "{error}"),
@@ -95,7 +95,7 @@ async fn only_a_token_that_may_be_older_than_tls_joins_in_clear() {
 async fn a_member_does_not_offer_its_token_to_an_address_that_it_once_joined() {
     let tls = with(Fallback::Proven);
     let (_member, other) = (node(1, tls.clone()).await, node(2, None).await);
-    let asking = JoinIdentity { token: Token::new("chosen"), tls, ..stranger(1, SECRET) };
+    let asking = JoinIdentity { token: Token::new("chosen"), tls, ..join_identity(1, SECRET) };
     let asked =
         join(&other.0.address().to_string(), &asking, "please".into(), &Bounds::default(), LONG).await;
     assert!(asked.unwrap_err().to_string().contains("does not speak TLS"));

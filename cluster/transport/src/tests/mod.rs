@@ -2,7 +2,7 @@
 
 mod encryption;
 
-use super::frame::{Frame, Request};
+use super::frame::{Frame, RequestFrame};
 use super::tls::{Credentials, Fallback, Tls};
 use super::*;
 use parking_lot::Mutex;
@@ -110,7 +110,7 @@ fn encrypted(credentials: Credentials) -> Option<Arc<Tls>> {
     Some(Arc::new(Tls::new(credentials, Fallback::Proven)))
 }
 
-fn stranger(node: u128, secret: u128) -> JoinIdentity {
+fn join_identity(node: u128, secret: u128) -> JoinIdentity {
     let Identity { node, run, .. } = identity(node);
     JoinIdentity { node, run, token: Some(token(secret)), tls: encrypted(credentials(secret, None, 0)) }
 }
@@ -451,7 +451,7 @@ async fn refusal(change: impl Fn(&mut Identity), known: u64, removed: bool) -> (
 
 #[tokio::test]
 async fn each_refusal_names_its_reason_and_the_way_out() {
-    let (reason, why) = refusal(|own| own.tls = stranger(1, 2).tls, 5, false).await;
+    let (reason, why) = refusal(|own| own.tls = join_identity(1, 2).tls, 5, false).await;
     assert_eq!(reason, Refusal::Token);
     assert!(why.contains("--join-token"), "{why}");
     let (reason, _) = refusal(|own| (own.token, own.tls) = (Some(token(2)), None), 5, false).await;
@@ -569,29 +569,30 @@ async fn who_joins_needs_the_token_only() {
     let (two, _e2) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
     let address = two.address().to_string();
     let bounds = quick();
-    let ask = async |token, body| join(&address, &stranger(9, token), body, &bounds, LONG).await;
+    let ask = async |token, body| join(&address, &join_identity(9, token), body, &bounds, LONG).await;
     assert_eq!(ask(SECRET, Bytes::from_static(b"please")).await, Ok(Bytes::from_static(b"welcome")));
     let refused = ask(SECRET, Bytes::from_static(b"now")).await.unwrap_err();
     assert!(refused.to_string().contains("say please"), "{refused}");
     let refused = ask(2, Bytes::from_static(b"please")).await.unwrap_err();
     assert!(matches!(refused, Error::Join { reason: Some(Refusal::Token), .. }), "{refused}");
     let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    assert!(join(&nobody, &stranger(9, SECRET), Bytes::new(), &bounds, LONG).await.is_err());
+    assert!(join(&nobody, &join_identity(9, SECRET), Bytes::new(), &bounds, LONG).await.is_err());
 }
 
 #[tokio::test]
 async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told() {
     let bounds = quick();
-    let (stranger, other, fellow) = (stranger(9, SECRET), stranger(8, 2), stranger(8, SECRET));
+    let (join_identity, other, fellow) =
+        (join_identity(9, SECRET), join_identity(8, 2), join_identity(8, SECRET));
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.address().to_string();
-    let waiting = Waiting::start(listener.clone(), stranger.clone(), bounds);
-    let ask = async |stranger: &JoinIdentity| {
-        let error = join(&address, stranger, Bytes::new(), &bounds, LONG).await.unwrap_err();
+    let waiting = Waiting::start(listener.clone(), join_identity.clone(), bounds);
+    let ask = async |join_identity: &JoinIdentity| {
+        let error = join(&address, join_identity, Bytes::new(), &bounds, LONG).await.unwrap_err();
         let Error::Join { reason, why, .. } = error else { panic!("{error:?}") };
         (reason, why)
     };
-    let (reason, why) = ask(&stranger).await;
+    let (reason, why) = ask(&join_identity).await;
     assert!(reason == Some(Refusal::Node) && why.contains("this node itself"), "{why}");
     // A waiting node cannot tell yet whether the token is wrong.
     let (reason, why) = ask(&other).await;
@@ -609,9 +610,9 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
     let asked =
         join(&transport.address().to_string(), &fellow, Bytes::from_static(b"please"), &bounds, LONG).await;
     assert_eq!(asked, Ok(Bytes::from_static(b"welcome")));
-    let itself = ask(&stranger).await;
+    let itself = ask(&join_identity).await;
     assert_eq!(itself.0, Some(Refusal::Node));
-    let nameless = join("nobody.invalid:1", &stranger, Bytes::new(), &bounds, LONG).await.unwrap_err();
+    let nameless = join("nobody.invalid:1", &join_identity, Bytes::new(), &bounds, LONG).await.unwrap_err();
     assert!(nameless.to_string().contains("its name "), "{nameless}");
 }
 
@@ -685,7 +686,7 @@ async fn a_frame_that_is_none_or_too_long_ends_its_stream_and_is_counted() {
     }
     let mut long = Vec::new();
     let body = Bytes::from(vec![0; frame::BYTES_MAX + 100]);
-    Request { kind: Kind::Write, id: 1, timeout_ms: 1, body }.encode(&mut long);
+    RequestFrame { kind: Kind::Write, id: 1, timeout_ms: 1, body }.encode(&mut long);
     let before = malformed();
     send_raw(&address, long).await;
     until(|| malformed() == before + 1).await;

@@ -95,7 +95,8 @@ impl Credentials {
         let verified = match (issued_at(&leaf), &provided.trust) {
             (Some(_), _) if provided.is_exclusive => {
                 return Err(foreign(
-                    "a certificate of a join token is not accepted beside provided ones; give every node a `cluster_tls_cert_file`, or set `cluster_tls_trust_token`",
+                    "a certificate derived from the join token is not accepted by a node with a provided certificate; \
+                     give every node a `cluster_tls_cert_file`, or set `cluster_tls_trust_token`",
                 ));
             }
             (Some(issued), _) => {
@@ -129,14 +130,14 @@ fn explain(leaf: &X509Certificate, error: &Error) -> Refused {
             let fix = "`cluster_tls_ca_file` of every node must have the authority of every other";
             (
                 Refusal::Certificate,
-                format!("is of a foreign authority, {:?}; {fix}", leaf.issuer().to_string()),
+                format!("was issued by an untrusted authority, {:?}; {fix}", leaf.issuer().to_string()),
             )
         }
         Error::InvalidCertificate(NotValidForNameContext { expected, .. }) => {
             let name = expected.to_str();
             (Refusal::Certificate, format!("lacks the name {name}; add it, or set `cluster_tls_name`"))
         }
-        other => (Refusal::Certificate, format!("is not fit for a node: {other}")),
+        other => (Refusal::Certificate, format!("is not valid for a node: {other}")),
     };
     Refused { reason, why: format!("the certificate {:?} {what}", leaf.subject().to_string()) }
 }

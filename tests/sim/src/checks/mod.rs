@@ -25,10 +25,10 @@ use std::sync::Arc;
 /// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
 pub fn unequal(world: &World) -> Option<String> {
     if world.coming() > 0 {
-        return Some(format!("{} nodes are yet to come", world.coming()));
+        return Some(format!("{} nodes have not started yet", world.coming()));
     }
     if let Some(step) = world.errand_left() {
-        return Some(format!("the operator has yet to {step:?}"));
+        return Some(format!("the operator has not finished {step:?}"));
     }
     let nodes = world.serving().count();
     let processes: Vec<_> = world.processes().collect();
@@ -42,7 +42,7 @@ pub fn unequal(world: &World) -> Option<String> {
     if there != nodes || view.leader.is_none() {
         let (jobs, outlook) = (&view.jobs, first.node().map(|node| node.status().outlook));
         return Some(format!(
-            "{there} nodes of {nodes} and leader {:?}; jobs {jobs:?}, of which is known {outlook:?}",
+            "{there} nodes of {nodes} and leader {:?}; jobs {jobs:?}, outlook {outlook:?}",
             view.leader
         ));
     }
@@ -73,7 +73,7 @@ pub fn unequal(world: &World) -> Option<String> {
             (0..view.shards()).map(|shard| Shard(shard as u16)).filter(|shard| !held.contains(*shard));
         for shard in others {
             if !matches!(engine.digest(shard, TimeRange::ALL), Ok(digest) if digest == Digest::default()) {
-                return Some(format!("{machine} has something of {shard:?}, which others hold"));
+                return Some(format!("{machine} still has data of {shard:?}, which has moved away"));
             }
         }
     }
@@ -97,7 +97,7 @@ pub fn unequal(world: &World) -> Option<String> {
         for replica in replicas {
             let Some((machine, process)) = processes.iter().find(|(_, process)| process.id() == replica.node)
             else {
-                return Some(format!("shard {number} is placed on a node that is not there"));
+                return Some(format!("shard {number} is placed on a node that does not exist"));
             };
             let engine = process.replica()?;
             if engine.damage().iter().any(|damage| damage.shard == shard) {
@@ -135,7 +135,7 @@ fn misplaced(view: &View) -> Option<String> {
     let policy = Policy { replication_factor, shards: view.shards() };
     let target = match compute(&view.placement, &nodes, &policy) {
         Ok(target) => target,
-        Err(e) => return Some(format!("there is no place for the copies: {e}")),
+        Err(e) => return Some(format!("cannot compute a placement: {e}")),
     };
     let holders = nodes.iter().filter(|node| node.state.has_share());
     let zones: BTreeSet<&Domain> = holders.map(|node| &node.domain).collect();
@@ -179,7 +179,7 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         );
     }
     if !view.nodes.contains_key(&view.me) {
-        out.env.violated(Check::ControlPlane, format!("{me} knows that it was removed, and goes on"));
+        out.env.violated(Check::ControlPlane, format!("{me} knows that it was removed, but keeps running"));
     }
     out.env.ghosts[me].holds(view.held_by(view.me));
     let now_ms = out.now_ms();
@@ -246,7 +246,7 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
             return env.violated(
                 Check::Moves,
                 format!(
-                    "epoch {epoch}: of those who hold shard {number}, {holding:?}, too many were removed"
+                    "epoch {epoch}: too many of the holders of shard {number}, {holding:?}, were removed"
                 ),
             );
         }

@@ -6,14 +6,14 @@ use crate::values::rows;
 use crate::world::Out;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
-use cluster_replication::read::What;
+use cluster_replication::read::LookupKind;
 use model::{Error, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The parameters of a client's read.
 pub struct Wanted {
     /// The kind of lookup, or `None` to read samples.
-    pub what: Option<What>,
+    pub what: Option<LookupKind>,
     /// Selector number for `Values::matchers`.
     pub which: u64,
     /// Inclusive time range in milliseconds.
@@ -67,8 +67,10 @@ fn named(out: &mut Out<'_>, view: &View, error: &Error) {
     if let Error::Unavailable { shards, have, need, .. } = error {
         let there = shards.iter().all(|shard| u32::from(*shard) < view.shards());
         if shards.is_empty() || !there || have >= need {
-            out.env
-                .violated(Check::Reads, format!("an error that names no shard or makes no sense: {error:?}"));
+            out.env.violated(
+                Check::Reads,
+                format!("an error that names no shard or is inconsistent: {error:?}"),
+            );
         }
     }
 }
@@ -92,8 +94,10 @@ fn check_found(
         let labels = values.labels(number);
         // The results that this series contributes, and whether they are attributed to it alone.
         let (texts, alone): (Vec<String>, bool) = match &wanted.what {
-            Some(What::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
-            Some(What::Values(name)) => (labels.get(name).map(str::to_owned).into_iter().collect(), true),
+            Some(LookupKind::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
+            Some(LookupKind::Values(name)) => {
+                (labels.get(name).map(str::to_owned).into_iter().collect(), true)
+            }
             _ => (vec![labels.to_string()], true),
         };
         for text in texts {
@@ -105,7 +109,7 @@ fn check_found(
         }
     }
     match rest.first() {
-        Some(text) => Err(format!("found {text}, which is of no series that was asked for")),
+        Some(text) => Err(format!("found {text}, which belongs to no requested series")),
         None => Ok(found.len()),
     }
 }
@@ -150,7 +154,7 @@ fn check(
     // A shard's only replica may answer despite gaps, even if no partial response was requested.
     let has_others = |shard: Shard| view.placement.replicas(shard).len() > 1;
     if named.iter().any(has_others) && !wanted.partial {
-        return Err(Wrong::Violation(format!("a part, although all was asked for: {:?}", set.warnings())));
+        return Err(Wrong::Violation(format!("a partial result that was not allowed: {:?}", set.warnings())));
     }
     let none = Samples::default();
     for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {

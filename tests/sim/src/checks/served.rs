@@ -43,10 +43,7 @@ impl Served {
     pub fn check(&self, out: &mut Out<'_>, answer: &Result<Vec<Bytes>, Declined>) {
         let kind = self.kind;
         if let Err(Declined::Malformed(why)) = answer {
-            out.violated(
-                Check::Replicas,
-                format_args!("gets a question of kind {kind:?} that makes no sense: {why}"),
-            );
+            out.violated(Check::Replicas, format_args!("receives a malformed {kind:?} request: {why}"));
         }
         let (Some(view), Ok(chunks)) = (&self.view, answer) else { return };
         let Some(asked) = self.epoch_if_served(chunks) else { return };
@@ -77,7 +74,7 @@ impl Served {
             Kind::Repair => {
                 let reply = repair::Reply::decode(first).ok()?;
                 let is_refused = matches!(reply, repair::Reply::Stale { .. } | repair::Reply::Behind { .. });
-                (repair::Request::decode(body).ok()?.epoch, !is_refused)
+                (repair::RepairRequest::decode(body).ok()?.epoch, !is_refused)
             }
             // A refusal is one chunk; a response has at least a header and an end marker.
             Kind::Read => (Question::decode(body).ok()?.epoch, chunks.len() > 1),
@@ -103,7 +100,7 @@ fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<St
     if hurt.is_empty() || request.epoch != view.epoch() {
         return None;
     }
-    let text = format!("answers for {hurt:?}, of which it knows that samples may be missing");
+    let text = format!("answers for {hurt:?}, which it knows to be damaged");
     selection.shards = Some(hurt);
     let mut chunks = 0;
     let mut emit = |_| {

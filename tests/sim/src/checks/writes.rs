@@ -108,7 +108,8 @@ pub fn acknowledge(
         if !is_enough(consistency) {
             let shard = id.shard(view.shards());
             out.env.violated(Check::Acknowledgements, format!(
-                "acknowledged at {}: {row:?} of {shard:?} is durable on so many of the old and of the new replicas: {sets:?} ({consistency})",
+                "acknowledged at {}: {row:?} of {shard:?} is durable on too few of the old and new replicas: {sets:?} \
+                 ({consistency})",
                 out.me
             ));
         }
@@ -122,7 +123,7 @@ pub fn acknowledge(
             Some(_) if consistency == Consistency::One => {}
             Some(why) => out.env.violated(
                 Check::Readable,
-                format!("acknowledged at {} by no majority that counts: {row:?}, {why}", out.me),
+                format!("acknowledged at {} without a valid majority: {row:?}, {why}", out.me),
             ),
         }
     }
@@ -134,8 +135,10 @@ pub fn acknowledge(
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)
     };
     if let Some((row, shown)) = rejected.iter().find(|(row, shown)| !is_misled(row, *shown)) {
-        out.env
-            .violated(Check::Clocks, format!("{me}, whose clock showed {shown}, refuses {row:?} for good"));
+        out.env.violated(
+            Check::Clocks,
+            format!("{me}, whose clock showed {shown}, permanently rejects {row:?}"),
+        );
     }
     Answer::Written { rows: kept.len() }
 }

@@ -16,10 +16,10 @@ pub struct Executor {
     spawned: u64,
 }
 
-struct Bell(u64, Ready);
+struct TaskWaker(u64, Ready);
 
-impl Wake for Bell {
-    fn wake(self: Arc<Bell>) {
+impl Wake for TaskWaker {
+    fn wake(self: Arc<TaskWaker>) {
         self.1.lock().push(self.0);
     }
 }
@@ -27,7 +27,7 @@ impl Wake for Bell {
 impl Executor {
     pub fn spawn(&mut self, mut task: Pending<()>) {
         self.spawned += 1;
-        let waker = Waker::from(Arc::new(Bell(self.spawned, self.ready.clone())));
+        let waker = Waker::from(Arc::new(TaskWaker(self.spawned, self.ready.clone())));
         if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
             self.tasks.push((self.spawned, task, waker));
         }

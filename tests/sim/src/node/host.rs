@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cluster_core::peer::{Error, Kind, PeerAddress, ProcessId};
 use cluster_core::placement::NodeId;
 use cluster_node::Port;
-use cluster_node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};
+use cluster_node::performer::{EachChunk, Moment, PeerRequest, Pending, Performer, Thread, Work};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -106,12 +106,16 @@ impl Performer for Host {
         Ok(())
     }
 
-    fn ask(&self, Ask { to, kind, body, timeout_ms }: Ask) -> Pending<Result<Bytes, Error>> {
+    fn ask(&self, PeerRequest { to, kind, body, timeout_ms }: PeerRequest) -> Pending<Result<Bytes, Error>> {
         let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
         Box::pin(async { Ok(chunks.await?.pop().unwrap_or_default()) })
     }
 
-    fn stream(&self, Ask { to, kind, body, timeout_ms }: Ask, mut each: EachChunk) -> Pending<()> {
+    fn stream(
+        &self,
+        PeerRequest { to, kind, body, timeout_ms }: PeerRequest,
+        mut each: EachChunk,
+    ) -> Pending<()> {
         let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
         Box::pin(async move {
             let _ = match chunks.await {

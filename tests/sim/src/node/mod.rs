@@ -51,7 +51,7 @@ pub struct Process {
     /// Work queues of the threads that run their work in order.
     queues: BTreeMap<Thread, VecDeque<Work>>,
     numbers: u64,
-    lots: Random,
+    rng: Random,
 }
 
 /// Returns the `host:port` of a machine.
@@ -75,7 +75,7 @@ impl Process {
             planned: BTreeMap::new(),
             queues: BTreeMap::new(),
             numbers: out.run << 32,
-            lots: out.dice(4),
+            rng: out.dice(4),
         }
     }
 
@@ -122,7 +122,7 @@ impl Process {
     /// Returns a random stall before a thread's next step. Returns zero until the node id is known, because a process
     /// must learn its id in its first turn.
     pub(super) fn stall_ms(&mut self) -> u64 {
-        if self.program.me.is_some() && self.lots.percent(STALLS) { self.lots.below(STALL_MS_MAX) } else { 0 }
+        if self.program.me.is_some() && self.rng.percent(STALLS) { self.rng.below(STALL_MS_MAX) } else { 0 }
     }
 
     fn work(&mut self, out: &mut Out<'_>, thread: Thread, work: Work) {

@@ -196,7 +196,7 @@ impl Process {
                     let me = out.me;
                     out.env.violated(
                         Check::CopiedBlocks,
-                        format!("{me} shows a block of another node that is not whole: {e}"),
+                        format!("{me} exposes an incomplete block from another node: {e}"),
                     );
                 }
             }

@@ -15,7 +15,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
 use cluster_node::performer::Performer;
-use cluster_node::{self, Directory, Node, Options};
+use cluster_node::{self as node, Directory, Node, Options};
 use disk::Vfs;
 use model::{Clock, Timestamp};
 use std::path::Path;
@@ -121,8 +121,8 @@ impl Process {
     /// Returns the node's error message if it fails to start.
     pub fn start(out: &mut Out<'_>) -> Result<Process, String> {
         let clock = out.clock.reader(FUTURE_MS as i64 / 2);
-        let (options, vfs, mut lots) = (options(out, clock.clone()), out.disk.vfs(), out.dice(5));
-        let opening_ms = if lots.percent(30) { lots.below(3_000) } else { 0 };
+        let (options, vfs, mut rng) = (options(out, clock.clone()), out.disk.vfs(), out.dice(5));
+        let opening_ms = if rng.percent(30) { rng.below(3_000) } else { 0 };
         let program = Program {
             me: None,
             view: None,
@@ -189,7 +189,8 @@ impl Process {
             node.stop().await;
             host.later(|process, _| {
                 let closed = process.replica().map(|engine| engine.close());
-                process.program.stopped = Some(format!("it was asked to, and closed its data: {closed:?}"));
+                process.program.stopped =
+                    Some(format!("stopped on request, and closed its data: {closed:?}"));
             });
         }));
     }

@@ -61,7 +61,7 @@ pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
     let is_new = matches!(&result, Ok(Outcome::Record { id, .. }) if began(id))
         || view.gone.values().any(|gone| gone.at_ms == at_ms);
     let is_repeated = result.is_ok() && !is_new;
-    let is_stale = result.as_ref().is_err_and(|error| error.to_string().contains("decided on under epoch"));
+    let is_stale = result.as_ref().is_err_and(|error| error.to_string().contains("is based on epoch"));
     host.later(move |_, out| {
         out.env.operated.repeated += u64::from(is_repeated);
         out.env.operated.stale += u64::from(is_stale);

@@ -5,7 +5,7 @@ use super::operations::{answer, operate};
 use crate::checks::Check;
 use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
-use crate::clients::{Answer, Operation, Request};
+use crate::clients::{Answer, ClientRequest, Operation};
 use crate::drills::NAMESPACE;
 use crate::node::{Host, Process, ReadExecutor};
 use crate::values::Row;
@@ -14,7 +14,7 @@ use cluster_core::quorum::Consistency;
 use cluster_core::state::Command;
 use cluster_node::performer::Performer;
 use cluster_node::{Node, ReadOptions, Witness};
-use cluster_replication::read::What;
+use cluster_replication::read::LookupKind;
 use model::{Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -47,23 +47,23 @@ impl Process {
 }
 
 impl Api {
-    async fn serve(&self, request: Request, since_ms: u64) -> Answer {
+    async fn serve(&self, request: ClientRequest, since_ms: u64) -> Answer {
         match request {
-            Request::Write { rows, consistency } => {
+            ClientRequest::Write { rows, consistency } => {
                 let written = self.write(rows, consistency, since_ms).await;
                 written.unwrap_or_else(|error| Answer::Failed(error.to_string()))
             }
-            Request::Read { which, range, consistency, partial } => {
+            ClientRequest::Read { which, range, consistency, partial } => {
                 self.read(Wanted { what: None, which, range, consistency, partial }).await
             }
-            Request::Look { what, which, range, consistency } => {
+            ClientRequest::Look { what, which, range, consistency } => {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
-            Request::Delete { which, range: (min, max) } => answer(
+            ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
-            Request::Operate(order) => operate(&self.host, &self.node, order).await,
-            Request::Patch { id, patch } => {
+            ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
+            ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
                 let id = id.to_le_bytes();
                 let patched = async {
@@ -165,11 +165,11 @@ impl Api {
         };
         let texts = |series: Limited<Labels>| series.items.iter().map(ToString::to_string).collect();
         Ok(Found::Texts(match (lookup, what) {
-            (Some(lookup), What::Series) => texts(lookup.series()?),
+            (Some(lookup), LookupKind::Series) => texts(lookup.series()?),
             (Some(lookup), _) => lookup.texts()?.items,
-            (None, What::Series) => texts(replica.series(&query)?),
-            (None, What::Names) => replica.label_names(&query)?.items,
-            (None, What::Values(name)) => replica.label_values(name, &query)?.items,
+            (None, LookupKind::Series) => texts(replica.series(&query)?),
+            (None, LookupKind::Names) => replica.label_names(&query)?.items,
+            (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
         }))
     }
 }

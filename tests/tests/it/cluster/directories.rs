@@ -78,7 +78,7 @@ fn a_node_of_another_cluster_is_refused_by_name_and_told_what_to_do() {
     let said = Member::new(&folder, &settings, &join, Some(&cluster.token)).refused(11);
     let words = format!("the data directory belongs to cluster {its_own}, and --join names another");
     assert!(said.contains(&words) && said.contains(&before.0), "{said}");
-    assert!(said.contains("take --join away") && said.contains("an empty data directory to join"), "{said}");
+    assert!(said.contains("remove --join") && said.contains("an empty data directory to join"), "{said}");
     assert_eq!(facts(), before);
     cluster.await_safe();
     // The first remedy in the error message, removing `--join`, must work.

@@ -114,13 +114,17 @@ fn a_wrong_token_and_an_expired_or_foreign_certificate_are_refused_by_name() {
         Member::new(&at(case), &provided(&at(case), &ours, signer, name, days), &join, None)
     };
     let said = joining("foreign", &theirs, NODE_NAME, 90).refused(1);
-    assert!(said.contains("is of a foreign authority, \"CN=theirs\""), "{said}");
+    assert!(said.contains("was issued by an untrusted authority, \"CN=theirs\""), "{said}");
     await_logged(first, "reason=certificate");
     let said = joining("other", &ours, "printer.example", 90).refused(1);
     assert!(said.contains("lacks the name node.sarsen.internal"), "{said}");
     // A cluster with provided certificates rejects a node that has only the join token, with or without TLS.
     for (key, value, why) in [
-        ("SARSEN_CLUSTER_TLS_CA_FILE", at("ca.crt").display().to_string(), "of a join token is not accepted"),
+        (
+            "SARSEN_CLUSTER_TLS_CA_FILE",
+            at("ca.crt").display().to_string(),
+            "derived from the join token is not accepted",
+        ),
         ("SARSEN_CLUSTER_TLS", "off".into(), "takes only encrypted connections"),
     ] {
         let settings = Settings { environment: vec![(key, value)] };

@@ -117,7 +117,7 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
         let told = format!("msg=\"refused a peer\" from=127.0.0.1 reason={reason} ");
         assert_eq!(log.matches(&told).count(), 1, "{told}\n{log}");
     }
-    assert!(log.contains("speaks protocol 7 between nodes and this node 1"), "{log}");
+    assert!(log.contains("speaks protocol 7 between nodes, but this node speaks 1"), "{log}");
     assert_eq!(facts(), before);
     assert_eq!(first.digests(0, now_ms()).expect("an answer"), digests);
     let more = [Load::new("b", 20, yesterday(), 1_000)];

@@ -82,13 +82,15 @@ fn what_nodes_store_of_themselves_does_not_leave_later_ones_empty() {
     let output = |nodes: &[Member]| -> String {
         nodes.iter().filter_map(|node| node.process.as_ref()).map(|process| process.output()).collect()
     };
-    assert!(!output(&nodes).contains("the first data came to this node"), "{}", output(&nodes));
+    assert!(!output(&nodes).contains("received the cluster's first write"), "{}", output(&nodes));
     let epoch = |node: &Member| -> Value { node.status().expect("an answer")["epoch"].clone() };
     let before = epoch(&nodes[0]);
     assert_eq!(import("something 1\n").expect("an answer").status, 204);
-    until("the log to say so", BOUND, || match output(&nodes).contains("the first data came to this node") {
-        true => Ok(()),
-        false => Err(output(&nodes)),
+    until("the log to say so", BOUND, || {
+        match output(&nodes).contains("received the cluster's first write") {
+            true => Ok(()),
+            false => Err(output(&nodes)),
+        }
     });
     assert_eq!(epoch(&nodes[0]), before);
 }

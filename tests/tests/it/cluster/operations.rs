@@ -135,7 +135,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     watch(&cluster.nodes[0], "3");
     let mut process = leaves.process.take().expect("it runs");
     assert_eq!(process.await_end().code(), Some(14));
-    assert!(process.output().contains("was removed from the cluster"), "{}", process.output());
+    assert!(process.output().contains("removed from the cluster"), "{}", process.output());
     cluster.await_safe();
 
     // Kill another node and replace it with a newly joined one.
@@ -212,7 +212,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
         request_operation(&cluster.nodes[0], "heal", &serde_json::json!({ "node": fourth, "epoch": old }));
     let said = body["error"].as_str().unwrap_or_default();
     assert!(
-        status == 409 && said.contains(&format!("epoch {old} ")) && said.contains("look again"),
+        status == 409 && said.contains(&format!("epoch {old} ")) && said.contains("review the plan"),
         "{body}"
     );
     says(&cluster.nodes[1], &["cluster", "heal", &fourth]);

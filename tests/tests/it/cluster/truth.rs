@@ -201,6 +201,6 @@ fn with_two_disks_lost_an_operation_says_what_is_so_and_the_way_out() {
         .expect("sarsen runs");
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && !told.contains("try again"), "{told}");
-    assert!(told.contains("2 of the 3 nodes") && told.contains(&lost), "{told}");
+    assert!(told.contains("2 of the 3 voters") && told.contains(&lost), "{told}");
     assert!(told.contains("`sarsen tsdb dump --data-dir DIR`"), "{told}");
 }

@@ -26,10 +26,10 @@ fn block() -> impl Strategy<Value = SealedBlock> {
     )
 }
 
-fn ask() -> impl Strategy<Value = Ask> {
+fn ask() -> impl Strategy<Value = BlockQuery> {
     prop_oneof![
-        prop::option::of(any::<u128>()).prop_map(|after| Ask::Blocks { after }),
-        (any::<u128>(), any::<u64>(), 1..=PIECE_BYTES_MAX).prop_map(|(id, at, len)| Ask::Piece {
+        prop::option::of(any::<u128>()).prop_map(|after| BlockQuery::Blocks { after }),
+        (any::<u128>(), any::<u64>(), 1..=PIECE_BYTES_MAX).prop_map(|(id, at, len)| BlockQuery::Piece {
             id,
             at,
             len
@@ -58,8 +58,8 @@ fn reply() -> impl Strategy<Value = Reply> {
 proptest! {
     #[test]
     fn messages_round_trip(epoch: u64, shard: u16, ask in ask(), reply in reply()) {
-        let request = Request { epoch, shard: Shard(shard), ask };
-        prop_assert_eq!(Request::decode(&request.encode()).unwrap(), request);
+        let request = BlockRequest { epoch, shard: Shard(shard), ask };
+        prop_assert_eq!(BlockRequest::decode(&request.encode()).unwrap(), request);
         prop_assert_eq!(Reply::decode(reply.encode().into()).unwrap(), reply);
     }
 
@@ -75,7 +75,7 @@ proptest! {
                 Ok(Reply::Failed { .. }) | Err(_) => {}
                 Ok(reply) => prop_assert_eq!(reply.encode(), bytes),
             }
-            if let Ok(request) = Request::decode(bytes) {
+            if let Ok(request) = BlockRequest::decode(bytes) {
                 prop_assert_eq!(request.encode(), bytes);
             }
         }
@@ -118,7 +118,7 @@ fn a_block_that_is_longer_than_any_or_all_tail_is_refused() {
 fn the_format_page_shows_the_bytes_that_are_written() {
     let page = include_str!("../../../../../docs/format/bootstrap.md");
     let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let request = |ask| hex(Request { epoch: 3, shard: Shard(5), ask }.encode());
+    let request = |ask| hex(BlockRequest { epoch: 3, shard: Shard(5), ask }.encode());
     let block = SealedBlock {
         id: 9,
         range: TimeRange::new(-1, 7_199_999),
@@ -130,9 +130,9 @@ fn the_format_page_shows_the_bytes_that_are_written() {
         digest: Some(Digest(1)),
     };
     for example in [
-        request(Ask::Blocks { after: None }),
-        request(Ask::Blocks { after: Some(9) }),
-        request(Ask::Piece { id: 9, at: 32_768, len: 7_228 }),
+        request(BlockQuery::Blocks { after: None }),
+        request(BlockQuery::Blocks { after: Some(9) }),
+        request(BlockQuery::Piece { id: 9, at: 32_768, len: 7_228 }),
         hex(Reply::Blocks { blocks: vec![block], more: false }.encode()),
         hex(Reply::Piece(Bytes::from_static(b"hi")).encode()),
         hex(Reply::Gone.encode()),

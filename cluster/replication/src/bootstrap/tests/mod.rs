@@ -405,7 +405,7 @@ fn only_copies_that_answer_reads_are_given_away() {
     net.populate(1, 0);
     let view = (*net.view).clone();
     let ask = |view: &cluster_core::view::View, epoch: u64, shard: Shard| {
-        let request = Request { epoch, shard, ask: Ask::Blocks { after: None } };
+        let request = BlockRequest { epoch, shard, ask: BlockQuery::Blocks { after: None } };
         let memory = &net.peers[&NodeId(1)].0;
         Reply::decode(serve(view, memory, &request.encode()).unwrap().into()).unwrap()
     };

@@ -50,7 +50,7 @@ enum Message {
     Question { peer: NodeId, token: u64, request: Vec<u8> },
     Answer { token: u64, reply: Bytes },
     Fails { token: u64 },
-    Work { life: u32, token: u64, local: Local },
+    Work { life: u32, token: u64, local: BootstrapWork },
 }
 
 /// A function that corrupts a response.
@@ -218,8 +218,8 @@ impl Net {
             match effect {
                 Effect::Ask { token, peer, request, timeout_ms } => {
                     assert_eq!(timeout_ms, self.options.timeout_ms);
-                    if let Request { shard, ask: Ask::Piece { len, .. }, .. } =
-                        Request::decode(&request).unwrap()
+                    if let BlockRequest { shard, ask: BlockQuery::Piece { len, .. }, .. } =
+                        BlockRequest::decode(&request).unwrap()
                     {
                         self.asked.push((peer, shard, len));
                     }

@@ -126,7 +126,7 @@ proptest! {
         let mut names: Vec<Labels> = (0..12).map(series).collect();
         names.retain(|labels| expected.keys().any(|(known, _)| *known == labels.to_string()));
         names.sort();
-        let found = world.lookup(What::Series, limit, world.plan(), &mut order(seed)).series().unwrap();
+        let found = world.lookup(LookupKind::Series, limit, world.plan(), &mut order(seed)).series().unwrap();
         let limit = limit.unwrap_or(usize::MAX);
         prop_assert_eq!(found.truncated, names.len() > limit);
         names.truncate(limit);

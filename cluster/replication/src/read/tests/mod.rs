@@ -128,7 +128,7 @@ impl World {
 
     pub fn lookup(
         &self,
-        what: What,
+        what: LookupKind,
         limit: Option<usize>,
         plan: Plan,
         order: &mut dyn FnMut(usize) -> usize,
@@ -325,14 +325,14 @@ fn shards_without_a_copy_here_are_read_from_others() {
     let set = world.select(world.plan(), &mut order(3)).unwrap();
     assert_eq!(content(&set).len(), expected);
     let mut names =
-        world.lookup(What::Values("s".into()), None, world.plan(), &mut order(1)).texts().unwrap();
+        world.lookup(LookupKind::Values("s".into()), None, world.plan(), &mut order(1)).texts().unwrap();
     names.items.dedup();
     assert_eq!(names.items.len(), 40);
-    let few = world.lookup(What::Series, Some(7), world.plan(), &mut order(1)).series().unwrap();
+    let few = world.lookup(LookupKind::Series, Some(7), world.plan(), &mut order(1)).series().unwrap();
     assert!(few.truncated && few.items.len() == 7 && few.items.is_sorted());
     assert_eq!(few.items[0], series(0));
     assert_eq!(
-        world.lookup(What::Names, None, world.plan(), &mut order(1)).texts().unwrap().items,
+        world.lookup(LookupKind::Names, None, world.plan(), &mut order(1)).texts().unwrap().items,
         ["__name__", "s"]
     );
 }

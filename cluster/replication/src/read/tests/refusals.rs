@@ -227,7 +227,7 @@ fn requests_round_trip_and_every_cut_is_refused() {
     for body in [
         Body::Select { selection, mode: Mode::Digests, damaged: true, summaries: Summaries::new() },
         Body::Fetch { range: RANGE, groups: vec![group] },
-        Body::Lookup { what: What::Values("é".into()), query, damaged: false },
+        Body::Lookup { what: LookupKind::Values("é".into()), query, damaged: false },
         Body::Metadata { family: Some("up".into()) },
         Body::Metadata { family: None },
         exemplars,

@@ -5,7 +5,7 @@ const SILENCES: usize = 128;
 
 /// Ring buffer with the longest gap between chunks of each recent response, in milliseconds.
 #[derive(Clone, Debug)]
-pub struct Patience {
+pub struct HedgeDelay {
     recent: [u32; SILENCES],
     count: usize,
     next: usize,
@@ -13,10 +13,10 @@ pub struct Patience {
     max_ms: u64,
 }
 
-impl Patience {
+impl HedgeDelay {
     /// Creates an estimator whose delay is clamped to `min_ms..=max_ms`.
-    pub fn new(min_ms: u64, max_ms: u64) -> Patience {
-        Patience { recent: [0; SILENCES], count: 0, next: 0, min_ms, max_ms }
+    pub fn new(min_ms: u64, max_ms: u64) -> HedgeDelay {
+        HedgeDelay { recent: [0; SILENCES], count: 0, next: 0, min_ms, max_ms }
     }
 
     /// Records the longest gap observed during one response.
@@ -43,13 +43,13 @@ mod tests {
 
     #[test]
     fn one_slow_answer_in_twenty_is_hedged_and_bounds_hold() {
-        let mut patience = Patience::new(20, 1000);
-        assert_eq!(patience.hedge_after_ms(), 1000, "nothing is known yet");
-        (0..128).for_each(|i| patience.note(if i % 32 == 0 { 5000 } else { 60 }));
-        assert_eq!(patience.hedge_after_ms(), 61);
-        (0..200).for_each(|_| patience.note(1));
-        assert_eq!(patience.hedge_after_ms(), 20);
-        (0..200).for_each(|_| patience.note(9000));
-        assert_eq!(patience.hedge_after_ms(), 1000);
+        let mut hedge_delay = HedgeDelay::new(20, 1000);
+        assert_eq!(hedge_delay.hedge_after_ms(), 1000, "nothing is known yet");
+        (0..128).for_each(|i| hedge_delay.note(if i % 32 == 0 { 5000 } else { 60 }));
+        assert_eq!(hedge_delay.hedge_after_ms(), 61);
+        (0..200).for_each(|_| hedge_delay.note(1));
+        assert_eq!(hedge_delay.hedge_after_ms(), 20);
+        (0..200).for_each(|_| hedge_delay.note(9000));
+        assert_eq!(hedge_delay.hedge_after_ms(), 1000);
     }
 }

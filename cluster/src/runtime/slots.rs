@@ -15,24 +15,24 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The pool of slots for one kind of request.
-pub(super) struct Places {
+pub(super) struct SlotPool {
     all: Arc<Semaphore>,
     share: usize,
     shares: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
 /// The slot and quota permit of one request. Both are released on drop.
-pub(super) struct Place {
+pub(super) struct Slot {
     all: Arc<Semaphore>,
     working: Option<OwnedSemaphorePermit>,
     _share: OwnedSemaphorePermit,
 }
 
-impl Places {
+impl SlotPool {
     /// Creates a pool of `count` slots, of which each peer may use half.
-    pub fn new(count: usize) -> Places {
+    pub fn new(count: usize) -> SlotPool {
         let count = count.max(1);
-        Places { all: Arc::new(Semaphore::new(count)), share: count.div_ceil(2), shares: Mutex::default() }
+        SlotPool { all: Arc::new(Semaphore::new(count)), share: count.div_ceil(2), shares: Mutex::default() }
     }
 
     fn share(&self, peer: NodeId) -> Arc<Semaphore> {
@@ -43,18 +43,18 @@ impl Places {
     }
 
     /// Waits for a permit of the peer's quota and then for a slot. Waiters are served in FIFO order.
-    pub async fn take(&self, peer: NodeId) -> Place {
+    pub async fn take(&self, peer: NodeId) -> Slot {
         // The semaphores are never closed.
-        const OPEN: &str = "BUG: places are closed";
+        const OPEN: &str = "BUG: a semaphore is closed";
         let share = self.share(peer).acquire_owned().await.expect(OPEN);
         let working = self.all.clone().acquire_owned().await.expect(OPEN);
-        Place { all: self.all.clone(), working: Some(working), _share: share }
+        Slot { all: self.all.clone(), working: Some(working), _share: share }
     }
 }
 
-impl Place {
+impl Slot {
     /// Releases the slot while `wait` runs, and then reacquires it. Blocks, so it must not run on a runtime thread.
-    pub fn aside<T>(&mut self, wait: impl FnOnce() -> T) -> T {
+    pub fn release_during<T>(&mut self, wait: impl FnOnce() -> T) -> T {
         self.working = None;
         let waited = wait();
         self.working = Handle::current().block_on(self.all.clone().acquire_owned()).ok();
@@ -74,10 +74,10 @@ mod tests {
     const B: NodeId = NodeId(2);
 
     /// Returns a slot if one is available without waiting.
-    async fn at_once(places: &Places, peer: NodeId) -> Option<Place> {
-        let mut taking = std::pin::pin!(places.take(peer));
+    async fn at_once(slots: &SlotPool, peer: NodeId) -> Option<Slot> {
+        let mut taking = std::pin::pin!(slots.take(peer));
         poll_fn(|context| match taking.as_mut().poll(context) {
-            Poll::Ready(place) => Poll::Ready(Some(place)),
+            Poll::Ready(slot) => Poll::Ready(Some(slot)),
             Poll::Pending => Poll::Ready(None),
         })
         .await
@@ -85,41 +85,41 @@ mod tests {
 
     #[tokio::test]
     async fn one_peer_has_half_of_the_places_and_leaves_the_others_to_the_rest() {
-        let places = Places::new(4);
-        let first = at_once(&places, A).await.expect("all are free");
-        let second = at_once(&places, A).await.expect("half");
-        assert!(at_once(&places, A).await.is_none(), "more than half");
-        let others = [at_once(&places, B).await.expect("free"), at_once(&places, B).await.expect("free")];
-        assert!(at_once(&places, NodeId(3)).await.is_none(), "all are taken");
+        let slots = SlotPool::new(4);
+        let first = at_once(&slots, A).await.expect("all are free");
+        let second = at_once(&slots, A).await.expect("half");
+        assert!(at_once(&slots, A).await.is_none(), "more than half");
+        let others = [at_once(&slots, B).await.expect("free"), at_once(&slots, B).await.expect("free")];
+        assert!(at_once(&slots, NodeId(3)).await.is_none(), "all are taken");
         drop(first);
-        assert!(at_once(&places, NodeId(3)).await.is_some());
+        assert!(at_once(&slots, NodeId(3)).await.is_some());
         drop((second, others));
-        drop(at_once(&places, B).await);
-        assert_eq!(places.shares.lock().len(), 1, "of those who left");
+        drop(at_once(&slots, B).await);
+        assert_eq!(slots.shares.lock().len(), 1, "of those who left");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn peers_that_do_not_take_their_answers_keep_no_place() {
-        let places = Arc::new(Places::new(2));
-        let (mut stalled, mut aside) = (Vec::new(), Vec::new());
+        let slots = Arc::new(SlotPool::new(2));
+        let (mut stalled, mut releases) = (Vec::new(), Vec::new());
         for peer in [A, B] {
-            let mut place = at_once(&places, peer).await.expect("nobody works");
+            let mut slot = at_once(&slots, peer).await.expect("nobody works");
             let (go, gone) = oneshot::channel::<()>();
             let (waits, waiting) = oneshot::channel();
             stalled.push(spawn_blocking(move || {
-                place.aside(|| {
+                slot.release_during(|| {
                     waits.send(()).expect("somebody listens");
                     gone.blocking_recv().expect("it ends")
                 });
-                assert!(place.working.is_some());
+                assert!(slot.working.is_some());
             }));
             waiting.await.expect("it waits");
-            aside.push(go);
+            releases.push(go);
         }
-        assert!(at_once(&places, A).await.is_none(), "its share is used up");
-        let working = [at_once(&places, NodeId(3)).await, at_once(&places, NodeId(4)).await];
+        assert!(at_once(&slots, A).await.is_none(), "its share is used up");
+        let working = [at_once(&slots, NodeId(3)).await, at_once(&slots, NodeId(4)).await];
         assert!(working.iter().all(Option::is_some), "two do not take their answers");
-        aside.into_iter().for_each(|go| go.send(()).expect("it waits"));
+        releases.into_iter().for_each(|go| go.send(()).expect("it waits"));
         drop(working);
         for one in stalled {
             one.await.expect("it goes on");
