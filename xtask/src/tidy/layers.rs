@@ -8,21 +8,38 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 6] = [
+const LAYERS: [&[&str]; 10] = [
     &["model", "api"],
     &["disk"],
-    &["ingest", "query", "cluster", "storage"],
+    &["ingest", "query", "storage", "cluster-core"],
+    &["cluster-control", "cluster-transport", "cluster-testing"],
+    &["cluster-replication"],
+    &["cluster-node"],
+    &["cluster"],
     &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
     &["kubernetes"],
     &[FEATURES_PACKAGE],
 ];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
-const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
+const PURE: [&str; 9] = [
+    "model",
+    "api",
+    "disk",
+    "storage",
+    "query",
+    "ingest",
+    "cluster-core",
+    "cluster-control",
+    "cluster-replication",
+];
 
 /// Crates that a pure crate must not depend on, directly or transitively.
 const IMPURE: [&str; 11] =
     ["tokio", "async-std", "smol", "mio", "socket2", "axum", "hyper", "ureq", "reqwest", "chrono", "time"];
+
+/// Crates that the simulator must not depend on, because it opens no connection.
+const NETWORK: [&str; 3] = ["rustls", "tonic", "hyper"];
 
 /// Returns the directories of the workspace's crates, relative to its root.
 pub fn members(metadata: &Value) -> Vec<String> {
@@ -56,7 +73,9 @@ pub fn directions(metadata: &Value) -> Vec<String> {
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let Some(other) = dependency["name"].as_str() else { continue };
             let is_ours = dependency["path"].is_string();
-            if is_ours && layer(other).is_none_or(|other| other >= own) {
+            // The layers inside `cluster` do not make its siblings available to it.
+            let is_sibling = name.starts_with("cluster") && ["ingest", "query", "storage"].contains(&other);
+            if is_ours && (is_sibling || layer(other).is_none_or(|other| other >= own)) {
                 problems.push(format!(
                     "`{name}` imports `{other}`, which does not stand below it (ARCHITECTURE.md, layers)"
                 ));
@@ -66,16 +85,16 @@ pub fn directions(metadata: &Value) -> Vec<String> {
     problems
 }
 
-/// Reports pure crates that depend on an impure crate.
+/// Reports pure crates that depend on an impure crate, and network crates in the simulator.
 pub fn purity() -> Result<Vec<String>> {
     let mut problems = vec![];
-    for name in PURE {
+    for (name, banned) in PURE.map(|name| (name, &IMPURE[..])).into_iter().chain([("sim", &NETWORK[..])]) {
         let output = workspace::cargo()
             .args(["tree", "--package", name, "--edges", "normal", "--prefix", "none", "--format", "{p}"])
             .output()
             .context("starting cargo tree")?;
         ensure!(output.status.success(), "cargo tree failed:\n{}", String::from_utf8_lossy(&output.stderr));
-        problems.extend(impure(name, &String::from_utf8_lossy(&output.stdout)));
+        problems.extend(impure(name, banned, &String::from_utf8_lossy(&output.stdout)));
     }
     Ok(problems)
 }
@@ -100,16 +119,16 @@ pub fn test_features() -> Result<Vec<String>> {
         .collect())
 }
 
-/// Reports the impure packages in `tree`, the `cargo tree` output for the crate `name`.
-fn impure(name: &str, tree: &str) -> Vec<String> {
+/// Reports the `banned` packages in `tree`, the `cargo tree` output for the crate `name`.
+fn impure(name: &str, banned: &[&str], tree: &str) -> Vec<String> {
     let mut found: Vec<&str> = tree
         .lines()
         .filter_map(|line| line.split(' ').next())
-        .filter(|package| IMPURE.contains(package))
+        .filter(|package| banned.contains(package))
         .collect();
     found.sort_unstable();
     found.dedup();
-    found.iter().map(|found| format!("`{name}` is pure, and depends on `{found}`")).collect()
+    found.iter().map(|found| format!("`{name}` must not depend on `{found}`")).collect()
 }
 
 #[cfg(test)]
@@ -131,6 +150,7 @@ mod tests {
         assert!(imports("storage", "disk").is_empty());
         assert!(imports("sarsen", "query").is_empty());
         assert_eq!(imports("query", "storage").len(), 1, "siblings");
+        assert_eq!(imports("cluster-node", "storage").len(), 1, "siblings");
         assert_eq!(imports("model", "disk").len(), 1, "upwards");
         assert_eq!(imports("operator", "xtask").len(), 1, "beside");
         assert_eq!(imports("gadget", "model").len(), 1, "no layer");
@@ -139,7 +159,8 @@ mod tests {
     #[test]
     fn a_runtime_below_a_pure_crate_is_found() {
         let tree = "storage v0.1.0 (/somewhere)\nbytes v1.10.0\ntokio v1.54.1\ntokio v1.54.1 (*)\n";
-        assert_eq!(impure("storage", tree), ["`storage` is pure, and depends on `tokio`"]);
-        assert!(impure("storage", "storage v0.1.0\ntokio-free v1.0.0\n").is_empty());
+        assert_eq!(impure("storage", &IMPURE, tree), ["`storage` must not depend on `tokio`"]);
+        assert!(PURE.contains(&"cluster-control"), "the simulator runs it without a runtime");
+        assert!(impure("storage", &IMPURE, "storage v0.1.0\ntokio-free v1.0.0\n").is_empty());
     }
 }

@@ -6,17 +6,11 @@ use std::path::{Component, Path, PathBuf};
 /// Maximum number of lines in a Rust file.
 const LINES_MAX: usize = 1000;
 
-/// The parts of `cluster` that may use the async runtime and the network. The rest also runs in the simulator.
-const SHELLS: [&str; 3] = ["cluster/src/transport/", "cluster/src/runtime/", "cluster/src/node/tests.rs"];
-
 /// The tokio features that `cluster::node` may use, because they need no runtime and are deterministic.
 const DETERMINISTIC: [&str; 2] = ["tokio::sync::", "tokio::select! { biased;"];
 
 /// The page on which every guarantee must be backed by a test.
 const GUARANTEES: &str = "docs/design/guarantees.md";
-
-/// Runtime and network crates, which `cluster` may use only in `SHELLS`.
-const RUNTIME: [&str; 5] = ["tokio", "tokio_stream", "tonic", "hyper", "hyper_util"];
 
 /// Words that make the reader of a comment guess which component is meant.
 const VAGUE: [&str; 6] = ["whoever", "somebody", "nobody", "anybody", "everybody", "whom"];
@@ -63,13 +57,11 @@ fn rust(file: &File) -> Vec<String> {
         if line.contains("thread::sleep") || line.contains("time::sleep(") && in_tests(&file.path) {
             problems.push(format!("{at}: sleeps; wait for a condition, within a bound"));
         }
-        if file.path.starts_with("cluster/src/") && !SHELLS.iter().any(|shell| file.path.starts_with(shell)) {
-            let is_allowed = file.path.starts_with("cluster/src/node/")
-                && DETERMINISTIC.iter().any(|part| line.contains(part));
-            let used = RUNTIME.iter().filter(|name| !is_allowed && line.contains(&format!("{name}::")));
-            problems.extend(used.map(|name| {
-                format!("{at}: uses {name}; of the cluster only transport and runtime do, since the simulator runs the rest")
-            }));
+        if file.path.starts_with("cluster/node/")
+            && line.contains("tokio::")
+            && !DETERMINISTIC.iter().any(|part| line.contains(part))
+        {
+            problems.push(format!("{at}: uses the tokio runtime, which the simulator does not have"));
         }
         if let Some(comment) = line.trim_start().strip_prefix("//").map(str::to_lowercase) {
             let vague = VAGUE.iter().filter(|word| has_word(&comment, word));
@@ -196,10 +188,14 @@ fn formats(files: &[File]) -> Vec<String> {
         .collect()
 }
 
-/// Reports crates without a section in `ARCHITECTURE.md`.
+/// Reports crates without a section or a table row in `ARCHITECTURE.md`.
 fn paragraphs(files: &[File], crates: &[String]) -> Vec<String> {
     let map = text_of(files, "ARCHITECTURE.md");
-    let has_paragraph = |name: &str| map.lines().any(|line| line.starts_with(&format!("### `{name}`")));
+    let has_paragraph = |name: &str| {
+        map.lines().any(|line| {
+            line.starts_with(&format!("### `{name}`")) || line.starts_with(&format!("| `{name}` |"))
+        })
+    };
     let missing = crates.iter().filter(|name| !has_paragraph(name));
     missing.map(|name| format!("ARCHITECTURE.md has no paragraph about `{name}`")).collect()
 }
@@ -241,10 +237,9 @@ mod tests {
     #[test]
     fn of_the_cluster_only_its_shell_uses_the_runtime() {
         let text = "let (tx, rx) = tokio::sync::oneshot::channel();";
-        assert!(rust(&file("cluster/src/transport/a.rs", text)).is_empty());
-        assert!(rust(&file("cluster/src/node/mod.rs", text)).is_empty());
-        assert_eq!(rust(&file("cluster/src/control/mod.rs", text)).len(), 1);
-        assert_eq!(rust(&file("cluster/src/node/mod.rs", "tokio::spawn(task);\ntokio::select! {")).len(), 2);
+        assert!(rust(&file("cluster/transport/src/a.rs", text)).is_empty());
+        assert!(rust(&file("cluster/node/src/lib.rs", text)).is_empty());
+        assert_eq!(rust(&file("cluster/node/src/lib.rs", "tokio::spawn(task);\ntokio::select! {")).len(), 2);
     }
 
     #[test]
