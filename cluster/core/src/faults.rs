@@ -4,9 +4,21 @@
 //! `planted-bugs` feature, so the condition is constant `false` and the branch is compiled out. With the feature, each
 //! thread can have one bug enabled at a time.
 
-/// A bug that can be injected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Mistake {
+macro_rules! mistakes {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A bug that can be injected.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Mistake {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Mistake {
+            pub const ALL: &[Mistake] = &[$(Mistake::$name),*];
+        }
+    };
+}
+
+mistakes! {
     /// One replica's acknowledgement satisfies a write that needs more.
     AcknowledgeAtOne,
     /// A replica that failed and will get a hint counts towards the write quorum.
@@ -144,79 +156,6 @@ pub enum Mistake {
     PatchStaleState,
     /// The id of a command is ignored, so a repeated command applies again.
     IgnoreCommandId,
-}
-
-impl Mistake {
-    pub const ALL: [Mistake; 68] = [
-        Mistake::AcknowledgeAtOne,
-        Mistake::CountHint,
-        Mistake::AcknowledgeBeforeSync,
-        Mistake::SkipEpochCheck,
-        Mistake::SkipLabelRequest,
-        Mistake::KeepOldNumbers,
-        Mistake::MergeByArrival,
-        Mistake::ReadOne,
-        Mistake::SkipFetch,
-        Mistake::TrustSummaries,
-        Mistake::ReadDamaged,
-        Mistake::CompareSeriesOnly,
-        Mistake::SkipRecentWindows,
-        Mistake::MendAtOnce,
-        Mistake::ViewGoesBack,
-        Mistake::AdoptOverData,
-        Mistake::SkipRaftSync,
-        Mistake::DropHistograms,
-        Mistake::LookUpOne,
-        Mistake::SilentGaps,
-        Mistake::OldMajorityOnly,
-        Mistake::CutOverUnpassed,
-        Mistake::TrustFiles,
-        Mistake::PassBeforeAccepted,
-        Mistake::FinishUnaccepted,
-        Mistake::ForgetEpoch,
-        Mistake::ReadAnyEpoch,
-        Mistake::AcceptAfterLeaving,
-        Mistake::ReadBeforeCutOver,
-        Mistake::PassOne,
-        Mistake::DropUnpassed,
-        Mistake::RemoveAnyway,
-        Mistake::StayAfterRemoval,
-        Mistake::IgnoreDomains,
-        Mistake::SkipOperationEpoch,
-        Mistake::BeginTwice,
-        Mistake::KeepOutdone,
-        Mistake::TakeFromRemoved,
-        Mistake::CountSuspect,
-        Mistake::RetrySync,
-        Mistake::SkipFolderSync,
-        Mistake::KeepHints,
-        Mistake::SkipNote,
-        Mistake::KeepPlacement,
-        Mistake::ForgetUnknown,
-        Mistake::FirstPartOnly,
-        Mistake::SkipRecheck,
-        Mistake::AnswerFailedSync,
-        Mistake::ReadBeforeNote,
-        Mistake::ReadOwnCopy,
-        Mistake::RetryAtOne,
-        Mistake::MixAttempts,
-        Mistake::ViewBeforeDeletion,
-        Mistake::AcceptFailedDeletion,
-        Mistake::OpenWithoutDeletions,
-        Mistake::MemberBeforeIdentity,
-        Mistake::PersistedEarly,
-        Mistake::IgnoreLogFailure,
-        Mistake::IgnoreFileFailure,
-        Mistake::KeepHintsOfRemoved,
-        Mistake::PeersFromView,
-        Mistake::ClaimAcceptance,
-        Mistake::SkipCopyCheck,
-        Mistake::CountUnreachable,
-        Mistake::ForgetEarlierAttempts,
-        Mistake::FixedElectionTimeout,
-        Mistake::PatchStaleState,
-        Mistake::IgnoreCommandId,
-    ];
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -116,6 +116,8 @@ pub enum Health {
     Down,
 }
 
+crate::layout! { enum Health { 0 => Up, 1 => Suspect, 2 => Down } }
+
 /// The settings of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Namespace {

@@ -2,6 +2,7 @@
 //! [`repair`] and [`bootstrap`]). This crate uses no runtime or sockets.
 
 pub mod bootstrap;
+mod fields;
 pub mod hints;
 pub mod read;
 pub mod repair;

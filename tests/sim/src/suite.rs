@@ -135,7 +135,7 @@ impl std::fmt::Debug for Mistake {
 #[cfg(feature = "planted-bugs")]
 impl Mistake {
     pub fn all() -> impl Iterator<Item = Mistake> {
-        let cluster = cluster_core::faults::Mistake::ALL.into_iter().map(Mistake::Cluster);
+        let cluster = cluster_core::faults::Mistake::ALL.iter().copied().map(Mistake::Cluster);
         cluster.chain(storage::faults::Mistake::ALL.into_iter().map(Mistake::Storage))
     }
 

@@ -3,8 +3,9 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::TEXT_BYTES_MAX;
+use crate::layout;
 use crate::placement::{Move, NodeId, Reason};
-use crate::wire::{Malformed, Reader, Writer};
+use crate::wire::{Malformed, Plain, Reader, Writer};
 use std::fmt;
 
 const VERSION: u8 = 1;
@@ -207,110 +208,56 @@ impl Job {
     }
 
     /// Encodes the job without its revision, which the enclosing record stores.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.u8(VERSION);
-        put_kind(&mut out, &self.kind);
-        let stage = match &self.stage {
-            Stage::Running => 0,
-            Stage::Paused => 1,
-            Stage::Done => 2,
-            Stage::Cancelled => 3,
-            Stage::Failed(_) => 4,
-        };
-        out.u8(stage);
-        if let Stage::Failed(why) = &self.stage {
-            out.bytes(why.as_bytes());
-        }
-        out.varint(self.created_ms);
-        out.varint(self.finished_ms);
-        out.bytes(self.by.as_bytes());
-        out.varint(self.copies);
-        out.varint(self.bytes);
+        out.put(&self.kind);
+        out.put(&self.stage);
+        out.put(&self.created_ms);
+        out.put(&self.finished_ms);
+        out.put(&self.by);
+        out.put(&self.copies);
+        out.put(&self.bytes);
         out.0
     }
 
     /// Decodes the output of [`Job::encode`].
-    pub(crate) fn decode(revision: u64, bytes: &[u8]) -> Result<Job, Malformed> {
+    pub(super) fn decode(revision: u64, bytes: &[u8]) -> Result<Job, Malformed> {
         let mut reader = Reader::new(bytes, "job");
-        if reader.u8()? != VERSION {
-            return Err(reader.malformed());
-        }
-        let kind = take_kind(&mut reader)?;
-        let stage = match reader.u8()? {
-            0 => Stage::Running,
-            1 => Stage::Paused,
-            2 => Stage::Done,
-            3 => Stage::Cancelled,
-            4 => Stage::Failed(short(&mut reader)?),
-            _ => return Err(reader.malformed()),
-        };
-        let (created_ms, finished_ms, by) = (reader.varint()?, reader.varint()?, short(&mut reader)?);
-        let (copies, bytes) = (reader.varint()?, reader.varint()?);
-        reader.end()?;
+        reader.version(VERSION)?;
+        let (kind, stage) = reader.get()?;
+        let (created_ms, finished_ms, by) = (reader.get()?, reader.get()?, short(&mut reader)?);
+        let (copies, bytes) = reader.last()?;
         Ok(Job { revision, kind, stage, created_ms, finished_ms, by, copies, bytes })
     }
 }
 
-/// Reads a string of at most `TEXT_BYTES_MAX` bytes.
-pub(crate) fn short(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+fn short(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     let text = reader.string()?;
     if text.len() > TEXT_BYTES_MAX { Err(reader.malformed()) } else { Ok(text) }
 }
 
-pub(crate) fn put_kind(out: &mut Writer, kind: &Kind) {
-    let (number, nodes): (u8, &[NodeId]) = match kind {
-        Kind::Add(node) => (1, &[*node]),
-        Kind::Drain(node) => (2, &[*node]),
-        Kind::Remove(node) => (3, &[*node]),
-        Kind::Replace { old, new } => (4, &[*old, *new]),
-        Kind::Rebalance => (5, &[]),
-        Kind::ReplicationFactor { .. } => (6, &[]),
-        Kind::Heal(node) => (7, &[*node]),
-    };
-    out.u8(number);
-    nodes.iter().for_each(|node| out.u128(node.0));
-    if let Kind::ReplicationFactor { from, to } = kind {
-        out.u8(*from);
-        out.u8(*to);
+/// The format of a string of at most `TEXT_BYTES_MAX` bytes.
+pub(super) struct Short;
+
+layout! {
+    String as Short: |text, out| out.put(text), |input| short(input);
+    Job as Plain:
+        |job, out| out.put(&(job.revision, job.encode())),
+        |input| Job::decode(input.varint()?, input.bytes()?);
+}
+
+layout! {
+    enum Kind {
+        1 => Add(node),
+        2 => Drain(node),
+        3 => Remove(node),
+        4 => Replace { old, new },
+        5 => Rebalance,
+        6 => ReplicationFactor { from, to },
+        7 => Heal(node),
     }
 }
 
-pub(crate) fn take_kind(reader: &mut Reader<'_>) -> Result<Kind, Malformed> {
-    let number = reader.u8()?;
-    let mut node = || reader.u128().map(NodeId);
-    Ok(match number {
-        1 => Kind::Add(node()?),
-        2 => Kind::Drain(node()?),
-        3 => Kind::Remove(node()?),
-        4 => Kind::Replace { old: node()?, new: node()? },
-        5 => Kind::Rebalance,
-        6 => Kind::ReplicationFactor { from: reader.u8()?, to: reader.u8()? },
-        7 => Kind::Heal(node()?),
-        _ => return Err(reader.malformed()),
-    })
-}
-
-pub(crate) fn put_step(out: &mut Writer, step: &Step) {
-    match step {
-        Step::Pause => out.u8(1),
-        Step::Resume => out.u8(2),
-        Step::Cancel => out.u8(3),
-        Step::Finish => out.u8(4),
-        Step::Fail(why) => {
-            out.u8(5);
-            out.bytes(why.as_bytes());
-        }
-    }
-}
-
-pub(crate) fn take_step(reader: &mut Reader<'_>) -> Result<Step, Malformed> {
-    Ok(match reader.u8()? {
-        1 => Step::Pause,
-        2 => Step::Resume,
-        3 => Step::Cancel,
-        4 => Step::Finish,
-        5 => Step::Fail(short(reader)?),
-        _ => return Err(reader.malformed()),
-    })
-}
+layout! { enum Stage { 0 => Running, 1 => Paused, 2 => Done, 3 => Cancelled, 4 => Failed(why: Short) } }
+layout! { enum Step { 1 => Pause, 2 => Resume, 3 => Cancel, 4 => Finish, 5 => Fail(why: Short) } }

@@ -14,7 +14,7 @@
 //!
 //! This module uses no clock or I/O.
 
-pub(crate) mod job;
+mod job;
 mod outlook;
 mod pace;
 mod preview;

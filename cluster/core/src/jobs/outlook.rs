@@ -2,10 +2,10 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::job::short;
+use super::job::Short;
 use super::{ACTIVE_MAX, TEXT_BYTES_MAX};
+use crate::layout;
 use crate::placement::NodeId;
-use crate::wire::{Malformed, Reader, Writer};
 use model::Shard;
 
 /// Progress of the block transfer for one shard.
@@ -83,51 +83,25 @@ impl Outlook {
         self.jobs.iter().find(|progress| progress.id == id)
     }
 
-    pub fn put(&self, out: &mut Writer) {
-        let Outlook { copies, bytes, bytes_per_s, jobs, waits, held, filling } = self;
-        [*copies, *bytes, *bytes_per_s].into_iter().for_each(|number| out.varint(number));
-        out.count(jobs.len());
-        for Progress { id, copies, bytes, permille, bytes_per_s, eta_s, waits } in jobs {
-            let eta = eta_s.map_or(0, |eta| eta.saturating_add(1));
-            let numbers = [*id, *copies, *bytes, u64::from(*permille), *bytes_per_s, eta];
-            numbers.into_iter().for_each(|number| out.varint(number));
-            out.bytes(waits.as_bytes());
-        }
-        out.count(waits.len());
-        waits.iter().for_each(|text| out.bytes(text.as_bytes()));
-        out.bytes(held.as_bytes());
-        out.count(filling.len());
-        for Filling { node, copies, bytes, eta_s } in filling {
-            out.u128(node.0);
-            let eta = eta_s.map_or(0, |eta| eta.saturating_add(1));
-            [*copies, *bytes, eta].into_iter().for_each(|number| out.varint(number));
-        }
+    fn is_bounded(&self) -> bool {
+        self.jobs.len() <= ACTIVE_MAX
+            && self.waits.len() <= Outlook::WAITS_MAX
+            && self.filling.len() <= Outlook::FILLING_MAX
     }
+}
 
-    pub fn take(reader: &mut Reader<'_>) -> Result<Outlook, Malformed> {
-        let (copies, bytes, bytes_per_s) = (reader.varint()?, reader.varint()?, reader.varint()?);
-        let jobs = reader.list(|reader| {
-            Ok(Progress {
-                id: reader.varint()?,
-                copies: reader.varint()?,
-                bytes: reader.varint()?,
-                permille: reader.varint_u32()?,
-                bytes_per_s: reader.varint()?,
-                eta_s: reader.varint()?.checked_sub(1),
-                waits: short(reader)?,
-            })
-        })?;
-        let (waits, held) = (reader.list(short)?, short(reader)?);
-        let filling = reader.list(|reader| {
-            let (node, copies, bytes) = (NodeId(reader.u128()?), reader.varint()?, reader.varint()?);
-            Ok(Filling { node, copies, bytes, eta_s: reader.varint()?.checked_sub(1) })
-        })?;
-        if jobs.len() > ACTIVE_MAX || waits.len() > Outlook::WAITS_MAX || filling.len() > Outlook::FILLING_MAX
-        {
-            return Err(reader.malformed());
-        }
-        Ok(Outlook { copies, bytes, bytes_per_s, jobs, waits, held, filling })
-    }
+layout! { struct CopyProgress { shard, bytes_done, bytes_total } }
+layout! { struct Outlook { copies, bytes, bytes_per_s, jobs, waits: Short, held: Short, filling } if Outlook::is_bounded }
+layout! { struct Filling { node, copies, bytes, eta_s: PlusOne } }
+layout! { struct Progress { id, copies, bytes, permille, bytes_per_s, eta_s: PlusOne, waits: Short } }
+
+/// The format of an optional number as a varint: 0 for `None`, or the number plus one.
+struct PlusOne;
+
+layout! {
+    Option<u64> as PlusOne:
+        |value, out| out.varint(value.map_or(0, |value| value.saturating_add(1))),
+        |input| Ok(input.varint()?.checked_sub(1));
 }
 
 /// Truncates `text` to at most `TEXT_BYTES_MAX` bytes, at a character boundary.

@@ -38,8 +38,8 @@ fn a_job_is_what_its_bytes_say_whatever_is_cut_or_changed() {
 fn what_the_leader_tells_is_bounded() {
     let take = |outlook: &Outlook| {
         let mut out = Writer::default();
-        outlook.put(&mut out);
-        Outlook::take(&mut Reader::new(&out.0, "outlook"))
+        out.put(outlook);
+        Reader::new(&out.0, "outlook").get::<Outlook>()
     };
     let filling = Filling { node: NodeId(7), copies: 4, bytes: 5, eta_s: Some(6) };
     let jobs = vec![Progress { eta_s: Some(0), waits: "x".repeat(TEXT_BYTES_MAX), ..Progress::default() }];

@@ -28,12 +28,6 @@ pub enum Error {
     /// There are more nodes than the placement algorithm supports.
     #[error("{got} nodes: a cluster has at most {max}")]
     TooManyNodes { got: usize, max: usize },
-    /// The placement already has replicas, so it must be changed by moves instead of being replaced.
-    #[error("shard {} has copies already: change the placement by moves", shard.0)]
-    NotEmpty {
-        /// The first shard that has replicas.
-        shard: Shard,
-    },
     /// The shard is already moving. A shard has at most one move at a time.
     #[error("shard {} is moving already: wait for that move or cancel it", shard.0)]
     Moving { shard: Shard },

@@ -5,13 +5,12 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
-use crate::jobs;
-use crate::jobs::job;
 use crate::placement::Change;
 use crate::quorum::Consistency;
 use crate::stop::Reason;
 use crate::view::NamespacePatch;
-use crate::wire::{Malformed, Reader, Writer};
+use crate::wire::{Fixed, Malformed, Plain, Reader, Wire, Writer};
+use crate::{jobs, layout};
 
 const VERSION: u8 = 1;
 /// Version of a fork's state, which also has the origin.
@@ -26,52 +25,20 @@ impl State {
         out.u8(if self.cluster.origin.is_some() { FORK_VERSION } else { VERSION });
         out.u128(self.cluster.id);
         self.cluster.origin.iter().for_each(|origin| out.u128(*origin));
-        out.varint(u64::from(self.cluster.shards));
-        out.u8(self.replication_factor);
-        out.varint(u64::from(self.feature_version));
-        out.u8(u8::from(self.has_data));
-        put_settings(&mut out, &self.settings);
-        out.varint(self.applied);
-        out.varint(self.members_given);
-        out.count(self.nodes.len());
-        for (id, node) in &self.nodes {
-            out.u128(id.0);
-            put_profile(&mut out, &node.profile);
-            out.u128(node.disk);
-            out.u64(node.incarnation);
-            out.varint(node.member);
-            out.u8(node_state(node.state));
-            if node.state == NodeState::Gone {
-                out.varint(node.gone.at_ms);
-                out.u8(u8::from(node.gone.heir.is_some()));
-                node.gone.heir.iter().for_each(|heir| out.u128(heir.0));
-            }
-        }
-        out.count(self.namespaces.len());
-        for (name, namespace) in &self.namespaces {
-            out.bytes(name.as_bytes());
-            put_namespace(&mut out, namespace);
-        }
-        out.bytes(&self.placement.encode());
-        out.varint(self.jobs.given);
-        out.count(self.jobs.all.len());
-        for (id, job) in &self.jobs.all {
-            out.varint(*id);
-            out.varint(job.revision);
-            out.bytes(&job.encode());
-        }
-        out.varint(self.tombstones.given);
-        out.count(self.tombstones.all.len());
-        for (id, record) in &self.tombstones.all {
-            out.varint(*id);
-            out.varint(record.revision);
-            out.bytes(&record.bytes);
-        }
+        out.put(&self.cluster.shards);
+        out.put(&self.replication_factor);
+        out.put(&self.feature_version);
+        out.put(&self.has_data);
+        out.put(&self.settings);
+        out.put(&self.applied);
+        out.put(&self.members_given);
+        out.put(&self.nodes);
+        out.put(&self.namespaces);
+        out.put(&self.placement);
+        out.put(&self.jobs);
+        out.put(&self.tombstones);
         out.count(self.answers.len());
-        for (token, answer) in &self.answers {
-            out.u128(*token);
-            put_answer(&mut out, answer);
-        }
+        self.answers.iter().for_each(|answer| out.put(answer));
         out.0
     }
 
@@ -87,67 +54,30 @@ impl State {
         }
         let id = reader.u128()?;
         let origin = if version == FORK_VERSION { Some(reader.u128()?) } else { None };
-        let cluster = Cluster { id, origin, shards: reader.varint_u32()? };
-        let replication_factor = reader.u8()?;
-        let feature_version = reader.varint_u32()?;
-        let has_data = reader.bool()?;
-        let settings = take_settings(&mut reader)?;
-        let applied = reader.varint()?;
-        let members_given = reader.varint()?;
-        let nodes = reader.list(|reader| {
-            let id = NodeId(reader.u128()?);
-            let profile = take_profile(reader)?;
-            let (disk, incarnation, member) = (reader.u128()?, reader.u64()?, reader.varint()?);
-            let state = take_node_state(reader)?;
-            let mut gone = Gone::default();
-            if state == NodeState::Gone {
-                gone.at_ms = reader.varint()?;
-                gone.heir = if reader.bool()? { Some(NodeId(reader.u128()?)) } else { None };
-            }
-            Ok((id, Node { profile, disk, incarnation, member, state, gone }))
-        })?;
-        let namespaces = reader.list(|reader| Ok((reader.string()?, take_namespace(reader)?)))?;
-        let placement = Placement::decode(reader.bytes()?).map_err(|_| reader.malformed())?;
-        let given = reader.varint()?;
-        let all = reader.list(|reader| {
-            let (id, revision) = (reader.varint()?, reader.varint()?);
-            Ok((id, Job::decode(revision, reader.bytes()?)?))
-        })?;
-        let jobs = Jobs { given, all: ordered(all)? };
-        let given = reader.varint()?;
-        let all = reader.list(|reader| {
-            let (id, revision) = (reader.varint()?, reader.varint()?);
-            Ok((id, Record { revision, bytes: reader.bytes()?.to_vec() }))
-        })?;
-        let tombstones = Records { given, all: ordered(all)? };
-        let answers = reader.list(|reader| Ok((reader.u128()?, take_answer(reader)?)))?;
+        // The fields are read in this order.
+        let state = State {
+            cluster: Cluster { id, origin, shards: reader.get()? },
+            replication_factor: reader.get()?,
+            feature_version: reader.get()?,
+            has_data: reader.get()?,
+            settings: reader.get()?,
+            applied: reader.get()?,
+            members_given: reader.get()?,
+            nodes: reader.get()?,
+            namespaces: reader.get()?,
+            placement: reader.get()?,
+            jobs: reader.get()?,
+            tombstones: reader.get()?,
+            answers: reader.list(Reader::get)?.into(),
+        };
         reader.end()?;
-        let fits = placement.shards().len() == cluster.shards as usize
-            && replication_factor > 0
-            && feature_version > 0
-            && feature_version <= FEATURES
-            && answers.len() <= TOKENS_MAX
-            && jobs.all.len() <= jobs::ACTIVE_MAX + jobs::OVER_MAX
-            && namespaces.iter().any(|(name, _)| name == "default");
-        if !fits {
-            return Err(reader.malformed());
-        }
-        let (nodes, namespaces) = (ordered(nodes)?, ordered(namespaces)?);
-        Ok(State {
-            cluster,
-            replication_factor,
-            feature_version,
-            has_data,
-            settings,
-            nodes,
-            members_given,
-            namespaces,
-            placement,
-            jobs,
-            tombstones,
-            applied,
-            answers: answers.into(),
-        })
+        let fits = state.placement.shards().len() == state.cluster.shards as usize
+            && state.replication_factor > 0
+            && (1..=FEATURES).contains(&state.feature_version)
+            && state.answers.len() <= TOKENS_MAX
+            && state.jobs.all.len() <= jobs::ACTIVE_MAX + jobs::OVER_MAX
+            && state.namespaces.contains_key("default");
+        if fits { Ok(state) } else { Err(reader.malformed()) }
     }
 }
 
@@ -155,121 +85,7 @@ impl CommandRequest {
     /// Encodes the request for the Raft log or for forwarding to the leader.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
-        out.u8(VERSION);
-        out.u128(self.token);
-        match &self.command {
-            Command::AddNode { id, disk, incarnation, cluster, profile } => {
-                out.u8(1);
-                out.u128(id.0);
-                out.u128(*disk);
-                out.u64(*incarnation);
-                out.u128(*cluster);
-                put_profile(&mut out, profile);
-            }
-            Command::RegisterStart { node, disk, profile } => {
-                out.u8(2);
-                out.u128(node.0);
-                out.u128(*disk);
-                put_profile(&mut out, profile);
-            }
-            Command::NoteStart { node, starts, boot } => {
-                out.u8(12);
-                out.u128(node.0);
-                out.varint(*starts);
-                out.u128(*boot);
-            }
-            Command::SetNodeState { id, state } => {
-                out.u8(3);
-                out.u128(id.0);
-                out.u8(node_state(*state));
-            }
-            Command::ApplyNamespace { name, namespace } => {
-                out.u8(4);
-                out.bytes(name.as_bytes());
-                put_namespace(&mut out, namespace);
-            }
-            Command::PatchNamespace { name, patch } => {
-                out.u8(23);
-                out.bytes(name.as_bytes());
-                put_patch(&mut out, patch);
-            }
-            Command::DeleteNamespace { name } => {
-                out.u8(5);
-                out.bytes(name.as_bytes());
-            }
-            Command::AdoptPlacement { from_epoch, placement } => {
-                out.u8(6);
-                out.varint(*from_epoch);
-                out.bytes(&placement.encode());
-            }
-            Command::MoveShards { from_epoch, changes } => {
-                out.u8(13);
-                out.varint(*from_epoch);
-                out.count(changes.len());
-                changes.iter().for_each(|change| put_change(&mut out, change));
-            }
-            Command::NoteData => out.u8(7),
-            Command::SetReplicationFactor { factor } => {
-                out.u8(8);
-                out.u8(*factor);
-            }
-            Command::RaiseFeatures { version } => {
-                out.u8(9);
-                out.varint(u64::from(*version));
-            }
-            Command::PauseAutopilot { paused } => {
-                out.u8(14);
-                out.u8(u8::from(*paused));
-            }
-            Command::HoldLease { holder, ttl_ms } => {
-                out.u8(15);
-                out.bytes(holder.as_bytes());
-                out.varint(*ttl_ms);
-            }
-            Command::EndLease { renewals } => {
-                out.u8(16);
-                out.varint(*renewals);
-            }
-            Command::ThrottleMoves { bytes_per_second } => {
-                out.u8(17);
-                out.varint(*bytes_per_second);
-            }
-            Command::StartJob { kind, lost, epoch, at_ms, by, copies, bytes } => {
-                out.u8(20);
-                job::put_kind(&mut out, kind);
-                out.u8(u8::from(*lost));
-                out.u8(u8::from(epoch.is_some()));
-                epoch.iter().for_each(|epoch| out.varint(*epoch));
-                out.varint(*at_ms);
-                out.bytes(by.as_bytes());
-                out.varint(*copies);
-                out.varint(*bytes);
-            }
-            Command::DeleteSeries { deletion } => {
-                out.u8(22);
-                out.bytes(deletion);
-            }
-            Command::ChangeJob { id, revision, step, at_ms } => {
-                out.u8(21);
-                out.varint(*id);
-                out.varint(*revision);
-                job::put_step(&mut out, step);
-                out.varint(*at_ms);
-            }
-            Command::Put { table, id, revision, bytes } => {
-                out.u8(10);
-                out.u8(table_number(*table));
-                out.varint(*id);
-                out.varint(*revision);
-                out.bytes(bytes);
-            }
-            Command::Delete { table, id, revision } => {
-                out.u8(11);
-                out.u8(table_number(*table));
-                out.varint(*id);
-                out.varint(*revision);
-            }
-        }
+        out.put(self);
         out.0
     }
 
@@ -278,290 +94,145 @@ impl CommandRequest {
     /// # Errors
     /// Fails if the input is malformed or has an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<CommandRequest, Malformed> {
-        let mut reader = Reader::new(bytes, "command of the control plane");
-        let r = &mut reader;
-        if r.u8()? != VERSION {
+        Reader::new(bytes, "command of the control plane").last()
+    }
+}
+
+impl Wire for CommandRequest {
+    fn write_to(&self, out: &mut Writer) {
+        out.u8(VERSION);
+        out.put(&self.token);
+        out.put(&self.command);
+    }
+
+    fn read_from(input: &mut Reader<'_>) -> Result<Self, Malformed> {
+        if input.u8()? != VERSION {
             return Err(Malformed { what: "command of the control plane (unsupported version)" });
         }
-        let token = r.u128()?;
-        let command = match r.u8()? {
-            1 => Command::AddNode {
-                id: NodeId(r.u128()?),
-                disk: r.u128()?,
-                incarnation: r.u64()?,
-                cluster: r.u128()?,
-                profile: take_profile(r)?,
-            },
-            2 => {
-                Command::RegisterStart { node: NodeId(r.u128()?), disk: r.u128()?, profile: take_profile(r)? }
+        Ok(CommandRequest { token: input.get()?, command: input.get()? })
+    }
+}
+
+layout! {
+    enum Command {
+        1 => AddNode { id, disk, incarnation: Fixed, cluster, profile },
+        2 => RegisterStart { node, disk, profile },
+        3 => SetNodeState { id, state },
+        4 => ApplyNamespace { name, namespace },
+        5 => DeleteNamespace { name },
+        6 => AdoptPlacement { from_epoch, placement },
+        7 => NoteData,
+        8 => SetReplicationFactor { factor },
+        9 => RaiseFeatures { version },
+        10 => Put { table, id, revision, bytes },
+        11 => Delete { table, id, revision },
+        12 => NoteStart { node, starts, boot },
+        13 => MoveShards { from_epoch, changes },
+        14 => PauseAutopilot { paused },
+        15 => HoldLease { holder, ttl_ms },
+        16 => EndLease { renewals },
+        17 => ThrottleMoves { bytes_per_second },
+        20 => StartJob { kind, lost, epoch, at_ms, by, copies, bytes },
+        21 => ChangeJob { id, revision, step, at_ms },
+        22 => DeleteSeries { deletion },
+        23 => PatchNamespace { name, patch },
+    }
+}
+
+layout! {
+    enum Change {
+        1 => Begin { shard, from: ZeroIfNone, to: ZeroIfNone },
+        2 => CutOver { shard, since },
+        3 => Finish { shard, since },
+        4 => Cancel { shard, since },
+    }
+}
+
+layout! { enum NodeState { 0 => Joining, 1 => Up, 2 => Away, 3 => Draining, 4 => Gone, 5 => Lost } }
+layout! { enum Consistency { 0 => One, 1 => Majority, 2 => All } }
+layout! { enum Table { 1 => Tombstones } }
+layout! { enum Outcome { 0 => Done, 1 => Member(id), 2 => Epoch(epoch), 3 => Record { id, revision } } }
+layout! { struct Refusal { fault, text } }
+layout! { struct Settings { autopilot_paused, move_bytes_per_second, lease } }
+layout! { struct Lease { holder, ttl_ms, renewals } }
+layout! { struct Profile { address, http_address, zone, capacity, standby, starts, boot } }
+layout! { struct Gone { at_ms, heir } }
+layout! { struct Namespace { retention_ms, fsync, write, read } }
+layout! { struct NamespacePatch { retention_ms, fsync, write, read } }
+layout! { struct Jobs { given, all } }
+layout! { struct Records { given, all } }
+layout! { struct Record { revision, bytes } }
+
+/// The format of an optional node id without a flag. 0 is never a node id.
+struct ZeroIfNone;
+
+layout! {
+    Option<NodeId> as ZeroIfNone:
+        |node, out| out.u128(node.map_or(0, |node| node.0)),
+        |input| input.u128().map(|id| (id != 0).then_some(NodeId(id)));
+    Domain as Plain:
+        |zone, out| out.put(&zone.to_string()),
+        |input| input.string()?.parse().map_err(|_| input.malformed());
+    Placement as Plain:
+        |placement, out| out.bytes(&placement.encode()),
+        |input| Placement::decode(input.bytes()?).map_err(|_| input.malformed());
+}
+
+impl Wire for Node {
+    fn write_to(&self, out: &mut Writer) {
+        out.put(&self.profile);
+        out.put(&self.disk);
+        out.u64(self.incarnation);
+        out.put(&self.member);
+        out.put(&self.state);
+        if self.state == NodeState::Gone {
+            out.put(&self.gone);
+        }
+    }
+
+    fn read_from(input: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (profile, disk, incarnation) = (input.get()?, input.get()?, input.u64()?);
+        let (member, state): (u64, NodeState) = input.get()?;
+        let gone = if state == NodeState::Gone { input.get()? } else { Gone::default() };
+        Ok(Node { profile, disk, incarnation, member, state, gone })
+    }
+}
+
+impl Wire for Fault {
+    fn write_to(&self, out: &mut Writer) {
+        out.u8(match self {
+            Fault::Invalid => 16,
+            Fault::NotFound => 17,
+            Fault::Conflict => 18,
+            Fault::Limit => 19,
+            Fault::Directory(reason) => DIRECTORY + *reason as u8,
+        });
+    }
+
+    fn read_from(input: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match input.u8()? {
+            16 => Fault::Invalid,
+            17 => Fault::NotFound,
+            18 => Fault::Conflict,
+            19 => Fault::Limit,
+            number => {
+                let reason = number.checked_sub(DIRECTORY).and_then(|n| Reason::ALL.get(usize::from(n)));
+                Fault::Directory(*reason.ok_or_else(|| input.malformed())?)
             }
-            3 => Command::SetNodeState { id: NodeId(r.u128()?), state: take_node_state(r)? },
-            4 => Command::ApplyNamespace { name: r.string()?, namespace: take_namespace(r)? },
-            5 => Command::DeleteNamespace { name: r.string()? },
-            6 => Command::AdoptPlacement {
-                from_epoch: r.varint()?,
-                placement: Placement::decode(r.bytes()?).map_err(|_| r.malformed())?,
-            },
-            7 => Command::NoteData,
-            8 => Command::SetReplicationFactor { factor: r.u8()? },
-            9 => Command::RaiseFeatures { version: r.varint_u32()? },
-            10 => Command::Put {
-                table: take_table(r)?,
-                id: r.varint()?,
-                revision: r.varint()?,
-                bytes: r.bytes()?.to_vec(),
-            },
-            11 => Command::Delete { table: take_table(r)?, id: r.varint()?, revision: r.varint()? },
-            13 => Command::MoveShards { from_epoch: r.varint()?, changes: r.list(take_change)? },
-            20 => Command::StartJob {
-                kind: job::take_kind(r)?,
-                lost: r.bool()?,
-                epoch: if r.bool()? { Some(r.varint()?) } else { None },
-                at_ms: r.varint()?,
-                by: r.string()?,
-                copies: r.varint()?,
-                bytes: r.varint()?,
-            },
-            22 => Command::DeleteSeries { deletion: r.bytes()?.to_vec() },
-            23 => Command::PatchNamespace { name: r.string()?, patch: take_patch(r)? },
-            21 => Command::ChangeJob {
-                id: r.varint()?,
-                revision: r.varint()?,
-                step: job::take_step(r)?,
-                at_ms: r.varint()?,
-            },
-            12 => Command::NoteStart { node: NodeId(r.u128()?), starts: r.varint()?, boot: r.u128()? },
-            14 => Command::PauseAutopilot { paused: r.bool()? },
-            15 => Command::HoldLease { holder: r.string()?, ttl_ms: r.varint()? },
-            16 => Command::EndLease { renewals: r.varint()? },
-            17 => Command::ThrottleMoves { bytes_per_second: r.varint()? },
-            _ => return Err(r.malformed()),
-        };
-        reader.end()?;
-        Ok(CommandRequest { token, command })
+        })
     }
 }
 
-/// Converts a list to a map. Fails unless the keys are strictly ascending, as the encoder writes them.
-fn ordered<K: Ord, V>(list: Vec<(K, V)>) -> Result<BTreeMap<K, V>, Malformed> {
-    match list.is_sorted_by(|(a, _), (b, _)| a < b) {
-        true => Ok(list.into_iter().collect()),
-        false => Err(Malformed { what: "control state (out of order)" }),
-    }
-}
-
-fn put_settings(out: &mut Writer, settings: &Settings) {
-    let Settings { autopilot_paused, lease, move_bytes_per_second } = settings;
-    out.u8(u8::from(*autopilot_paused));
-    out.varint(*move_bytes_per_second);
-    out.u8(u8::from(lease.is_some()));
-    if let Some(Lease { holder, ttl_ms, renewals }) = lease {
-        out.bytes(holder.as_bytes());
-        out.varint(*ttl_ms);
-        out.varint(*renewals);
-    }
-}
-
-fn take_settings(reader: &mut Reader<'_>) -> Result<Settings, Malformed> {
-    let (autopilot_paused, move_bytes_per_second) = (reader.bool()?, reader.varint()?);
-    let lease = match reader.bool()? {
-        true => {
-            Some(Lease { holder: reader.string()?, ttl_ms: reader.varint()?, renewals: reader.varint()? })
-        }
-        false => None,
-    };
-    Ok(Settings { autopilot_paused, lease, move_bytes_per_second })
-}
-
-fn put_change(out: &mut Writer, change: &Change) {
-    let (kind, shard) = match change {
-        Change::Begin { shard, .. } => (1, shard),
-        Change::CutOver { shard, .. } => (2, shard),
-        Change::Finish { shard, .. } => (3, shard),
-        Change::Cancel { shard, .. } => (4, shard),
-    };
-    out.u8(kind);
-    out.varint(u64::from(shard.0));
-    match change {
-        Change::Begin { from, to, .. } => {
-            // 0 encodes `None`, since it is never a node id.
-            out.u128(from.map_or(0, |node| node.0));
-            out.u128(to.map_or(0, |node| node.0));
-        }
-        Change::CutOver { since, .. } | Change::Finish { since, .. } | Change::Cancel { since, .. } => {
-            out.varint(*since);
+/// The tags of an [`Outcome`] are below 16, and those of a [`Fault`] are not.
+impl Wire for Result<Outcome, Refusal> {
+    fn write_to(&self, out: &mut Writer) {
+        match self {
+            Ok(outcome) => out.put(outcome),
+            Err(refusal) => out.put(refusal),
         }
     }
-}
 
-fn take_change(reader: &mut Reader<'_>) -> Result<Change, Malformed> {
-    let kind = reader.u8()?;
-    let shard = reader.shard()?;
-    let node = |id: u128| (id != 0).then_some(NodeId(id));
-    Ok(match kind {
-        1 => Change::Begin { shard, from: node(reader.u128()?), to: node(reader.u128()?) },
-        2 => Change::CutOver { shard, since: reader.varint()? },
-        3 => Change::Finish { shard, since: reader.varint()? },
-        4 => Change::Cancel { shard, since: reader.varint()? },
-        _ => return Err(reader.malformed()),
-    })
-}
-
-pub fn put_profile(out: &mut Writer, profile: &Profile) {
-    let Profile { address, http_address, zone, capacity, standby, starts, boot } = profile;
-    out.bytes(address.as_bytes());
-    out.bytes(http_address.as_bytes());
-    out.bytes(zone.to_string().as_bytes());
-    out.varint(u64::from(*capacity));
-    out.u8(u8::from(*standby));
-    out.varint(*starts);
-    out.u128(*boot);
-}
-
-pub fn take_profile(reader: &mut Reader<'_>) -> Result<Profile, Malformed> {
-    Ok(Profile {
-        address: reader.string()?,
-        http_address: reader.string()?,
-        zone: reader.string()?.parse().map_err(|_| reader.malformed())?,
-        capacity: reader.varint_u32()?,
-        standby: reader.bool()?,
-        starts: reader.varint()?,
-        boot: reader.u128()?,
-    })
-}
-
-fn node_state(state: NodeState) -> u8 {
-    match state {
-        NodeState::Joining => 0,
-        NodeState::Up => 1,
-        NodeState::Away => 2,
-        NodeState::Draining => 3,
-        NodeState::Gone => 4,
-        NodeState::Lost => 5,
+    fn read_from(input: &mut Reader<'_>) -> Result<Self, Malformed> {
+        if input.clone().u8()? < 16 { input.get().map(Ok) } else { input.get().map(Err) }
     }
-}
-
-fn take_node_state(reader: &mut Reader<'_>) -> Result<NodeState, Malformed> {
-    Ok(match reader.u8()? {
-        0 => NodeState::Joining,
-        1 => NodeState::Up,
-        2 => NodeState::Away,
-        3 => NodeState::Draining,
-        4 => NodeState::Gone,
-        5 => NodeState::Lost,
-        _ => return Err(reader.malformed()),
-    })
-}
-
-fn consistency(consistency: Consistency) -> u8 {
-    match consistency {
-        Consistency::One => 0,
-        Consistency::Majority => 1,
-        Consistency::All => 2,
-    }
-}
-
-fn take_consistency(reader: &mut Reader<'_>) -> Result<Consistency, Malformed> {
-    Ok(match reader.u8()? {
-        0 => Consistency::One,
-        1 => Consistency::Majority,
-        2 => Consistency::All,
-        _ => return Err(reader.malformed()),
-    })
-}
-
-fn put_namespace(out: &mut Writer, namespace: &Namespace) {
-    out.varint(namespace.retention_ms);
-    out.u8(u8::from(namespace.fsync));
-    out.u8(consistency(namespace.write));
-    out.u8(consistency(namespace.read));
-}
-
-fn take_namespace(reader: &mut Reader<'_>) -> Result<Namespace, Malformed> {
-    Ok(Namespace {
-        retention_ms: reader.varint()?,
-        fsync: reader.bool()?,
-        write: take_consistency(reader)?,
-        read: take_consistency(reader)?,
-    })
-}
-
-fn put_patch(out: &mut Writer, patch: &NamespacePatch) {
-    let NamespacePatch { retention_ms, fsync, write, read } = *patch;
-    let byte = |value: Option<u8>| value.map(u64::from);
-    for value in
-        [retention_ms, fsync.map(u64::from), byte(write.map(consistency)), byte(read.map(consistency))]
-    {
-        out.u8(u8::from(value.is_some()));
-        value.into_iter().for_each(|value| out.varint(value));
-    }
-}
-
-fn take_patch(reader: &mut Reader<'_>) -> Result<NamespacePatch, Malformed> {
-    Ok(NamespacePatch {
-        retention_ms: reader.bool()?.then(|| reader.varint()).transpose()?,
-        fsync: reader.bool()?.then(|| reader.bool()).transpose()?,
-        write: reader.bool()?.then(|| take_consistency(reader)).transpose()?,
-        read: reader.bool()?.then(|| take_consistency(reader)).transpose()?,
-    })
-}
-
-fn table_number(table: Table) -> u8 {
-    match table {
-        Table::Tombstones => 1,
-    }
-}
-
-fn take_table(reader: &mut Reader<'_>) -> Result<Table, Malformed> {
-    Ok(match reader.u8()? {
-        1 => Table::Tombstones,
-        _ => return Err(reader.malformed()),
-    })
-}
-
-pub fn put_answer(out: &mut Writer, answer: &Result<Outcome, Refusal>) {
-    match answer {
-        Ok(Outcome::Done) => out.u8(0),
-        Ok(Outcome::Member(member)) => {
-            out.u8(1);
-            out.varint(*member);
-        }
-        Ok(Outcome::Epoch(epoch)) => {
-            out.u8(2);
-            out.varint(*epoch);
-        }
-        Ok(Outcome::Record { id, revision }) => {
-            out.u8(3);
-            out.varint(*id);
-            out.varint(*revision);
-        }
-        Err(Refusal { fault, text }) => {
-            out.u8(match fault {
-                Fault::Invalid => 16,
-                Fault::NotFound => 17,
-                Fault::Conflict => 18,
-                Fault::Limit => 19,
-                Fault::Directory(reason) => DIRECTORY + *reason as u8,
-            });
-            out.bytes(text.as_bytes());
-        }
-    }
-}
-
-pub fn take_answer(reader: &mut Reader<'_>) -> Result<Result<Outcome, Refusal>, Malformed> {
-    let fault = match reader.u8()? {
-        0 => return Ok(Ok(Outcome::Done)),
-        1 => return Ok(Ok(Outcome::Member(reader.varint()?))),
-        2 => return Ok(Ok(Outcome::Epoch(reader.varint()?))),
-        3 => return Ok(Ok(Outcome::Record { id: reader.varint()?, revision: reader.varint()? })),
-        16 => Fault::Invalid,
-        17 => Fault::NotFound,
-        18 => Fault::Conflict,
-        19 => Fault::Limit,
-        number => {
-            let reason = number.checked_sub(DIRECTORY).and_then(|n| Reason::ALL.get(usize::from(n)));
-            Fault::Directory(*reason.ok_or_else(|| reader.malformed())?)
-        }
-    };
-    Ok(Err(Refusal { fault, text: reader.string()? }))
 }

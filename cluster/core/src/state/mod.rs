@@ -18,7 +18,7 @@
 //! * A rejected command changes nothing, except that its token is remembered.
 
 mod change;
-pub mod codec;
+mod codec;
 mod command;
 mod jobs;
 mod preview;

@@ -2,9 +2,10 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use crate::fields::{put_range, put_reason, range, reason};
 use bytes::Bytes;
 use cluster_core::wire::{Malformed, Reader, Writer};
-use model::{Digest, SealedBlock, Shard, TimeRange};
+use model::{Digest, SealedBlock, Shard};
 
 /// Version of the message format.
 const VERSION: u8 = 1;
@@ -14,8 +15,6 @@ pub(super) const PAGE_BLOCKS: usize = 1024;
 pub const PIECE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of a block.
 const BLOCK_BYTES_MAX: u64 = 1 << 40;
-/// Maximum length in bytes of an error message.
-const REASON_MAX: usize = 512;
 
 /// A bootstrap request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,23 +78,6 @@ pub enum Reply {
     },
 }
 
-fn put_range(out: &mut Writer, range: TimeRange) {
-    out.u64(range.min.0 as u64);
-    out.u64(range.max.0 as u64);
-}
-
-fn range(input: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
-    let range = TimeRange::new(input.u64()? as i64, input.u64()? as i64);
-    if range.min > range.max { Err(input.malformed()) } else { Ok(range) }
-}
-
-fn version(input: &mut Reader<'_>) -> Result<(), Malformed> {
-    match input.u8()? {
-        VERSION => Ok(()),
-        _ => Err(input.malformed()),
-    }
-}
-
 fn put_block(out: &mut Writer, block: &SealedBlock) {
     let SealedBlock { id, range, span, samples, bytes, tail_bytes, seal, digest } = *block;
     out.u128(id);
@@ -149,7 +131,7 @@ impl BlockRequest {
 
     pub fn decode(bytes: &[u8]) -> Result<BlockRequest, Malformed> {
         let mut input = Reader::new(bytes, "block request");
-        version(&mut input)?;
+        input.version(VERSION)?;
         let epoch = input.u64()?;
         let shard = input.shard()?;
         let ask = match input.u8()? {
@@ -216,11 +198,7 @@ impl Reply {
             }
             Reply::Failed { why } => {
                 out.u8(19);
-                let mut end = why.len().min(REASON_MAX);
-                while !why.is_char_boundary(end) {
-                    end -= 1;
-                }
-                out.bytes(why.as_bytes().get(..end).unwrap_or(&[]));
+                put_reason(&mut out, why);
             }
         }
         out.0
@@ -229,7 +207,7 @@ impl Reply {
     /// Decodes a response without copying the bytes of a piece.
     pub fn decode(bytes: Bytes) -> Result<Reply, Malformed> {
         let mut input = Reader::new(&bytes, "block response");
-        version(&mut input)?;
+        input.version(VERSION)?;
         let reply = match input.u8()? {
             1 => {
                 let more = input.bool()?;
@@ -255,15 +233,7 @@ impl Reply {
             16 => Reply::Stale { epoch: input.u64()? },
             17 => Reply::Behind { epoch: input.u64()? },
             18 => Reply::NotHeld { shard: input.shard()? },
-            19 => {
-                let why = input.bytes()?;
-                if why.len() > REASON_MAX {
-                    return Err(input.malformed());
-                }
-                // The message will be logged, so replace control characters to keep it on one line.
-                let line = String::from_utf8_lossy(why);
-                Reply::Failed { why: line.chars().map(|c| if c.is_control() { ' ' } else { c }).collect() }
-            }
+            19 => Reply::Failed { why: reason(&mut input)? },
             _ => return Err(input.malformed()),
         };
         input.end()?;

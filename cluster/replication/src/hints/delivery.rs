@@ -210,7 +210,7 @@ impl Delivery {
         match wanted {
             None => {}
             Some(replay::Effect::Remove(segment)) => {
-                drop(self.work(HintWork::Remove(node, segment), effects))
+                self.work(HintWork::Remove(node, segment), effects);
             }
             Some(replay::Effect::Load) => {
                 let token = self.work(HintWork::Load(node), effects);

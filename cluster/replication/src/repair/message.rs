@@ -2,6 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use crate::fields::{put_range, put_reason, range, reason};
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{Digest, SeriesId, Shard, TimeRange};
 
@@ -13,8 +14,6 @@ pub(super) const PAGE_SERIES: usize = 32 << 10;
 pub(super) const EXPORT_SERIES_MAX: usize = 8 << 10;
 /// Approximate maximum size of the rows in one reply. The series that crosses the limit is still sent in full.
 pub const EXPORT_BYTES_MAX: usize = 4 << 20;
-/// Maximum length of a failure reason, in bytes.
-const REASON_MAX: usize = 512;
 
 /// A repair request to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,32 +91,12 @@ pub enum Reply {
     },
 }
 
-fn put_range(out: &mut Writer, range: TimeRange) {
-    out.u64(range.min.0 as u64);
-    out.u64(range.max.0 as u64);
-}
-
-fn range(input: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
-    let range = TimeRange::new(input.u64()? as i64, input.u64()? as i64);
-    if range.min > range.max {
-        return Err(input.malformed());
-    }
-    Ok(range)
-}
-
 fn put_next(out: &mut Writer, next: Option<SeriesId>) {
-    out.u8(u8::from(next.is_some()));
-    if let Some(next) = next {
-        out.u128(next.0);
-    }
+    out.put(&next.map(|next| next.0));
 }
 
 fn next(input: &mut Reader<'_>) -> Result<Option<SeriesId>, Malformed> {
-    match input.u8()? {
-        0 => Ok(None),
-        1 => Ok(Some(SeriesId(input.u128()?))),
-        _ => Err(input.malformed()),
-    }
+    Ok(input.get::<Option<u128>>()?.map(SeriesId))
 }
 
 /// Decodes a list, and rejects it if it has more than `max` items.
@@ -221,11 +200,7 @@ impl Reply {
             }
             Reply::Failed { why } => {
                 out.u8(19);
-                let mut end = why.len().min(REASON_MAX);
-                while !why.is_char_boundary(end) {
-                    end -= 1;
-                }
-                out.bytes(why.as_bytes().get(..end).unwrap_or(&[]));
+                put_reason(&mut out, why);
             }
         }
         out.0
@@ -236,11 +211,7 @@ impl Reply {
         let mut input = Reader::new(bytes, "repair reply");
         let reply = match input.u8()? {
             1 => Reply::Digests(list(&mut input, RANGES_MAX, |input| {
-                let digest = Digest(input.u128()?);
-                match input.u8()? {
-                    flag @ (0 | 1) => Ok(Seen { digest, damaged: flag == 1 }),
-                    _ => Err(input.malformed()),
-                }
+                Ok(Seen { digest: Digest(input.u128()?), damaged: input.bool()? })
             })?),
             2 => {
                 let next = next(&mut input)?;
@@ -263,18 +234,7 @@ impl Reply {
             16 => Reply::Stale { epoch: input.u64()? },
             17 => Reply::Behind { epoch: input.u64()? },
             18 => Reply::NotHeld { shard: input.shard()? },
-            19 => {
-                let why = input.bytes()?;
-                if why.len() > REASON_MAX {
-                    return Err(input.malformed());
-                }
-                // The reason may be logged, so replace control characters to keep it on one line.
-                let why = String::from_utf8_lossy(why)
-                    .chars()
-                    .map(|c| if c.is_control() { ' ' } else { c })
-                    .collect();
-                Reply::Failed { why }
-            }
+            19 => Reply::Failed { why: reason(&mut input)? },
             _ => return Err(input.malformed()),
         };
         input.end()?;

@@ -108,11 +108,7 @@ pub enum Reply {
 const WHY_BYTES_MAX: usize = 300;
 
 fn shortened(why: &str) -> &str {
-    let mut end = why.len().min(WHY_BYTES_MAX);
-    while !why.is_char_boundary(end) {
-        end -= 1;
-    }
-    why.get(..end).unwrap_or_default()
+    why.get(..why.floor_char_boundary(WHY_BYTES_MAX)).unwrap_or_default()
 }
 
 fn reason_number(reason: RejectReason) -> u8 {
@@ -192,8 +188,7 @@ impl Reply {
                 missing: take_positions(&mut input)?,
                 unknown: take_positions(&mut input)?,
                 refused: input.list(|input| {
-                    let narrow = |value: u64| u32::try_from(value).ok();
-                    let position = narrow(input.varint()?).ok_or(input.malformed())?;
+                    let position = input.varint_u32()?;
                     let reason = match input.u8()? {
                         0 => RejectReason::TooOld,
                         1 => RejectReason::TooFarInFuture,
@@ -202,7 +197,7 @@ impl Reply {
                         _ => return Err(input.malformed()),
                     };
                     let timestamp = varint::unzigzag(input.varint()?);
-                    let rows = narrow(input.varint()?).ok_or(input.malformed())?;
+                    let rows = input.varint_u32()?;
                     Ok(Refused { position, reason, timestamp, rows })
                 })?,
             },

@@ -4,6 +4,10 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+mod layout;
+
+pub use layout::{Fixed, Plain, Rest, Wire};
+
 use model::{Shard, varint};
 
 /// A decoding error.
@@ -25,6 +29,10 @@ impl Default for Writer {
 }
 
 impl Writer {
+    pub fn put(&mut self, value: &impl Wire) {
+        value.write_to(self);
+    }
+
     #[inline]
     pub fn u8(&mut self, value: u8) {
         self.0.push(value);
@@ -58,6 +66,7 @@ impl Writer {
 }
 
 /// Reads values from the front of a slice.
+#[derive(Clone)]
 pub struct Reader<'a> {
     rest: &'a [u8],
     what: &'static str,
@@ -159,6 +168,21 @@ impl<'a> Reader<'a> {
             all.push(one(self)?);
         }
         Ok(all)
+    }
+
+    pub fn get<T: Wire>(&mut self) -> Result<T, Malformed> {
+        T::read_from(self)
+    }
+
+    /// Reads a value that must end the input.
+    pub fn last<T: Wire>(mut self) -> Result<T, Malformed> {
+        let value = self.get()?;
+        self.end().map(|()| value)
+    }
+
+    /// Reads a version byte, which must be `version`.
+    pub fn version(&mut self, version: u8) -> Result<(), Malformed> {
+        if self.u8()? == version { Ok(()) } else { Err(self.malformed()) }
     }
 
     pub fn rest(&mut self) -> &'a [u8] {
