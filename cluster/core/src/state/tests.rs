@@ -601,7 +601,7 @@ fn namespaces_have_plain_names_and_default_stays() {
     let make = |name: &str| Command::ApplyNamespace { name: name.into(), namespace: Namespace::default() };
     apply(&mut state, make("long-1_y")).unwrap();
     for name in ["", "A", "a b", "../x", &"a".repeat(64)] {
-        refused(&mut state, make(name), Fault::Invalid, "no name");
+        refused(&mut state, make(name), Fault::Invalid, "not a valid namespace name");
     }
     let delete = |name: &str| Command::DeleteNamespace { name: name.into() };
     refused(&mut state, delete("default"), Fault::Invalid, "cannot be deleted");
