@@ -3,7 +3,7 @@
 use crate::checks::Check;
 use crate::suite::Mistake::{self, Cluster, Storage};
 use crate::suite::{describe, first_catch};
-use cluster::faults::Mistake::*;
+use cluster_core::faults::Mistake::*;
 use storage::faults::Mistake::*;
 
 const SEEDS_MAX: u64 = 200;

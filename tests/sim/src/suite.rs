@@ -66,12 +66,12 @@ impl fmt::Display for Tally {
             (self.simulated_ms as f64 / 3_600_000.0, self.simulated_ms / self.real_ms.max(1));
         write!(
             f,
-            "{seeds} seeds, {failed} failed: {events} events, {faults} faults, {removed} nodes removed, {epochs} changes of the placement, \
-             {imported} blocks copied in {importing} of them, \
-             {granted} wishes of operators granted ({heals} heal a node that is away, {lost_under_way} give up one that goes, {replaced_again} replace one \
-             that comes), {stale} refused for their epoch, {repeated} asked again, \
-             {acknowledged} rows acknowledged, {answered} requests answered, {not} tries failed; {hours:.1} simulated hours, {times} times as \
-             fast as real ones"
+            "{seeds} seeds, {failed} failed: {events} events, {faults} faults, {removed} nodes removed, {epochs} \
+             changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
+             accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
+             replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
+             acknowledged, {answered} requests answered, {not} tries failed; {hours:.1} simulated hours, {times} \
+             times as fast as real ones"
         )
     }
 }
@@ -118,7 +118,7 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mistake {
-    Cluster(cluster::faults::Mistake),
+    Cluster(cluster_core::faults::Mistake),
     Storage(storage::faults::Mistake),
 }
 
@@ -135,7 +135,7 @@ impl std::fmt::Debug for Mistake {
 #[cfg(feature = "planted-bugs")]
 impl Mistake {
     pub fn all() -> impl Iterator<Item = Mistake> {
-        let cluster = cluster::faults::Mistake::ALL.into_iter().map(Mistake::Cluster);
+        let cluster = cluster_core::faults::Mistake::ALL.iter().copied().map(Mistake::Cluster);
         cluster.chain(storage::faults::Mistake::ALL.into_iter().map(Mistake::Storage))
     }
 
@@ -147,7 +147,7 @@ impl Mistake {
             Some(Mistake::Storage(mistake)) => storage = Some(mistake),
             None => {}
         }
-        cluster::faults::plant(cluster);
+        cluster_core::faults::plant(cluster);
         storage::faults::plant(storage);
     }
 }

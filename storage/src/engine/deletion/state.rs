@@ -179,7 +179,7 @@ impl DeletionState {
     /// Rejects data from a sender whose last applied deletion, `deleted`, is older than this node's.
     pub fn admit(&self, deleted: i64) -> std::result::Result<(), Error> {
         if deleted < self.applied {
-            return Err(Error::Busy { reason: "series were deleted meanwhile", retry_after_s: 1 });
+            return Err(Error::Busy(model::Busy::ConcurrentDeletion));
         }
         Ok(())
     }

@@ -6,10 +6,10 @@ use crate::checks::control::Observed;
 use crate::network::Machine;
 use crate::world::Out;
 use bytes::Bytes;
-use cluster::node::Port;
-use cluster::node::performer::{Ask, EachChunk, Moment, Pending, Performer, Thread, Work};
-use cluster::placement::NodeId;
-use cluster::transport::{Error, Identity, Kind, PeerAddress, Stranger};
+use cluster_core::peer::{Error, Kind, PeerAddress, ProcessId};
+use cluster_core::placement::NodeId;
+use cluster_node::Port;
+use cluster_node::performer::{EachChunk, Moment, PeerRequest, Pending, Performer, Thread, Work};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -89,9 +89,9 @@ impl Performer for Host {
     }
 
     /// Does nothing, since a process without a port already refuses all calls.
-    fn wait(&self, _: Stranger) {}
+    fn wait(&self, _: ProcessId) {}
 
-    fn open(&self, _: Identity, _: Vec<String>, port: Port) {
+    fn open(&self, _: ProcessId, _: u128, _: String, _: Vec<String>, port: Port) {
         self.later(|process, _| process.calls.port = Some(port));
     }
 
@@ -106,12 +106,16 @@ impl Performer for Host {
         Ok(())
     }
 
-    fn ask(&self, Ask { to, kind, body, timeout_ms }: Ask) -> Pending<Result<Bytes, Error>> {
+    fn ask(&self, PeerRequest { to, kind, body, timeout_ms }: PeerRequest) -> Pending<Result<Bytes, Error>> {
         let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
         Box::pin(async { Ok(chunks.await?.pop().unwrap_or_default()) })
     }
 
-    fn stream(&self, Ask { to, kind, body, timeout_ms }: Ask, mut each: EachChunk) -> Pending<()> {
+    fn stream(
+        &self,
+        PeerRequest { to, kind, body, timeout_ms }: PeerRequest,
+        mut each: EachChunk,
+    ) -> Pending<()> {
         let chunks = self.call(Target::Node(to), kind, body, timeout_ms);
         Box::pin(async move {
             let _ = match chunks.await {
@@ -124,7 +128,7 @@ impl Performer for Host {
     fn ask_address(
         &self,
         address: String,
-        _: Stranger,
+        _: ProcessId,
         body: Bytes,
         timeout_ms: u64,
     ) -> Pending<Result<Bytes, Error>> {

@@ -1,0 +1,269 @@
+//! The cluster as a [`Source`]: performs the effects of a [`ClientRead`].
+//!
+//! Calls block, as in every `Source`. The requests for all selectors of a query are sent first. The local replica is
+//! then read on a separate thread, while the calling thread processes responses as they arrive.
+
+use super::coordinator::FailureReason;
+use super::executor::{Executor, Inbox, Mailbox, block_on, queue};
+use super::lookup::Lookup;
+use super::request::{Begin, ClientRead, Effect, Event, Options, Reader, Shared, Token};
+use super::select::Select;
+use super::set::Set;
+use super::wire::{Body, Chunk, LookupKind, Question};
+use cluster_core::machine::{Machine, Now};
+use cluster_core::placement::NodeId;
+use cluster_core::view::{Health, View};
+use model::{
+    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
+    Source, TimeRange, Timestamp,
+};
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Sends requests to other nodes.
+pub trait Asker: Send + Sync + 'static {
+    /// Sends a request without blocking. The response goes to `inbox`. Dropping the returned guard cancels the request.
+    fn ask(&self, to: NodeId, request: Vec<u8>, timeout_ms: u64, inbox: Inbox) -> Box<dyn Any + Send>;
+
+    /// Returns the time of a monotonic clock.
+    fn now_ms(&self) -> u64;
+
+    /// Reports that the replicas of `shards` differed within `range`, so that repair can prioritize them.
+    fn differed(&self, _shards: &ShardSet, _range: TimeRange) {}
+}
+
+/// A [`Source`] that reads the whole cluster through one node.
+pub struct ClusterSource<A> {
+    view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    replica: Arc<dyn Replica>,
+    asker: Arc<A>,
+    shared: Arc<Shared>,
+    options: Options,
+}
+
+/// Timeout for metadata and exemplar requests, which are broadcast to all other nodes.
+const OTHERS_WAIT_MS: u64 = 2000;
+
+impl<A: Asker> ClusterSource<A> {
+    /// Creates a source on the node that owns `replica`.
+    pub fn new(
+        view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+        replica: Arc<dyn Replica>,
+        asker: Arc<A>,
+        shared: Arc<Shared>,
+        options: Options,
+    ) -> ClusterSource<A> {
+        ClusterSource { view, replica, asker, shared, options }
+    }
+
+    /// Reads the series of each selection, and reports differing replicas to repair.
+    ///
+    /// # Errors
+    /// Fails if too few replicas responded or a limit was exceeded.
+    pub async fn select_on(
+        &self,
+        executor: impl Executor,
+        selections: &[Selection],
+    ) -> Result<Vec<Set>, Error> {
+        let clip = |selection: &Selection| {
+            let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
+            Selection { range, shards, ..selection.clone() }
+        };
+        let clipped: Vec<Selection> = selections.iter().map(clip).collect();
+        let begin: Begin<Select> = Box::new(move |view, plan, bounds| {
+            let select =
+                |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
+            clipped.iter().map(select).collect()
+        });
+        let readers = self.run(executor, begin).await;
+        let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
+        for (set, selection) in sets.iter().zip(selections) {
+            if !set.differing().is_empty() {
+                self.asker.differed(set.differing(), selection.range);
+            }
+        }
+        Ok(sets)
+    }
+
+    /// Looks up series, label names or label values.
+    pub async fn lookup_on(&self, executor: impl Executor, what: LookupKind, query: &LabelQuery) -> Lookup {
+        let (range, shards) = self.kept(query.range, query.shards.as_ref());
+        let query = LabelQuery { range, shards, ..query.clone() };
+        let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
+            vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
+        });
+        self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
+    }
+
+    /// Performs a read's effects until it finishes, and returns the readers of its last attempt.
+    async fn run<R: Reader>(&self, mut executor: impl Executor, begin: Begin<R>) -> Vec<R> {
+        let mut request =
+            ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
+        let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
+        let (mut effects, mut asked) = (Vec::new(), Vec::new());
+        while let Some(wake_at_ms) = request.wake_at_ms() {
+            // Process queued events before a tick, so that a replica that has responded is not taken for slow.
+            let first = executor.receive(wake_at_ms.saturating_sub(self.asker.now_ms())).await;
+            let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
+            for event in std::iter::once(first).chain(std::iter::from_fn(|| executor.try_receive())) {
+                mailbox.release(&event);
+                request.step(Now::at(self.asker.now_ms()), event, &mut effects);
+            }
+            let mut reads = Vec::new();
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Ask { token, peer, request, timeout_ms } => {
+                        asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
+                    }
+                    Effect::Work(local) => {
+                        let (replica, asker) = (self.replica.clone(), self.asker.clone());
+                        let mut inbox = mailbox.inbox(local.token);
+                        reads.push(move || {
+                            let last = local.perform(&*replica, &|| asker.now_ms(), |chunk| inbox.put(chunk));
+                            inbox.end(last);
+                        });
+                    }
+                    Effect::Cancel => executor.cancel(std::mem::take(&mut asked)),
+                }
+            }
+            if !reads.is_empty() {
+                executor.read_local(reads, !asked.is_empty());
+            }
+        }
+        request.finish()
+    }
+
+    /// Clips `range` to the retention period. Also returns the shards to ask: none if the clipped range is empty.
+    fn kept(&self, range: TimeRange, shards: Option<&ShardSet>) -> (TimeRange, Option<ShardSet>) {
+        let range = TimeRange { min: range.min.max(Timestamp(self.options.oldest)), max: range.max };
+        match range.min <= range.max {
+            true => (range, shards.cloned()),
+            false => (range, Some(ShardSet::default())),
+        }
+    }
+
+    fn lookup(&self, what: LookupKind, query: &LabelQuery) -> Lookup {
+        block_on(async |executor| self.lookup_on(executor, what, query).await)
+    }
+
+    /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
+    /// Returns the address and failure reason of each node that did not respond completely.
+    fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, FailureReason)> {
+        let view = (self.view)();
+        let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
+        let deadline = self.asker.now_ms().saturating_add(wait);
+        let request = Question { epoch: view.epoch(), timeout_ms: wait, body }.encode();
+        let (post, from) = queue();
+        let mailbox = Mailbox::new(post, self.options.fetch_bytes_max);
+        let (mut open, mut silent, mut handles) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
+        for (number, (id, peer)) in (0..).zip(others) {
+            if peer.health == Health::Down {
+                silent.push((peer.address.clone(), FailureReason::Failed("it does not answer".to_owned())));
+                continue;
+            }
+            let token = Token { number, ..Token::default() };
+            handles.push(self.asker.ask(*id, request.clone(), wait, mailbox.inbox(token)));
+            open.insert(token, &peer.address);
+        }
+        drop(mailbox);
+        while !open.is_empty() {
+            let left = Duration::from_millis(deadline.saturating_sub(self.asker.now_ms()));
+            let Ok(event) = from.recv_timeout(left) else { break };
+            let (token, why) = match event {
+                Event::Chunk(token, bytes) => match Chunk::decode(&bytes) {
+                    Ok(Chunk::End { .. }) => {
+                        open.remove(&token);
+                        continue;
+                    }
+                    Ok(Chunk::Refused(why)) => (token, why),
+                    Ok(chunk) => {
+                        take(chunk);
+                        continue;
+                    }
+                    Err(malformed) => (token, FailureReason::Malformed(malformed.to_string())),
+                },
+                Event::Failed(token, why) => (token, FailureReason::Failed(why)),
+                Event::Own(..) | Event::Tick(_) => continue,
+            };
+            // A connection that closes after a complete response is not a failure.
+            silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
+        }
+        silent.extend(open.into_values().map(|address| (address.clone(), FailureReason::TimedOut)));
+        silent
+    }
+
+    fn selects(&self, selections: &[Selection]) -> Result<Vec<Set>, Error> {
+        block_on(async |executor| self.select_on(executor, selections).await)
+    }
+}
+
+impl<A: Asker> Source for ClusterSource<A> {
+    fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+        let mut sets = self.selects(std::slice::from_ref(selection))?;
+        Ok(Box::new(sets.pop().expect("BUG: a selection without its set")))
+    }
+
+    fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
+        let sets = self.selects(selections)?;
+        Ok(sets.into_iter().map(|set| Box::new(set) as Box<dyn SeriesSet>).collect())
+    }
+
+    fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
+        self.lookup(LookupKind::Series, query).series()
+    }
+
+    fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        self.lookup(LookupKind::Names, query).texts()
+    }
+
+    fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        self.lookup(LookupKind::Values(name.to_owned()), query).texts()
+    }
+
+    /// Returns the local metadata. Asks the other nodes only if there is none.
+    fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
+        let own = self.replica.metadata(family)?;
+        if !own.is_empty() {
+            return Ok(own);
+        }
+        let mut found: BTreeMap<String, Metadata> = BTreeMap::new();
+        // Ignore nodes that do not respond: metadata is only informational.
+        self.ask_others(Body::Metadata { family: family.map(str::to_owned) }, |chunk| {
+            let Chunk::Metadata(families) = chunk else { return };
+            for known in families.into_iter().filter(|m| family.is_none_or(|f| m.family == f)) {
+                let slot = found.entry(known.family.clone()).or_insert_with(|| known.clone());
+                if known > *slot {
+                    *slot = known;
+                }
+            }
+        });
+        Ok(found.into_values().collect())
+    }
+
+    /// Returns the union of all nodes' exemplars. Every node is asked, because replicas may have different exemplars
+    /// and a node may still have exemplars of shards that moved away.
+    fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Limited<Exemplar>, Error> {
+        let (range, _) = self.kept(range, None);
+        if range.min > range.max {
+            return Ok(Limited::default());
+        }
+        let own = self.replica.exemplars(selectors, range)?;
+        let mut found: BTreeSet<Exemplar> = own.items.into_iter().collect();
+        let silent = self.ask_others(Body::Exemplars { selectors: selectors.to_vec(), range }, |chunk| {
+            if let Chunk::Exemplars(more) = chunk {
+                found.extend(more);
+            }
+        });
+        let warning = |(address, why)| match why {
+            FailureReason::Malformed(_) => {
+                format!("{address} does not support exemplar queries; it may run an older release")
+            }
+            why => format!("exemplars that only {address} has may be missing: {why}"),
+        };
+        let warnings = silent.into_iter().map(warning).collect();
+        Ok(Limited { items: found.into_iter().collect(), truncated: false, warnings })
+    }
+}

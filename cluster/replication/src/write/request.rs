@@ -1,0 +1,322 @@
+//! Replicates one piece of a batch, from the local append to the last replica's reply.
+//!
+//! ```text
+//! begin ─► Appending ─► Held ── release ──► Sent ──► Decided ──► Over (missed rows become hints)
+//!             ▲          │ new placement      │ a replica has a newer placement
+//!             ├──────────┘                    ▼
+//!             └──── this node caught up ── Awaiting
+//! ```
+//!
+//! Invariant: rows that this node acknowledges under a placement are in its local replica before the node adopts the
+//! next placement. A node that copies a shard from it relies on this.
+
+use super::pieces::indices;
+use super::{AppendSummary, AttemptId, Coordinator, Effect, Outgoing, WriteOptions};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
+use model::{Appended, Batch, Busy, Error, Replica, Written};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Maximum number of retries when replicas report a newer placement.
+const RETRIES_MAX: u8 = 2;
+
+/// The inputs that all pieces of a write share.
+pub(super) struct Conditions {
+    pub options: WriteOptions,
+    /// The latest view given to the write.
+    pub view: Arc<View>,
+    pub now_ms: u64,
+    /// Whether [`Event::Deadline`](super::Event::Late) has arrived.
+    pub is_late: bool,
+    /// Whether [`Event::MemoryPressure`](super::Event::Crowded) has arrived.
+    pub is_short_of_memory: bool,
+}
+
+/// The result of a piece, returned by the one step that decides it. [`PieceWrite::finish`] must follow.
+pub(super) type Decision = Option<Result<(), Error>>;
+
+/// The replication of rows that fit into one frame, across all attempts.
+pub(super) struct PieceWrite {
+    attempt: AttemptId,
+    batch: Arc<Batch>,
+    /// Indices of the series to write, or `None` for the whole batch.
+    only: Option<Vec<u32>>,
+    destination: Destination,
+    /// Number of rejections in the first local append.
+    rejections: usize,
+    stores_rows: bool,
+    /// Frames held back until the piece is released.
+    held: Vec<Outgoing>,
+    stage: Stage,
+    retries: u8,
+    /// Whether a frame failed because of overload.
+    is_busy: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Appending,
+    Held,
+    Sent,
+    /// Waiting for this node to reach the given epoch, which a replica reported.
+    Awaiting(u64),
+    /// The result is known, but replicas may still reply.
+    Decided,
+    Over,
+}
+
+enum Destination {
+    /// This node is the only node, so its engine takes the batch unchanged.
+    Local { view: Arc<View>, durable: Option<Result<(), Error>> },
+    /// The replicas of each shard.
+    Replicas(Box<Coordinator>),
+}
+
+impl Destination {
+    fn new(conditions: &Conditions, batch: &Arc<Batch>, only: Option<&[u32]>) -> Destination {
+        let (view, now_ms) = (conditions.view.clone(), conditions.now_ms);
+        match view.is_alone() {
+            true => Destination::Local { view, durable: None },
+            false => Destination::Replicas(
+                Coordinator::begin(&conditions.options, view, now_ms, batch, only).into(),
+            ),
+        }
+    }
+}
+
+fn moved() -> Error {
+    Error::Busy(Busy::PlacementChanging)
+}
+
+impl PieceWrite {
+    pub fn begin(
+        piece: usize,
+        batch: Arc<Batch>,
+        only: Option<Vec<u32>>,
+        conditions: &Conditions,
+        effects: &mut Vec<Effect>,
+    ) -> PieceWrite {
+        let attempt = AttemptId { piece, number: 1 };
+        effects.push(Effect::Append(attempt));
+        PieceWrite {
+            attempt,
+            destination: Destination::new(conditions, &batch, only.as_deref()),
+            batch,
+            only,
+            rejections: 0,
+            stores_rows: false,
+            held: Vec::new(),
+            stage: Stage::Appending,
+            retries: 0,
+            is_busy: false,
+        }
+    }
+
+    /// Starts another attempt under the current placement.
+    fn restart(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
+        self.destination = Destination::new(conditions, &self.batch, self.only.as_deref());
+        self.attempt.number += 1;
+        self.stage = Stage::Appending;
+        effects.push(Effect::Append(self.attempt));
+    }
+
+    pub fn append(&self, replica: &dyn Replica) -> Result<Appended, Error> {
+        match &self.destination {
+            Destination::Local { .. } => replica.append(&self.batch, self.only.as_deref()),
+            Destination::Replicas(coordinator) => match coordinator.local() {
+                (_, []) => Ok(Appended {
+                    durable: Box::pin(std::future::ready(Ok(()))),
+                    written: Written::default(),
+                    unknown: Vec::new(),
+                    rejected: Vec::new(),
+                }),
+                (batch, series) => replica.append_replicated(batch, Some(series), coordinator.view().deleted),
+            },
+        }
+    }
+
+    /// Prepares the frames after the local append, and returns the result for all shards of the piece.
+    ///
+    /// # Errors
+    /// Fails if the append failed and there is no other replica.
+    pub fn on_appended(&mut self, result: Result<AppendSummary, Error>) -> Result<AppendSummary, Error> {
+        let mut summary;
+        (summary, self.held) = match &mut self.destination {
+            Destination::Local { .. } => (result?, Vec::new()),
+            Destination::Replicas(coordinator) => coordinator.on_local(result),
+        };
+        self.stage = Stage::Held;
+        if self.attempt.number == 1 {
+            self.stores_rows = summary.written != Written::default() || !self.held.is_empty();
+            self.rejections = summary.rejected.len();
+            if !summary.unknown.is_empty() {
+                // Unknown series are resubmitted separately, so retries exclude them.
+                let unknown: BTreeSet<u32> = summary.unknown.iter().copied().collect();
+                let all = indices(&self.batch, self.only.as_deref());
+                self.only = Some(all.filter(|index| !unknown.contains(index)).collect());
+            }
+            if let Destination::Replicas(coordinator) = &self.destination {
+                let (batch, _) = coordinator.local();
+                summary.written = Written::default();
+                for series in indices(batch, self.only.as_deref()).map(|index| &batch.series[index as usize])
+                {
+                    summary.written.floats += u64::from(series.floats_len);
+                    summary.written.histograms += u64::from(series.histograms_len);
+                }
+            }
+        }
+        Ok(summary)
+    }
+
+    /// Continues after the local append of a retry.
+    pub fn resume(
+        &mut self,
+        summary: &AppendSummary,
+        conditions: &Conditions,
+        effects: &mut Vec<Effect>,
+    ) -> Decision {
+        if summary.rejected.len() > self.rejections
+            || !summary.unknown.is_empty() && !planted(Mistake::ForgetUnknown)
+        {
+            // Fail before sending anything: only the client can supply the labels, and it must learn of the rejections.
+            self.abandon();
+            return Some(Err(moved()));
+        }
+        self.release(conditions, effects)
+    }
+
+    /// Sends the held frames, or restarts if the placement has changed since the local append.
+    pub fn release(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
+        if conditions.view.epoch() > self.view().epoch() && !planted(Mistake::KeepPlacement) {
+            // The shards may have other replicas now. A node that copies a shard relies on those having the rows.
+            self.restart(conditions, effects);
+            return None;
+        }
+        self.stage = Stage::Sent;
+        let held = self.held.drain(..).filter(|_| !conditions.is_late);
+        effects.extend(held.map(|frame| Effect::Send(self.attempt, frame)));
+        self.advance(conditions, effects)
+    }
+
+    pub fn on_durable(&mut self, result: Result<(), Error>) {
+        match &mut self.destination {
+            Destination::Local { durable, .. } => *durable = Some(result),
+            Destination::Replicas(coordinator) => coordinator.on_durable(result.as_ref().copied()),
+        }
+    }
+
+    /// Handles a peer's reply and returns a follow-up frame, if one is needed.
+    pub fn on_reply(&mut self, node: NodeId, reply: &[u8]) -> Option<Outgoing> {
+        let Destination::Replicas(coordinator) = &mut self.destination else { return None };
+        coordinator.on_reply(node, reply)
+    }
+
+    pub fn on_failed(&mut self, node: NodeId, why: &str, is_busy: bool) {
+        self.is_busy |= is_busy;
+        if let Destination::Replicas(coordinator) = &mut self.destination {
+            coordinator.on_failed(node, why);
+        }
+    }
+
+    /// Restarts if this node has reached the epoch that a replica reported.
+    pub fn on_view(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
+        if matches!(self.stage, Stage::Awaiting(epoch) if epoch <= conditions.view.epoch()) {
+            self.restart(conditions, effects);
+        }
+    }
+
+    /// Moves to the next stage if the quorum status or the deadline allows.
+    pub fn advance(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
+        let outcome = match (self.stage, &mut self.destination) {
+            (Stage::Awaiting(_), _) if conditions.is_late => Err(moved()),
+            (Stage::Sent, Destination::Local { durable, .. }) => durable.take()?,
+            (Stage::Sent, Destination::Replicas(coordinator)) => {
+                if conditions.is_late {
+                    coordinator.on_deadline();
+                }
+                match (coordinator.outcome()?, coordinator.newer_epoch()) {
+                    // The same rows may be accepted under the newer placement.
+                    (Err(_), Some(epoch)) if self.retries < RETRIES_MAX && !conditions.is_late => {
+                        self.retries += 1;
+                        self.stage = Stage::Awaiting(epoch);
+                        self.on_view(conditions, effects);
+                        return None;
+                    }
+                    (Err(Error::Unavailable { .. }), _) if self.is_busy => {
+                        Err(Error::Busy(Busy::PeerQueueFull))
+                    }
+                    (outcome, _) => outcome,
+                }
+            }
+            _ => {
+                self.finish(conditions, effects);
+                return None;
+            }
+        };
+        self.stage = Stage::Decided;
+        Some(outcome)
+    }
+
+    /// Ends a decided piece once no replica is pending, and stores the rows that replicas missed as hints.
+    pub fn finish(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
+        if self.stage != Stage::Decided {
+            return;
+        }
+        if let Destination::Replicas(coordinator) = &mut self.destination {
+            if conditions.is_late || conditions.is_short_of_memory {
+                coordinator.on_deadline();
+            }
+            if !coordinator.waiting().is_empty() {
+                return;
+            }
+            let missed = coordinator.missed();
+            if !missed.is_empty() {
+                effects.push(Effect::StoreHints(missed));
+            }
+        }
+        self.stage = Stage::Over;
+    }
+
+    pub fn abandon(&mut self) {
+        self.stage = Stage::Over;
+    }
+
+    pub fn attempt(&self) -> AttemptId {
+        self.attempt
+    }
+
+    pub fn batch(&self) -> &Batch {
+        &self.batch
+    }
+
+    /// Returns the view of the current attempt.
+    pub fn view(&self) -> &Arc<View> {
+        match &self.destination {
+            Destination::Local { view, .. } => view,
+            Destination::Replicas(coordinator) => coordinator.view(),
+        }
+    }
+
+    /// Returns whether any replica has accepted, or may accept, a row of this piece.
+    pub fn stores_rows(&self) -> bool {
+        self.stores_rows
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.stage == Stage::Held
+    }
+
+    pub fn awaits_view(&self) -> bool {
+        matches!(self.stage, Stage::Awaiting(_))
+    }
+
+    pub fn is_over(&self) -> bool {
+        self.stage == Stage::Over
+    }
+
+    pub fn is_local(&self) -> bool {
+        matches!(self.destination, Destination::Local { .. })
+    }
+}
