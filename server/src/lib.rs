@@ -1,10 +1,10 @@
-//! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown) and its command-line client.
+//! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown),
+//! and the subcommands that need no running node.
 
 pub mod app;
 pub mod args;
 pub mod cardinality;
 pub mod cgroup;
-pub mod client;
 pub mod clock;
 pub mod conditions;
 pub mod config;
@@ -26,5 +26,5 @@ pub mod self_scrape;
 pub mod stderr;
 pub mod surroundings;
 mod systemd;
-pub mod terminal;
 pub mod time;
+pub mod tsdb;

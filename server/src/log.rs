@@ -8,7 +8,7 @@
 
 use crate::config::{LogFormat, LogLevel};
 use crate::stderr::{self, Stderr};
-use crate::terminal;
+use common::terminal;
 use std::fmt::{self, Write};
 use std::panic::PanicHookInfo;
 use std::sync::OnceLock;

@@ -4,12 +4,12 @@
 mod resolver;
 
 use clap::Parser;
+use common::credentials::Files;
 use server::args::{CheckCommand, Cli, Command, ServerArgs};
 use server::config::{self, Config, Sources};
 use server::security::Loaded;
-use server::security::files::Files;
 use server::security::web::Web;
-use server::{client, exit, generate, log, node, stderr, surroundings};
+use server::{exit, generate, log, node, stderr, surroundings, tsdb};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -38,16 +38,8 @@ fn main() -> ExitCode {
     }
     let outcome = match command {
         Command::Server(args) => return serve(&args),
-        Command::Query(command) => client::query::run(command),
-        Command::Status(remote) => client::status::run(&remote),
-        Command::Cluster(command) => client::cluster::run(command),
-        Command::Jobs(command) => client::jobs::run(command),
-        Command::Ns(command) => client::ns::run(command),
-        Command::Snapshot { to, remote } => client::snapshot::run(&remote, to.as_deref()),
-        Command::Delete { selectors, between, dry_run, yes, remote } => {
-            client::deletion::run(&selectors, &between, (dry_run, yes), &remote)
-        }
-        Command::Tsdb(command) => client::tsdb::run(command),
+        Command::Client(command) => cli::run(command),
+        Command::Tsdb(command) => tsdb::run(command),
         Command::Check(CheckCommand::Config { file }) => check_config(&file),
         Command::Check(CheckCommand::WebConfig { file }) => check_web_config(&file),
         Command::Generate(command) => generate::run(command),
@@ -62,7 +54,7 @@ fn parse() -> anyhow::Result<Command> {
     match Cli::parse() {
         Cli { command: command @ Command::Server(_), .. } | Cli { command, profile: None } => Ok(command),
         Cli { profile: Some(name), .. } => {
-            client::profile::choose(&name)?;
+            cli::profile::choose(&name)?;
             // Parse again, because the profile supplies the default for `--url`.
             Ok(Cli::parse().command)
         }

@@ -3,7 +3,7 @@
 //! Lines that cannot be written are dropped and counted. Unlike `eprintln!`, this never panics and never blocks
 //! indefinitely on a stalled reader. Control characters are escaped, because a line may quote text from anywhere.
 
-use crate::terminal::escaped;
+use common::terminal::escaped;
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, Write};

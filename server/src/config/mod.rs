@@ -5,17 +5,16 @@
 //! sources use the same parser. `docs/reference/configuration.md` is generated from the table, and a test checks that
 //! it is up to date.
 
-mod file;
 mod flags;
 mod values;
 
-pub use file::{Scalar, or_default, parse, present, read, scalars};
+pub use common::setting::{Auto, Bytes, Durability, Retention, Setting};
 pub use flags::{Flags, others};
 pub use values::{
-    Auto, Bytes, ClusterTls, Durability, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix,
-    Peers, Retention, Secret, Setting, Zone,
+    ClusterTls, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix, Peers, Secret, Zone,
 };
 
+use common::yaml::{self, closest, is_word};
 use rustls::pki_types::ServerName;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::path::{Path, PathBuf};
@@ -41,14 +40,8 @@ pub enum Error {
         /// The rest of the sentence, which says what the key takes.
         what: String,
     },
-    /// The file is unreadable, is not valid YAML, or has the wrong structure.
-    #[error("{place}: {what}")]
-    File {
-        /// The file name, with the line number if known.
-        place: String,
-        /// Description of the problem.
-        what: String,
-    },
+    #[error(transparent)]
+    File(#[from] yaml::Error),
 }
 
 /// Describes an unknown key. It is quoted only if it cannot contain a value.
@@ -64,11 +57,6 @@ fn unknown(key: &str) -> String {
         Some(known) => format!("unknown key `{key}`; did you mean `{known}`?"),
         None => format!("unknown key `{key}`; `sarsen server --print-config` lists all keys"),
     }
-}
-
-/// Returns whether `text` has only the characters of keys and flags.
-fn is_word(text: &str) -> bool {
-    text.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'))
 }
 
 /// Sizes for which a forgotten unit loses data or cripples the node, each with the smallest number that needs no unit.
@@ -428,11 +416,11 @@ impl Config {
 
     /// Applies the settings in a YAML file.
     pub fn apply_file(&mut self, path: &Path) -> Result<(), Error> {
-        self.apply_yaml(&path.display().to_string(), &file::read(path)?)
+        self.apply_yaml(&path.display().to_string(), &yaml::read(path)?)
     }
 
     fn apply_yaml(&mut self, name: &str, text: &str) -> Result<(), Error> {
-        for scalar in file::scalars(name, text)? {
+        for scalar in yaml::scalars(name, text)? {
             self.apply(&format!("{name}:{}", scalar.line), &scalar.key, &scalar.value, false)?;
         }
         Ok(())
@@ -500,29 +488,6 @@ fn nearest(key: &str) -> Option<String> {
         .find(|known| **known == wanted || known.rsplit('.').next() == Some(last))
         .map(ToString::to_string)
         .or_else(|| closest(&wanted, keys.iter().copied(), wanted.len().div_ceil(3)))
-}
-
-fn closest<'a>(wanted: &str, known: impl Iterator<Item = &'a str>, distance_max: usize) -> Option<String> {
-    known
-        .map(|k| (edit_distance(wanted, k), k))
-        .filter(|(distance, _)| *distance <= distance_max)
-        .min()
-        .map(|(_, k)| k.to_string())
-}
-
-/// Returns the Levenshtein distance between `a` and `b` in bytes (Wagner-Fischer algorithm with a single row).
-fn edit_distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let substituted = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 /// Generates `docs/reference/configuration.md`.

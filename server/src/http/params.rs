@@ -275,6 +275,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn label_names_survive_the_path() {
+        for name in ["job", "http.status", "a b", "é_x", "U__x"] {
+            assert_eq!(unescape_label_name(&cli::names::escape_label_name(name)), name);
+        }
+    }
+
+    #[test]
     fn the_first_value_counts_and_brackets_are_optional() {
         let params = Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second");
         assert_eq!(params.get("query"), Some("form + 1"));

@@ -1,9 +1,9 @@
 //! The `tls_server_config` section of the web configuration, with the same keys and values as in Prometheus.
 
-use super::files::{Files, Pem};
-use super::trust::{self, Clients, Trust};
-use crate::config;
 use anyhow::{Context, Result, bail, ensure};
+use common::credentials::{Files, Pem};
+use common::trust::{self, Clients, Trust};
+use common::yaml;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -27,14 +27,14 @@ pub(super) struct Section {
     client_ca: String,
     client_ca_file: String,
     client_auth_type: ClientAuth,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     client_allowed_sans: Option<Vec<String>>,
     min_version: Option<Version>,
     max_version: Option<Version>,
-    #[serde(deserialize_with = "config::or_default")]
+    #[serde(deserialize_with = "yaml::or_default")]
     cipher_suites: Vec<String>,
     prefer_server_cipher_suites: Option<bool>,
-    #[serde(deserialize_with = "config::or_default")]
+    #[serde(deserialize_with = "yaml::or_default")]
     curve_preferences: Vec<String>,
 }
 

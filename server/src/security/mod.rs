@@ -3,12 +3,10 @@
 //! Invalid files never replace the active credentials. `docs/security.md` describes the security model.
 
 pub mod accounts;
-pub mod files;
 pub mod https;
 mod logins;
 mod peers;
 mod rate;
-pub mod trust;
 pub mod web;
 
 use crate::app::App;
@@ -16,7 +14,8 @@ use crate::conditions::{Condition, Conditions};
 use crate::config::{ClusterTls, Config, Secret};
 use anyhow::ensure;
 use cluster::transport::tls::{Provided, Tls};
-use files::{Expiry, Files};
+use common::credentials::{Expiry, Files};
+use common::trust;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,10 +1,10 @@
 //! Builds the TLS configuration for peer connections from the `cluster_tls*` settings.
 
-use super::files::Files;
 use crate::config::{ClusterTls, Config, Secret};
 use anyhow::{Result, bail, ensure};
 use cluster::transport::Token;
 use cluster::transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
+use common::credentials::Files;
 use rustls::server::ParsedCertificate;
 use std::sync::Arc;
 

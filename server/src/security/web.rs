@@ -3,13 +3,13 @@
 //! Errors give the file and line, and quote no text that could be a misplaced secret.
 
 use super::accounts::{Accounts, Role, Roles};
-use super::files::Files;
 use super::https::{self, Caller, Https};
 use super::logins::{Failure, Logins};
 use super::rate::{self, Rate};
-use crate::config;
 use anyhow::{Context, Result, bail, ensure};
 use axum::http::{HeaderMap, HeaderName};
+use common::credentials::Files;
+use common::yaml;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 use std::collections::BTreeMap;
@@ -21,19 +21,19 @@ use std::path::{Path, PathBuf};
 struct File {
     tls_server_config: Option<https::Section>,
     http_server_config: Option<HttpSection>,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     basic_auth_users: Option<BTreeMap<String, Spanned<String>>>,
     rate_limit: Option<rate::Section>,
     // The remaining keys are Sarsen extensions. Each of the optional ones turns authentication on, even if it is empty.
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     user_roles: Option<BTreeMap<String, Spanned<Roles>>>,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     bearer_tokens: Option<BTreeMap<String, Spanned<TokenSection>>>,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     bearer_tokens_dir: Option<PathBuf>,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     client_certificate_roles: Option<BTreeMap<String, Roles>>,
-    #[serde(deserialize_with = "config::present")]
+    #[serde(deserialize_with = "yaml::present")]
     anonymous_roles: Option<Roles>,
     allow_plain_http: bool,
 }
@@ -44,7 +44,7 @@ struct HttpSection {
     /// Accepted for compatibility and ignored. The server speaks only HTTP/1.1.
     #[serde(rename = "http2")]
     _http2: bool,
-    #[serde(deserialize_with = "config::or_default")]
+    #[serde(deserialize_with = "yaml::or_default")]
     headers: BTreeMap<String, Spanned<String>>,
 }
 
@@ -101,7 +101,7 @@ pub enum Denial {
 impl Web {
     /// Reads the web configuration and the files that it refers to.
     pub fn read(path: &Path, files: &mut Files) -> Result<Web> {
-        let file: Option<File> = config::parse(&path.display().to_string(), &files.text(path)?)?;
+        let file: Option<File> = yaml::parse(&path.display().to_string(), &files.text(path)?)?;
         file.unwrap_or_default().build(path, files)
     }
 

@@ -8,10 +8,11 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 6] = [
-    &["model", "api"],
+const LAYERS: [&[&str]; 7] = [
+    &["model", "api", "common"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
+    &["cli"],
     &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
     &["kubernetes"],
     &[FEATURES_PACKAGE],

@@ -1,7 +1,8 @@
 //! Announces a lowered retention or size limit while it can be undone.
 
 use crate::config::{Bytes, Setting};
-use crate::time::{print_duration_ms, print_rfc3339};
+use crate::time::print_rfc3339;
+use common::time::print_duration_ms;
 use parking_lot::Mutex;
 use storage::{Amount, Engine, Lowered, Shortened};
 

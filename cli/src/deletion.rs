@@ -1,9 +1,9 @@
 //! `sarsen delete`.
 
-use super::{Output, http, query, read};
 use crate::args::{Between, Remote};
-use crate::time;
+use crate::{Output, http, print_json, query, read};
 use anyhow::bail;
+use common::time;
 
 const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 
@@ -14,9 +14,9 @@ pub fn run(
     (dry_run, yes): (bool, bool),
     remote: &Remote,
 ) -> anyhow::Result<()> {
-    let params = query::lookup(selectors, between, None, time::now())?;
+    let params = query::lookup(selectors, between, None, time::now_ms())?;
     let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
-    let found = http::send("POST", &remote.url, DELETE, &counted, None)?.data;
+    let found = http::send("POST", &remote.url, DELETE, &counted, None)?;
     let api::Matched { series, samples } = read(&found)?;
     let told = format!("{samples} samples of {series} series");
     let is_done = yes && !dry_run;
@@ -24,7 +24,7 @@ pub fn run(
         http::send("POST", &remote.url, DELETE, &params, None)?;
     }
     if remote.output == Output::Json {
-        query::print_json(&found)?;
+        print_json(&found)?;
     } else if is_done {
         println!("deleted {told}");
     } else {

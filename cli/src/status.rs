@@ -1,22 +1,22 @@
 //! `sarsen status`. The first line of output says whether the data is safe.
 
-use super::{Output, cluster, http, query, read, table};
 use crate::args::Remote;
+use crate::{Output, cluster, http, print_json, read, table};
 use serde_json::Value;
 
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
-    let mut data = http::status(&remote.url, "/api/v1/status/node")?.data;
+    let mut data = http::status(&remote.url, "/api/v1/status/node")?;
     let node: api::NodeStatus = read(&data)?;
     // A node that is starting or waiting to join has no cluster status yet.
     let cluster = match node.state {
         api::Phase::Starting | api::Phase::Waiting => None,
-        _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?.data),
+        _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?),
     };
     if remote.output == Output::Json {
         if let (Some(data), Some(Value::Object(cluster))) = (data.as_object_mut(), cluster) {
             data.extend(cluster);
         }
-        return query::print_json(&data);
+        return print_json(&data);
     }
     let cluster: Option<api::ClusterStatus> = cluster.as_ref().map(read).transpose()?;
     match &cluster {

@@ -1,7 +1,7 @@
 //! `sarsen cluster autopilot …`: shows, pauses and resumes the automatic healing of lost nodes.
 
-use super::{Output, cluster, http, operation, query, read};
 use crate::args::{AutopilotCommand, Remote};
+use crate::{Output, cluster, http, operation, print_json, read};
 use serde_json::json;
 
 const PATH: &str = "/api/v1/admin/cluster/autopilot";
@@ -17,9 +17,9 @@ pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
         AutopilotCommand::Resume(remote) => (remote, pause(remote, false)?),
     };
     if remote.output == Output::Json {
-        return query::print_json(&answer.data);
+        return print_json(&answer);
     }
-    let still = stands_still(&read(&answer.data)?);
+    let still = stands_still(&read(&answer)?);
     if still.is_empty() {
         println!(
             "on: a node that is away for longer than node_loss_grace is lost, and its copies are made elsewhere"

@@ -80,7 +80,7 @@ impl Trust {
 }
 
 /// Parses a certificate of any version.
-pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
+pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     match x509_parser::parse_x509_certificate(der) {
         Ok((_, certificate)) => Ok(certificate),
         Err(_) => Err(CertificateError::BadEncoding.into()),
@@ -152,7 +152,7 @@ impl ServerCertVerifier for Trust {
 
 /// Verifies clients.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub struct Clients {
     is_mandatory: bool,
     /// `None` accepts any certificate whose key the client holds.
     trust: Option<Trust>,

@@ -1,15 +1,14 @@
 //! `sarsen tsdb …`: inspects the data of a running node or of an offline data directory.
 
-use super::{Output, http, query, table};
 use crate::args::{Offline, TsdbCommand};
 use crate::config::Config;
 use crate::http::json::put_float;
-use crate::terminal::escaped;
 use crate::{node, time};
 use anyhow::{Context, bail};
 use cluster::view::Namespace;
+use common::terminal::escaped;
 use disk::{RealVfs, Vfs};
-use model::{MatchOp, Matcher, Samples, Selection, Source, TimeRange, Timestamp};
+use model::{MatchOp, Matcher, Samples, Selection, Source, TimeRange};
 use serde_json::Value;
 use std::io::Write;
 use std::path::Path;
@@ -18,21 +17,17 @@ use std::sync::Arc;
 pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
     match command {
         TsdbCommand::Dump { data, selector, between } => {
-            let (start, end) = query::range(&between, time::now())?;
-            let range =
-                TimeRange { min: start.unwrap_or(Timestamp::MIN), max: end.unwrap_or(Timestamp::MAX) };
+            let (start, end) = cli::query::range(&between, time::now().0)?;
+            let range = TimeRange::new(start.unwrap_or(i64::MIN), end.unwrap_or(i64::MAX));
             dump(&data, selector.as_deref(), range)
         }
         TsdbCommand::Verify { data } => verify(&data),
         TsdbCommand::Analyze { data_dir, url, limit, output } => {
             let data = match (data_dir, url) {
                 (Some(dir), _) => analyze(&dir, limit)?,
-                (None, url) => {
-                    let url = url.as_deref().unwrap_or(super::profile::url());
-                    http::get(url, "/api/v1/status/tsdb", &[("limit", limit.to_string())])?.data
-                }
+                (None, url) => cli::tsdb::fetch_cardinality(url.as_deref(), limit)?,
             };
-            print_cardinality(&data, output)
+            cli::tsdb::print_cardinality(&data, output)
         }
     }
 }
@@ -98,7 +93,7 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
         data.data_dir.display(),
         stats.blocks,
         stats.block_samples,
-        table::bytes(stats.block_bytes),
+        cli::table::bytes(stats.block_bytes),
         stats.wal_segments
     );
     Ok(())
@@ -112,27 +107,17 @@ fn analyze(dir: &Path, limit: usize) -> anyhow::Result<Value> {
     serde_json::from_slice(&body.0).context("BUG: not JSON")
 }
 
-fn print_cardinality(data: &Value, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        return query::print_json(data);
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_command_line_prints_a_series_as_a_dump_does() {
+        let odd: String = ('\0'..='\u{a1}').collect();
+        for name in ["", "up", "a:b", "1a", "a.b"] {
+            for labels in [&[][..], &[("job", "x"), ("A", ""), ("a:b", &odd), ("é", "\u{2028}")]] {
+                let pairs = || labels.iter().copied().chain([("__name__", name)]);
+                let printed = model::Labels::from_pairs(pairs()).unwrap().to_string();
+                assert_eq!(cli::names::series_name(&pairs().collect()), printed);
+            }
+        }
     }
-    let head = &data["headStats"];
-    let [series, pairs] = ["numSeries", "numLabelPairs"].map(|key| head[key].as_u64().unwrap_or(0));
-    println!("{series} series, {pairs} label pairs\n");
-    for (key, header) in [
-        ("seriesCountByMetricName", ["METRIC", "SERIES"]),
-        ("labelValueCountByLabelName", ["LABEL", "VALUES"]),
-        ("memoryInBytesByLabelName", ["LABEL", "BYTES"]),
-        ("seriesCountByLabelValuePair", ["LABEL=VALUE", "SERIES"]),
-    ] {
-        let rows: Vec<Vec<String>> = data[key]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|row| vec![row["name"].as_str().unwrap_or_default().to_string(), row["value"].to_string()])
-            .collect();
-        table::print(&header, &rows)?;
-        println!();
-    }
-    Ok(())
 }

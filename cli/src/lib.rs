@@ -1,22 +1,40 @@
-//! Implementations of the client subcommands.
+//! The subcommands that talk to a running node. They use only its HTTP API.
 
+pub mod args;
 mod autopilot;
-pub mod cluster;
-pub mod deletion;
+mod cluster;
+mod deletion;
 mod http;
-pub mod jobs;
-pub mod ns;
+mod jobs;
+pub mod names;
+mod ns;
 mod operation;
 pub mod profile;
 pub mod query;
-pub mod snapshot;
-pub mod status;
-mod table;
+mod snapshot;
+mod status;
+pub mod table;
 mod tls;
 pub mod tsdb;
 
-use crate::terminal::escaped;
+use args::Command;
+use common::terminal::escaped;
 use serde_json::Value;
+use std::io::Write;
+
+pub fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Query(command) => query::run(command),
+        Command::Status(remote) => status::run(&remote),
+        Command::Cluster(command) => cluster::run(command),
+        Command::Jobs(command) => jobs::run(command),
+        Command::Ns(command) => ns::run(command),
+        Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
+        Command::Delete { selectors, between, dry_run, yes, remote } => {
+            deletion::run(&selectors, &between, (dry_run, yes), &remote)
+        }
+    }
+}
 
 /// How an answer is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -25,6 +43,11 @@ pub enum Output {
     Table,
     /// The data as the API gives it.
     Json,
+}
+
+/// Prints `data` as one line of JSON.
+fn print_json(data: &Value) -> anyhow::Result<()> {
+    Ok(writeln!(std::io::stdout().lock(), "{}", escaped(&data.to_string()))?)
 }
 
 /// Deserializes a response's `data` into an [`api`] type for display: control characters in its strings are escaped.

@@ -1,6 +1,8 @@
 //! Formats tables, sizes and durations for terminal output.
 
-use crate::terminal::escaped;
+use comfy_table::presets::NOTHING;
+use comfy_table::{CellAlignment, Table};
+use common::terminal::escaped;
 use std::io::{self, Write};
 
 /// Columns that are always left-aligned, because a name such as the node id `15871855` can look like a number.
@@ -9,6 +11,9 @@ const NAMES: [&str; 6] = ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"];
 /// Maximum width of a column, in characters. A longer cell sticks out instead of padding every other row.
 const WIDTH_MAX: usize = 1000;
 
+/// Stands in for a cell longer than [`WIDTH_MAX`] during layout. Escaped text cannot contain it.
+const PLACEHOLDER: &str = "\0";
+
 /// Prints a table to standard output.
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     io::stdout().lock().write_all(render(header, rows).as_bytes())
@@ -16,27 +21,28 @@ pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
 
 /// Formats a table with aligned columns. Numeric columns are right-aligned, and control characters are escaped.
 pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
-    let columns = header.len();
-    let numeric = |c: usize| !NAMES.contains(&header[c]) && rows.iter().all(|r| r[c].parse::<f64>().is_ok());
-    let right: Vec<bool> = (0..columns).map(|c| !rows.is_empty() && numeric(c)).collect();
-    let width = |c: usize| {
-        let cells = rows.iter().map(|r| r[c].as_str()).chain([header[c]]);
-        cells.map(|cell| escaped(cell).chars().count()).filter(|&width| width <= WIDTH_MAX).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let mut text = String::new();
-    let header: Vec<String> = header.iter().map(ToString::to_string).collect();
-    for row in std::iter::once(&header).chain(rows) {
-        let mut line = String::new();
-        for (c, cell) in row.iter().enumerate() {
-            let (cell, width) = (escaped(cell), widths[c]);
-            line.push_str(&if right[c] { format!("{cell:>width$}") } else { format!("{cell:<width$}") });
-            line.push_str("  ");
+    let mut overlong = Vec::new();
+    let mut cell = |text: &str| match escaped(text).into_owned() {
+        text if text.chars().count() <= WIDTH_MAX => text,
+        text => {
+            overlong.push(text);
+            PLACEHOLDER.to_owned()
         }
-        text.push_str(line.trim_end());
-        text.push('\n');
+    };
+    let mut table = Table::new();
+    table.load_style(NOTHING).set_header(header.iter().map(|text| cell(text)).collect::<Vec<_>>());
+    table.add_rows(rows.iter().map(|row| row.iter().map(|text| cell(text)).collect::<Vec<_>>()));
+    for (c, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if !NAMES.contains(&header[c]) && rows.iter().all(|row| row[c].parse::<f64>().is_ok()) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
     }
-    text
+    let text = table.trim_fmt() + "\n";
+    text.split(PLACEHOLDER)
+        .enumerate()
+        .flat_map(|(i, part)| [part, overlong.get(i).map_or("", String::as_str)])
+        .collect()
 }
 
 /// Formats a size, such as `1536` as `1.5 KiB`.
@@ -56,7 +62,7 @@ pub fn bytes(n: u64) -> String {
 
 /// Formats a duration, such as `90` as `1m30s`.
 pub fn seconds(n: u64) -> String {
-    crate::time::print_duration_ms(i64::try_from(n.saturating_mul(1000)).unwrap_or(i64::MAX))
+    common::time::print_duration_ms(i64::try_from(n.saturating_mul(1000)).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]
@@ -81,6 +87,16 @@ mod tests {
                 assert_eq!(text, format!("{header:<8}  SHARDS\n{name}      48\n"));
             }
         }
+    }
+
+    #[test]
+    fn a_huge_cell_does_not_widen_the_other_rows() {
+        let huge = "x".repeat(100_000);
+        let text =
+            render(&["SERIES", "VALUE"], &[vec![huge.clone(), "1".into()], vec!["a\0".into(), "2".into()]]);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!((lines[0], lines[2]), ("SERIES   VALUE", "a\\u0000      2"));
+        assert_eq!(lines[1].split_whitespace().collect::<Vec<_>>(), [&huge, "1"]);
     }
 
     #[test]

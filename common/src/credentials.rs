@@ -2,8 +2,7 @@
 //!
 //! Errors leave out the messages of the PEM and certificate parsers, which quote their input.
 
-use super::trust;
-use crate::config;
+use crate::{trust, yaml};
 use anyhow::{Context, Result, anyhow, ensure};
 use ring::digest;
 use rustls::RootCertStore;
@@ -86,7 +85,7 @@ impl Default for Files {
 impl Files {
     /// Reads a text file and adds its path and content to the digest.
     pub fn text(&mut self, path: &Path) -> Result<String> {
-        let text = config::read(path)?;
+        let text = yaml::read(path)?;
         self.digest.update(path.as_os_str().as_encoded_bytes());
         self.digest.update(text.as_bytes());
         Ok(text)
@@ -127,7 +126,7 @@ impl Files {
     }
 
     /// Returns the digest of all files read, and the earliest certificate expiry.
-    pub(super) fn finish(self) -> (Vec<u8>, Option<Expiry>) {
+    pub fn finish(self) -> (Vec<u8>, Option<Expiry>) {
         (self.digest.finish().as_ref().to_vec(), self.expiries.into_iter().min())
     }
 }

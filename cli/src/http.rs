@@ -1,19 +1,12 @@
 //! HTTP client for a node's API.
 
-use super::profile::Profile;
-use super::tls;
-use crate::security::trust;
-use crate::terminal::escaped;
+use crate::profile::Profile;
+use crate::tls;
 use anyhow::{Context, bail};
+use common::terminal::escaped;
+use common::trust;
 use serde_json::Value;
 use std::time::Duration;
-
-/// A successful response.
-#[derive(Debug)]
-pub struct Answer {
-    /// The `data` field of the response envelope.
-    pub data: Value,
-}
 
 /// Request timeout. Longer than the default query timeout, so that the user sees the node's own timeout error.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -22,12 +15,12 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const TIMEOUT_STATUS: Duration = Duration::from_secs(10);
 
 /// Sends a `GET` to a status endpoint, with a short timeout to detect a frozen node.
-pub fn status(url: &str, path: &str) -> anyhow::Result<Answer> {
+pub fn status(url: &str, path: &str) -> anyhow::Result<Value> {
     exchange("GET", url, path, &[], None, TIMEOUT_STATUS)
 }
 
 /// Sends a `GET` request and unwraps the response envelope. Prints warnings and infos to standard error.
-pub fn get(url: &str, path: &str, params: &[(&str, String)]) -> anyhow::Result<Answer> {
+pub fn get(url: &str, path: &str, params: &[(&str, String)]) -> anyhow::Result<Value> {
     send("GET", url, path, params, None)
 }
 
@@ -38,7 +31,7 @@ pub fn send(
     path: &str,
     params: &[(&str, String)],
     body: Option<&Value>,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<Value> {
     exchange(method, url, path, params, body, TIMEOUT)
 }
 
@@ -49,7 +42,7 @@ fn exchange(
     params: &[(&str, String)],
     body: Option<&Value>,
     within: Duration,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<Value> {
     let base = url.trim_end_matches('/');
     if !base.starts_with("http://") && !base.starts_with("https://") {
         bail!("--url {url:?} is not a URL; write it with its scheme, such as http://127.0.0.1:7420");
@@ -96,10 +89,10 @@ fn exchange(
     })?;
     let status = response.status();
     if status == ureq::http::StatusCode::NO_CONTENT {
-        return Ok(Answer { data: Value::Null });
+        return Ok(Value::Null);
     }
     let text = response.body_mut().with_config().limit(1 << 32).read_to_string()?;
-    let body: Value = serde_json::from_str(&text)
+    let mut body: Value = serde_json::from_str(&text)
         .map_err(|_| anyhow::anyhow!("{base}{path} answered {status} without JSON; is it a Sarsen?"))?;
     for (key, label) in [("warnings", "warning"), ("infos", "info")] {
         for note in body[key].as_array().into_iter().flatten() {
@@ -116,5 +109,5 @@ fn exchange(
         };
         bail!("{} ({kind}, HTTP {}){fix}", body["error"].as_str().unwrap_or("unknown"), status.as_u16());
     }
-    Ok(Answer { data: body["data"].clone() })
+    Ok(body["data"].take())
 }

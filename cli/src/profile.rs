@@ -1,11 +1,11 @@
 //! Client credentials, from a named profile or the environment. There are no flags for them, because `ps` shows flags.
 
-use crate::config;
-use crate::security::files::Files;
-use crate::security::trust::Trust;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use common::credentials::Files;
+use common::trust::Trust;
+use common::yaml;
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 use serde::Deserialize;
@@ -50,8 +50,7 @@ pub fn choose(name: &str) -> Result<()> {
         .context("profiles are in the home folder, and there is none; set XDG_CONFIG_HOME")?
         .join("sarsen");
     let path = dir.join("profiles.yaml");
-    let mut all: BTreeMap<String, Profile> =
-        config::parse(&path.display().to_string(), &config::read(&path)?)?;
+    let mut all: BTreeMap<String, Profile> = yaml::parse(&path.display().to_string(), &yaml::read(&path)?)?;
     let Some(profile) = all.remove(name) else {
         bail!("{} has no profile {name:?}; it has {:?}", path.display(), all.keys());
     };
@@ -68,8 +67,8 @@ pub fn url() -> &'static str {
 
 impl Profile {
     /// Returns the selected profile, or one built from the environment.
-    pub(super) fn current() -> &'static Profile {
-        let read = |key| variable(&config::variable(key));
+    pub(crate) fn current() -> &'static Profile {
+        let read = |key| variable(&format!("SARSEN_{}", str::to_uppercase(key)));
         CHOSEN.get_or_init(|| Profile {
             bearer_token: read("bearer_token"),
             bearer_token_file: read("bearer_token_file"),
@@ -89,7 +88,7 @@ impl Profile {
     }
 
     /// Returns the value of the `Authorization` header, if there are credentials.
-    pub(super) fn authorization(&self) -> Result<Option<String>> {
+    pub(crate) fn authorization(&self) -> Result<Option<String>> {
         let token = self.secret("bearer_token_file", &self.bearer_token, &self.bearer_token_file)?;
         Ok(
             match (token, &self.username, self.secret("password_file", &self.password, &self.password_file)?)
@@ -107,7 +106,7 @@ impl Profile {
     }
 
     /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.
-    pub(super) fn tls(&self) -> Result<ClientConfig> {
+    pub(crate) fn tls(&self) -> Result<ClientConfig> {
         let pem = |key, file: &str| Files::default().pem(key, &self.dir.join(file));
         let trusted = match &self.ca_file {
             Some(file) => pem("ca_file", file)?.certificates()?,

@@ -1,13 +1,12 @@
 //! `sarsen jobs …`: lists, watches and controls cluster jobs.
 
-use super::{Output, cluster, http, operation, query, read, table};
 use crate::args::{JobsCommand, OneJob, Remote};
-use crate::config::{Bytes, Setting};
-use crate::terminal::escaped;
-use crate::time::print_rfc3339;
+use crate::{Output, cluster, http, operation, print_json, read, table};
 use anyhow::{Context, bail};
 use api::{Job, JobState};
-use model::Timestamp;
+use common::setting::{Bytes, Setting};
+use common::terminal::escaped;
+use common::time::print_rfc3339;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -45,9 +44,9 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
         }
     };
     let body = json!(api::Throttle { bytes_per_second: bytes });
-    let data = http::send("POST", &remote.url, "/api/v1/admin/cluster/throttle", &[], Some(&body))?.data;
+    let data = http::send("POST", &remote.url, "/api/v1/admin/cluster/throttle", &[], Some(&body))?;
     match (remote.output, bytes) {
-        (Output::Json, _) => return query::print_json(&data),
+        (Output::Json, _) => return print_json(&data),
         (Output::Table, Some(bytes)) => {
             println!("each node takes at most {} a second from others for its copies", table::bytes(bytes));
         }
@@ -67,9 +66,9 @@ pub fn return_to(id: u64, remote: &Remote) -> String {
 }
 
 fn list(remote: &Remote) -> anyhow::Result<()> {
-    let jobs = http::get(&remote.url, PATH, &[])?.data;
+    let jobs = http::get(&remote.url, PATH, &[])?;
     if remote.output == Output::Json {
-        return query::print_json(&jobs);
+        return print_json(&jobs);
     }
     let jobs: Vec<Job> = read(&jobs)?;
     if jobs.is_empty() {
@@ -106,7 +105,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
             format!("{} of {}", table::bytes(bytes), table::bytes(job.bytes)),
             job.bytes_per_second.map_or("-".into(), |rate| format!("{}/s", table::bytes(rate))),
             job.eta_s.map_or("-".into(), table::seconds),
-            print_rfc3339(Timestamp(created / 1000 * 1000)).replace(".000Z", "Z"),
+            print_rfc3339(created / 1000 * 1000).replace(".000Z", "Z"),
             job.by.clone(),
         ]
     });
@@ -129,9 +128,9 @@ fn percent(job: &Job) -> String {
 
 fn step(job: &OneJob, step: &str, means: &str) -> anyhow::Result<()> {
     let OneJob { id, remote } = job;
-    let data = http::send("POST", &remote.url, &format!("{PATH}/{id}/{step}"), &[], None)?.data;
+    let data = http::send("POST", &remote.url, &format!("{PATH}/{id}/{step}"), &[], None)?;
     match remote.output {
-        Output::Json => query::print_json(&data),
+        Output::Json => print_json(&data),
         Output::Table => {
             println!("job {id} ({}) {means}", read::<api::JobAnswer>(&data)?.job.unwrap_or_default().what);
             Ok(())
@@ -145,11 +144,9 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     let terminal = std::io::stdout().is_terminal() && remote.output == Output::Table;
     let mut last = String::new();
     loop {
-        let data = http::get(&remote.url, &format!("{PATH}/{id}"), &[])
-            .with_context(|| {
-                format!("job {id} does not need this to go on; {} returns to it", return_to(id, remote))
-            })?
-            .data;
+        let data = http::get(&remote.url, &format!("{PATH}/{id}"), &[]).with_context(|| {
+            format!("job {id} does not need this to go on; {} returns to it", return_to(id, remote))
+        })?;
         let job: Job = read(&data)?;
         let line = match remote.output {
             Output::Json => escaped(&data.to_string()).into_owned(),

@@ -1,8 +1,8 @@
 //! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: starts or previews a job.
 
-use super::cluster::fetch_names;
-use super::{Output, http, jobs, query, read, table};
 use crate::args::Operation;
+use crate::cluster::fetch_names;
+use crate::{Output, http, jobs, print_json, read, table};
 use api::Estimate;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ pub fn run(operation: &str, mut body: api::OperationRequest, how: &Operation) ->
     body.dry_run = how.dry_run;
     body.by = Some(std::env::var("USER").unwrap_or_else(|_| "sarsen cluster".into()));
     let path = format!("/api/v1/admin/cluster/{operation}");
-    let data = http::send("POST", &remote.url, &path, &[], Some(&json!(body)))?.data;
+    let data = http::send("POST", &remote.url, &path, &[], Some(&json!(body)))?;
     if remote.output == Output::Json {
-        return query::print_json(&data);
+        return print_json(&data);
     }
     if how.dry_run {
         let names = fetch_names(remote)?;

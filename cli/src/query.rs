@@ -1,44 +1,43 @@
 //! `sarsen query …`
 
-use super::{Output, http, table};
 use crate::args::{Between, QueryCommand, Remote};
-use crate::terminal::escaped;
-use crate::time::{self, parse_human_time, parse_span_ms, print_rfc3339};
+use crate::names::{escape_label_name, series_name};
+use crate::{Output, http, print_json, table};
 use anyhow::{Context, bail};
-use model::{Labels, Timestamp};
+use common::time::{self, parse_human_time, parse_span_ms, print_rfc3339};
 use serde_json::Value;
 
 /// Target number of points in a range query when no step is given.
 const POINTS: i64 = 250;
 
 pub fn run(command: QueryCommand) -> anyhow::Result<()> {
-    let now = time::now();
+    let now = time::now_ms();
     match command {
         QueryCommand::Instant { expr, time, remote } => {
-            let at = moment("--time", time.as_deref(), now)?.unwrap_or(now);
+            let at = parse_time_flag("--time", time.as_deref(), now)?.unwrap_or(now);
             let params = [("query", expr), ("time", seconds(at))];
-            print_result(&http::get(&remote.url, "/api/v1/query", &params)?.data, remote.output)
+            print_result(&http::get(&remote.url, "/api/v1/query", &params)?, remote.output)
         }
         QueryCommand::Range { expr, between, step, remote } => {
-            let hour_ago = |end: Timestamp| Timestamp(end.0.saturating_sub(3_600_000));
+            let hour_ago = |end: i64| end.saturating_sub(3_600_000);
             let params = range_params(expr, &between, step.as_deref(), now, hour_ago)?;
-            print_result(&http::get(&remote.url, "/api/v1/query_range", &params)?.data, remote.output)
+            print_result(&http::get(&remote.url, "/api/v1/query_range", &params)?, remote.output)
         }
         QueryCommand::Explain { expr, between, step, remote } => {
             let mut params = range_params(expr, &between, step.as_deref(), now, |end| end)?;
             params.push(("explain", "1".into()));
-            let data = http::get(&remote.url, "/api/v1/query_range", &params)?.data;
+            let data = http::get(&remote.url, "/api/v1/query_range", &params)?;
             let part = &data["explain"];
             if remote.output == Output::Json {
                 return print_json(part);
             }
             let mut rows = Vec::new();
-            explain(&super::read(part)?, 0, &mut rows);
+            explain(&crate::read(part)?, 0, &mut rows);
             Ok(table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?)
         }
         QueryCommand::Series { selectors, between, limit, remote } => {
             let params = lookup(&selectors, &between, limit, now)?;
-            let data = http::get(&remote.url, "/api/v1/series", &params)?.data;
+            let data = http::get(&remote.url, "/api/v1/series", &params)?;
             print_list(&data, "SERIES", series_name, &remote)
         }
         QueryCommand::Labels { name, selectors, between, limit, remote } => {
@@ -47,7 +46,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
                 None => ("/api/v1/labels".to_string(), "LABEL"),
                 Some(name) => (format!("/api/v1/label/{}/values", escape_label_name(name)), "VALUE"),
             };
-            let data = http::get(&remote.url, &path, &params)?.data;
+            let data = http::get(&remote.url, &path, &params)?;
             print_list(&data, header, |item| item.as_str().unwrap_or_default().to_string(), &remote)
         }
     }
@@ -58,17 +57,17 @@ fn range_params(
     expr: String,
     between: &Between,
     step: Option<&str>,
-    now: Timestamp,
-    start: impl Fn(Timestamp) -> Timestamp,
+    now: i64,
+    start: impl Fn(i64) -> i64,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {
-    let end = moment("--end", between.end.as_deref(), now)?.unwrap_or(now);
-    let start = moment("--start", between.start.as_deref(), now)?.unwrap_or_else(|| start(end));
+    let end = parse_time_flag("--end", between.end.as_deref(), now)?.unwrap_or(now);
+    let start = parse_time_flag("--start", between.start.as_deref(), now)?.unwrap_or_else(|| start(end));
     let step = match step {
         Some(text) => parse_span_ms(text)
             .filter(|ms| *ms > 0)
             .with_context(|| format!("--step {text:?} is not a duration such as 30s"))?,
         // Round down to whole seconds for readability.
-        None => (end.0.saturating_sub(start.0) / POINTS).max(1000).div_euclid(1000) * 1000,
+        None => (end.saturating_sub(start) / POINTS).max(1000).div_euclid(1000) * 1000,
     };
     Ok(vec![
         ("query", expr),
@@ -90,7 +89,7 @@ fn explain(part: &api::ExplainedPart, depth: usize, rows: &mut Vec<Vec<String>>)
     part.parts.iter().for_each(|part| explain(part, depth + 1, rows));
 }
 
-fn moment(flag: &str, text: Option<&str>, now: Timestamp) -> anyhow::Result<Option<Timestamp>> {
+fn parse_time_flag(flag: &str, text: Option<&str>, now: i64) -> anyhow::Result<Option<i64>> {
     let Some(text) = text else { return Ok(None) };
     let Some(time) = parse_human_time(text, now) else {
         bail!(
@@ -100,23 +99,23 @@ fn moment(flag: &str, text: Option<&str>, now: Timestamp) -> anyhow::Result<Opti
     Ok(Some(time))
 }
 
-/// Parses the optional start and end of `between`.
-pub fn range(between: &Between, now: Timestamp) -> anyhow::Result<(Option<Timestamp>, Option<Timestamp>)> {
-    let start = moment("--start", between.start.as_deref(), now)?;
-    Ok((start, moment("--end", between.end.as_deref(), now)?))
+/// Parses the optional start and end of `between` into Unix milliseconds.
+pub fn range(between: &Between, now: i64) -> anyhow::Result<(Option<i64>, Option<i64>)> {
+    let start = parse_time_flag("--start", between.start.as_deref(), now)?;
+    Ok((start, parse_time_flag("--end", between.end.as_deref(), now)?))
 }
 
-fn seconds(t: Timestamp) -> String {
-    let mut out = Vec::new();
-    crate::http::json::put_timestamp(&mut out, t.0);
-    String::from_utf8(out).expect("BUG: digits are not UTF-8")
+/// Formats a time as Unix seconds, without the rounding of a float.
+fn seconds(ms: i64) -> String {
+    let sign = if ms < 0 { "-" } else { "" };
+    format!("{sign}{}.{:03}", ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000)
 }
 
-pub(super) fn lookup(
+pub(crate) fn lookup(
     selectors: &[String],
     between: &Between,
     limit: Option<u64>,
-    now: Timestamp,
+    now: i64,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {
     let mut params: Vec<(&'static str, String)> = selectors.iter().map(|s| ("match[]", s.clone())).collect();
     let (start, end) = range(between, now)?;
@@ -124,25 +123,6 @@ pub(super) fn lookup(
     params.extend(end.map(|t| ("end", seconds(t))));
     params.extend(limit.map(|n| ("limit", n.to_string())));
     Ok(params)
-}
-
-/// Encodes a label name outside the legacy character set as `U__…`, so that it is safe in a URL path.
-fn escape_label_name(name: &str) -> String {
-    if model::labels::is_legacy_name(name, false) && !name.starts_with("U__") {
-        return name.to_string();
-    }
-    let escape = |c: char| match c {
-        '_' => "__".to_string(),
-        c if c.is_ascii_alphanumeric() => c.to_string(),
-        c => format!("_{:x}_", c as u32),
-    };
-    format!("U__{}", name.chars().map(escape).collect::<String>())
-}
-
-fn series_name(labels: &Value) -> String {
-    let pairs = labels.as_object().into_iter().flatten();
-    let pairs = pairs.map(|(name, value)| (name.as_str(), value.as_str().unwrap_or_default()));
-    Labels::from_pairs(pairs).map(|labels| labels.to_string()).unwrap_or_else(|_| labels.to_string())
 }
 
 fn print_list(
@@ -162,20 +142,12 @@ fn print_list(
     Ok(table::print(&[header], &rows)?)
 }
 
-/// Prints `data` as one line of JSON.
-pub fn print_json(data: &Value) -> anyhow::Result<()> {
-    use std::io::Write;
-    Ok(writeln!(std::io::stdout().lock(), "{}", escaped(&data.to_string()))?)
-}
-
 fn print_result(data: &Value, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return print_json(data);
     }
     let result = &data["result"];
-    let time = |t: &Value| {
-        t.as_f64().map_or(String::new(), |s| print_rfc3339(Timestamp((s * 1000.0).round() as i64)))
-    };
+    let time = |t: &Value| t.as_f64().map_or(String::new(), |s| print_rfc3339((s * 1000.0).round() as i64));
     let cell = |v: &Value| v.as_str().map_or_else(|| v.to_string(), ToString::to_string);
     let mut rows = Vec::new();
     let header = match data["resultType"].as_str() {
@@ -207,16 +179,4 @@ fn print_result(data: &Value, output: Output) -> anyhow::Result<()> {
         return Ok(());
     }
     Ok(table::print(header, &rows)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn label_names_survive_the_path() {
-        for name in ["job", "http.status", "a b", "é_x", "U__x"] {
-            assert_eq!(crate::http::params::unescape_label_name(&escape_label_name(name)), name);
-        }
-    }
 }

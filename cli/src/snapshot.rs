@@ -1,9 +1,9 @@
 //! `sarsen snapshot`.
 
-use super::{Output, http, query, read, table};
 use crate::args::Remote;
+use crate::{Output, http, print_json, read, table};
 use anyhow::{Context, bail};
-use disk::{OpenMode, RealVfs, Vfs};
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -16,17 +16,17 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     }
     // Create the parent first: failing after the snapshot is taken would leave the snapshot behind.
     if let Some(parent) = to.and_then(Path::parent) {
-        std::fs::create_dir_all(parent)
+        fs::create_dir_all(parent)
             .with_context(|| format!("the folder {} cannot be made", parent.display()))?;
     }
-    let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?.data;
+    let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?;
     if let Some(to) = to {
         let from = taken["path"].as_str().context("the answer names no path; is it a Sarsen?")?;
-        put(Path::new(from), to).with_context(|| format!("the snapshot stays in {from}"))?;
+        move_dir(Path::new(from), to).with_context(|| format!("the snapshot stays in {from}"))?;
         taken["path"] = std::path::absolute(to)?.to_string_lossy().into();
     }
     if remote.output == Output::Json {
-        return query::print_json(&taken);
+        return print_json(&taken);
     }
     let api::Snapshot { path, blocks, bytes, .. } = read(&taken)?;
     println!("{path}: {blocks} blocks, {}", table::bytes(bytes));
@@ -34,23 +34,25 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
 }
 
 /// Moves a directory, falling back to copy and delete across file systems.
-fn put(from: &Path, to: &Path) -> anyhow::Result<()> {
+#[expect(clippy::disallowed_methods, reason = "the command line has no `Vfs`")]
+fn move_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     if !from.is_dir() {
         bail!("that is on the machine of the node, not here: copy it from there, or run this command there");
     }
-    match RealVfs.rename(from, to) {
-        Err(disk::Error::Io { source, .. }) if source.kind() == ErrorKind::CrossesDevices => {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
             copy(from, to)?;
-            Ok(std::fs::remove_dir_all(from)?)
+            Ok(fs::remove_dir_all(from)?)
         }
-        renamed => Ok(renamed?),
+        renamed => renamed.with_context(|| format!("cannot move it to {}", to.display())),
     }
 }
 
 /// Copies a directory durably. `identity` is copied last, so that a partial copy is not a valid data directory.
+#[expect(clippy::disallowed_methods, reason = "the command line has no `Vfs`")]
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir(to)?;
-    let mut entries = std::fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
+    fs::create_dir(to)?;
+    let mut entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
     entries.sort_by_key(|entry| entry.file_name() == "identity");
     for entry in entries {
         let (from, to) = (entry.path(), to.join(entry.file_name()));
@@ -58,8 +60,8 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
             copy(&from, &to)?;
             continue;
         }
-        std::fs::copy(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
-        RealVfs.open(&to, OpenMode::Write)?.sync_data()?;
+        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
+        File::open(&to)?.sync_data()?;
     }
-    Ok(RealVfs.sync_dir(to)?)
+    Ok(File::open(to)?.sync_all()?)
 }

@@ -1,11 +1,19 @@
 //! Reads YAML files and flattens them to dotted keys with scalar values.
 
-use super::{Error, closest, is_word};
 use encoding_rs::{Encoding, UTF_8};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 use std::path::Path;
+
+/// A file that is unreadable, is not valid YAML, or has the wrong structure.
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {what}")]
+pub struct Error {
+    /// The file name, with the line number if known.
+    place: String,
+    what: String,
+}
 
 /// One `key: value` entry of a YAML file.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +27,7 @@ pub struct Scalar {
 
 /// Reads a text file encoded as UTF-8, or as UTF-16 with a byte order mark, which Windows tools produce.
 pub fn read(path: &Path) -> Result<String, Error> {
-    let wrong = |what: String| Error::File { place: path.display().to_string(), what };
+    let wrong = |what: String| Error { place: path.display().to_string(), what };
     text(&std::fs::read(path).map_err(|e| wrong(e.to_string()))?).map_err(wrong)
 }
 
@@ -44,10 +52,7 @@ pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
         if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
             what += &format!("; line {} has a no-break space, type a normal one", line + 1);
         }
-        Error::File {
-            place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())),
-            what,
-        }
+        Error { place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())), what }
     })
 }
 
@@ -70,10 +75,7 @@ pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
         Node::Map(entries) => flatten("", entries, &mut out),
         Node::Empty => {}
         Node::Scalar(_) => {
-            return Err(Error::File {
-                place: name.to_string(),
-                what: "expected `key: value` lines".to_string(),
-            });
+            return Err(Error { place: name.to_string(), what: "expected `key: value` lines".to_string() });
         }
     }
     Ok(out)
@@ -109,6 +111,21 @@ fn describe(error: &serde_saphyr::Error) -> String {
         Yaml::Eof { .. } => "the file ends too early".to_owned(),
         _ => "invalid YAML; quote a value that begins with a symbol such as `!`, `*` or `&`".to_owned(),
     }
+}
+
+/// Returns whether `text` has only the characters of keys and flags.
+pub fn is_word(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'))
+}
+
+/// Returns the one of `known` that is most similar to `wanted`, within an edit distance of `distance_max`.
+pub fn closest<'a>(
+    wanted: &str,
+    known: impl Iterator<Item = &'a str>,
+    distance_max: usize,
+) -> Option<String> {
+    let (distance, closest) = known.map(|known| (strsim::levenshtein(wanted, known), known)).min()?;
+    (distance <= distance_max).then(|| closest.to_owned())
 }
 
 fn flatten(prefix: &str, entries: Vec<(Spanned<String>, Node)>, out: &mut Vec<Scalar>) {

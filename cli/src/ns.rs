@@ -1,15 +1,18 @@
 //! `sarsen ns …`: namespaces.
 
-use super::{Output, cluster, http, query, read, table};
 use crate::args::{NsCommand, Remote};
-use crate::config;
-use crate::namespaces::{SETTINGS, Wanted};
+use crate::{Output, cluster, http, print_json, read, table};
 use anyhow::{Context, bail};
+use common::yaml;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 const PATH: &str = "/api/v1/admin/namespaces";
 const PURGE: &str = "/api/v1/admin/purge";
+
+/// Requested values by namespace and then by setting name.
+type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
 pub fn run(command: NsCommand) -> anyhow::Result<()> {
     match command {
@@ -32,9 +35,9 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
 }
 
 fn ls(remote: &Remote) -> anyhow::Result<()> {
-    let data = http::get(&remote.url, PATH, &[])?.data;
+    let data = http::get(&remote.url, PATH, &[])?;
     if remote.output == Output::Json {
-        return query::print_json(&data);
+        return print_json(&data);
     }
     let row = |ns: api::Namespace| {
         vec![ns.name, ns.retention, ns.durability, ns.write_consistency, ns.read_consistency]
@@ -45,10 +48,7 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
 
 fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     if settings.is_empty() {
-        bail!(
-            "say what shall be different about `{name}`, such as retention=30d; there are {}",
-            SETTINGS.join(", ")
-        );
+        bail!("no setting given; try `sarsen ns apply {name} retention=90d`");
     }
     let pair = |text: &String| {
         let (setting, value) =
@@ -62,7 +62,7 @@ fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
 fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     let name = file.display().to_string();
     let mut wanted = Wanted::new();
-    for scalar in config::scalars(&name, &config::read(file)?)? {
+    for scalar in yaml::scalars(&name, &yaml::read(file)?)? {
         let (namespace, setting) = scalar.key.split_once('.').with_context(|| {
             format!(
                 "{name}:{}: `{}` stands outside of a namespace; write `default:` above it",
@@ -78,7 +78,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     let body = serde_json::to_value(wanted)?;
     let post = |dry_run: bool| {
         let params = [("dry_run", dry_run.to_string())];
-        http::send("POST", &remote.url, PATH, &params, Some(&body)).map(|answer| answer.data)
+        http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
     let api::NamespaceChanges { changes, hides, .. } = read(&plan)?;
@@ -89,7 +89,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     }
     let done = if dry_run || changes.is_empty() { plan } else { post(false)? };
     if remote.output == Output::Json {
-        return query::print_json(&done);
+        return print_json(&done);
     }
     for api::SettingChange { namespace, setting, from, to, .. } in &changes {
         println!("{namespace}: {setting} {from} -> {to}");
@@ -142,14 +142,14 @@ fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
         let one = |node: &api::Member| {
             let url = url(node);
             let answer = http::send("POST", &url, PURGE, &[], Some(&body));
-            answer.map(|answer| (url.clone(), answer.data)).with_context(|| url)
+            answer.map(|answer| (url.clone(), answer)).with_context(|| url)
         };
         nodes.iter().map(one).collect::<anyhow::Result<Vec<_>>>()
     };
     let found = ask(true)?;
     let removed = if yes { ask(false)? } else { found };
     if remote.output == Output::Json {
-        query::print_json(&removed.iter().cloned().collect::<serde_json::Map<_, _>>().into())?;
+        print_json(&removed.iter().cloned().collect::<serde_json::Map<_, _>>().into())?;
     } else {
         let row = |(url, data): &(String, Value)| {
             let api::Amount { samples, bytes, oldest } = read(data)?;

@@ -1,9 +1,9 @@
 //! `sarsen cluster …`: shows nodes and shard placement, and starts cluster operations.
 
-use super::{Output, autopilot, http, jobs, operation, query, read, table};
 use crate::args::{ClusterCommand, Remote};
-use crate::time::print_duration_ms;
+use crate::{Output, autopilot, http, jobs, operation, print_json, read, table};
 use api::{ClusterStatus, OperationRequest};
+use common::time::print_duration_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
@@ -143,9 +143,9 @@ pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
 }
 
 fn create(remote: &Remote) -> anyhow::Result<()> {
-    let made = http::send("POST", &remote.url, "/api/v1/admin/cluster/create", &[], None)?.data;
+    let made = http::send("POST", &remote.url, "/api/v1/admin/cluster/create", &[], None)?;
     if remote.output == Output::Json {
-        return query::print_json(&made);
+        return print_json(&made);
     }
     let made: api::Created = read(&made)?;
     println!(
@@ -157,9 +157,9 @@ fn create(remote: &Remote) -> anyhow::Result<()> {
 }
 
 fn nodes(remote: &Remote) -> anyhow::Result<()> {
-    let cluster = http::get(&remote.url, "/api/v1/status/cluster", &[])?.data;
+    let cluster = http::get(&remote.url, "/api/v1/status/cluster", &[])?;
     match remote.output {
-        Output::Json => query::print_json(&cluster["nodes"]),
+        Output::Json => print_json(&cluster["nodes"]),
         Output::Table => print_nodes(&read(&cluster)?),
     }
 }
@@ -198,9 +198,9 @@ fn disk(disk: &api::Disk) -> String {
 }
 
 fn placement(remote: &Remote) -> anyhow::Result<()> {
-    let placement = http::get(&remote.url, "/api/v1/status/placement", &[])?.data;
+    let placement = http::get(&remote.url, "/api/v1/status/placement", &[])?;
     if remote.output == Output::Json {
-        return query::print_json(&placement);
+        return print_json(&placement);
     }
     let names = fetch_names(remote)?;
     let placement: api::Placement = read(&placement)?;
@@ -211,12 +211,12 @@ fn placement(remote: &Remote) -> anyhow::Result<()> {
 }
 
 fn shards(remote: &Remote, all: bool) -> anyhow::Result<()> {
-    let data = http::get(&remote.url, "/api/v1/status/placement", &[])?.data;
+    let data = http::get(&remote.url, "/api/v1/status/placement", &[])?;
     let placement: api::Placement = read(&data)?;
     let shown = placement.shards.iter().filter(|shard| all || shard.state != api::ShardState::Ok);
     if remote.output == Output::Json {
         let shards = shown.map(|shard| data["shards"][usize::from(shard.shard)].clone());
-        return query::print_json(&shards.collect());
+        return print_json(&shards.collect());
     }
     let names = fetch_names(remote)?;
     let rows: Vec<Vec<String>> = shown
@@ -265,7 +265,7 @@ pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
 
 /// Fetches the cluster status.
 pub fn fetch(remote: &Remote) -> anyhow::Result<ClusterStatus> {
-    read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?.data)
+    read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?)
 }
 
 /// Fetches the cluster status and returns the nodes' [`short_names`].
