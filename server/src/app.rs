@@ -1,36 +1,22 @@
-//! State shared by all requests: configuration, the open database, concurrency gates and metrics.
+//! State shared by all requests: configuration, the lifecycle phase, the database and metrics.
 
 use crate::config::{Auto, Bytes, Config};
-use crate::gate::Gate;
-use crate::http::Rejected;
-use crate::http::body;
-use crate::http::error::ApiError;
-use crate::http::retention::Shortening;
-use crate::latency::Writes;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, NodeState};
 use crate::pool::Pool;
-use crate::process;
-use crate::query_log::QueryLog;
-use crate::reload::InForce;
+use crate::process::{cpus, memory_share};
+use crate::reload::LiveConfig;
 use crate::security::Security;
-use crate::systemd;
+use crate::{clock, systemd};
+use database::conditions::{Condition, Conditions};
+use database::{BODY_UNIT_BYTES, Database, Gate, Resources, Settings};
 use ingest::remote_write::Seen;
 use model::Batch;
-use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use parking_lot::RwLock;
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// Handles to the open database.
-pub struct Database {
-    /// Routes reads and writes to the replicas.
-    pub cluster: Arc<cluster::node::Node>,
-    /// The local storage engine, for status and node-local operations.
-    pub engine: Arc<storage::Engine>,
-}
+/// Memory per sample held by a query: a timestamp and a value.
+pub const SAMPLE_BYTES: u64 = 16;
 
 /// Lifecycle phase of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,33 +76,30 @@ impl Phase {
             Phase::Stopping => "shutting down".to_string(),
         }
     }
+
+    /// Like [`Phase::reason`], but tells whether a ready node is read-only.
+    pub fn reason_with(&self, conditions: &Conditions) -> String {
+        match (self, conditions.get(&Condition::ReadOnly)) {
+            (Phase::Ready, Some(why)) => {
+                format!("read-only: queries are answered and writes are refused, since {why}")
+            }
+            _ => self.reason(),
+        }
+    }
 }
 
 /// State shared by all request handlers.
 pub struct App {
     /// The current configuration, which a reload may replace.
-    pub config: InForce,
+    pub config: Arc<LiveConfig>,
     pub security: Arc<Security>,
     pub clock: model::Clock,
-    /// Limits concurrent queries and lookups.
-    pub queries: Gate,
-    pub query_log: QueryLog,
-    /// Limits the writes that are decoded and appended concurrently.
-    pub writes: Gate,
-    /// Limits the memory of write request bodies, in units of [`body::STEP`].
-    pub bodies: Gate,
-    /// Whether the series creation rate currently exceeds its limit.
-    pub creating_too_fast: AtomicBool,
+    pub resources: Arc<Resources>,
     /// Pool of reusable body buffers and batches.
     pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
     /// Cache of the series that senders repeat.
     pub seen: Seen,
-    /// Names of the background work whose last run panicked.
-    pub panicked_work: Mutex<BTreeSet<&'static str>>,
-    pub shortening: Shortening,
     pub metrics: Metrics,
-    /// Histogram of recent write latencies.
-    pub latency: Writes,
     /// Start time on the monotonic clock.
     pub started: Instant,
     /// Start time in Unix milliseconds.
@@ -129,31 +112,20 @@ pub struct App {
 /// Maximum size of a pooled buffer and its batch. Larger ones are freed, so a huge request cannot pin its memory.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 
-/// Returns the number of CPUs available to this process. Cached, because the lookup reads several files.
-pub fn cpus() -> u64 {
-    static CPUS: OnceLock<u64> = OnceLock::new();
-    *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, |n| n.get() as u64))
-}
-
-/// Returns the memory available to this process divided by `parts`, in bytes, or `u64::MAX` if it is unknown.
-pub fn memory_share(parts: u64) -> u64 {
-    process::memory_bytes().map_or(u64::MAX, |bytes| bytes / parts)
-}
-
 impl App {
     /// Creates the state of a node in the `Starting` phase.
     pub fn new(config: Config) -> App {
-        let limits = &config.limits;
-        let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+        let config = Arc::new(LiveConfig::new(config));
+        let (limits, live) = (&config.limits, config.clone());
         let writers = limits.write_concurrency_max.or(|| 4 * cpus());
         let bodies = match limits.write_bytes_in_flight_max {
             Auto::Set(bytes) => bytes.0,
             Auto::Auto => (4 * cpus() * (16 << 20)).min(memory_share(8)),
         };
         // The budget must fit one maximum-size body, or such a body could never be received.
-        let bodies = bodies.max(limits.write_body_bytes_max.0).div_ceil(body::STEP);
-        App {
-            clock: crate::clock::machine(limits.future_max),
+        let bodies = bodies.max(limits.write_body_bytes_max.0).div_ceil(BODY_UNIT_BYTES);
+        let resources = Resources {
+            settings: Box::new(move || settings(&live)),
             queries: Gate::new(
                 limits.query_concurrency_max.or(|| (2 * cpus()).max(4)),
                 limits.query_queue_timeout,
@@ -172,19 +144,20 @@ impl App {
                 "the bodies of writes under way fill their memory, in steps of 64 KiB",
                 "limits.write_bytes_in_flight_max",
             ),
-            creating_too_fast: AtomicBool::new(false),
+            query_log: Default::default(),
+            metrics: Default::default(),
+        };
+        App {
+            clock: clock::machine(limits.future_max),
             buffers: Pool::new(count(writers), |(body, batch): &(Vec<u8>, Arc<Batch>)| {
                 let columns = batch.timestamps.capacity() + batch.values.capacity() + batch.starts.capacity();
                 let series = batch.series.capacity() * size_of::<model::BatchSeries>();
                 body.capacity() + batch.bytes.capacity() + columns * 8 + series <= BUFFER_BYTES_MAX
             }),
             seen: Seen::default(),
-            query_log: QueryLog::default(),
             security: Arc::default(),
-            panicked_work: Mutex::default(),
-            shortening: Shortening::default(),
-            metrics: Metrics::new(),
-            latency: Writes::default(),
+            metrics: Metrics::new(&resources),
+            resources: Arc::new(resources),
             started: Instant::now(),
             started_at: crate::time::now().0,
             phase: RwLock::new(Phase::Starting {
@@ -194,25 +167,7 @@ impl App {
             }),
             node: OnceLock::new(),
             database: OnceLock::new(),
-            config: InForce::new(config),
-        }
-    }
-
-    /// Returns the ingest limits from the current configuration.
-    pub fn ingest(&self) -> ingest::Limits {
-        let limits = &self.config.limits;
-        let size = |bytes: Bytes| usize::try_from(bytes.0).unwrap_or(usize::MAX);
-        let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-        ingest::Limits {
-            body_bytes_max: size(limits.write_body_bytes_max),
-            decoded_bytes_max: size(limits.write_decoded_bytes_max),
-            decoded_ratio_max: count(limits.write_decoded_ratio_max),
-            batch_bytes_max: size(limits.write_batch_bytes_max),
-            labels_max: count(limits.labels_per_series_max),
-            label_name_bytes_max: size(limits.label_name_bytes_max),
-            label_value_bytes_max: size(limits.label_value_bytes_max),
-            metadata_bytes_max: size(limits.metadata_bytes_max),
-            line_bytes_max: size(limits.import_line_bytes_max),
+            config,
         }
     }
 
@@ -223,7 +178,7 @@ impl App {
             Phase::Starting { step, .. } if self.node().is_some_and(|node| node.facts().waits) => {
                 Phase::Waiting { why: step }
             }
-            Phase::Ready => match self.opened().and_then(|db| db.engine.failed()) {
+            Phase::Ready => match self.opened().and_then(|db| db.disk_failure()) {
                 Some(why) => Phase::DiskFailed { why },
                 None => Phase::Ready,
             },
@@ -253,8 +208,8 @@ impl App {
     }
 
     /// Makes the database available to requests, and marks the node ready unless it is stopping.
-    pub fn open(&self, database: Database) {
-        assert!(self.database.set(Arc::new(database)).is_ok(), "BUG: the data was opened twice");
+    pub fn open(&self, database: Arc<Database>) {
+        assert!(self.database.set(database).is_ok(), "BUG: the data was opened twice");
         let mut phase = self.phase.write();
         if *phase != Phase::Stopping {
             *phase = Phase::Ready;
@@ -280,24 +235,66 @@ impl App {
         self.database.get()
     }
 
-    /// Returns the database, or a 503 error with the startup progress.
-    pub fn database(&self) -> Result<Arc<Database>, ApiError> {
-        self.database
-            .get()
-            .cloned()
-            .ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
+    /// Returns the active conditions. Cheap enough to call on every readiness probe.
+    pub fn conditions(&self) -> Conditions {
+        let mut all = self.security.conditions(&self.config);
+        all.extend(self.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::message(doubt))));
+        all.extend(self.opened().into_iter().flat_map(|db| db.conditions()));
+        all
     }
 
-    /// Returns a 503 error while the series creation rate exceeds its limit.
-    pub fn check_creation(&self) -> Result<(), ApiError> {
-        if self.creating_too_fast.load(Ordering::Relaxed) {
-            let rate = self.config.limits.series_created_rate_max;
-            return Err(ApiError::busy(
-                format!("more than {rate} new series a second (`limits.series_created_rate_max`)"),
-                1,
-            )
-            .by(Rejected::by("limits.series_created_rate_max")));
-        }
-        Ok(())
+    /// Returns all metrics as OpenMetrics text.
+    pub fn metrics_text(&self) -> String {
+        self.metrics.text(NodeState {
+            is_ready: self.phase() == Phase::Ready,
+            conditions: self.conditions(),
+            certificate_expiry: self.security.expiry(),
+            clock: &self.clock,
+            resources: &self.resources,
+            database: self.opened(),
+        })
+    }
+}
+
+fn count(n: u64) -> usize {
+    usize::try_from(n).unwrap_or(usize::MAX)
+}
+
+/// Builds the database's settings from the configuration.
+fn settings(config: &Config) -> Settings {
+    let (limits, size) = (&config.limits, |bytes: Bytes| count(bytes.0));
+    Settings {
+        ingest: ingest::Limits {
+            body_bytes_max: size(limits.write_body_bytes_max),
+            decoded_bytes_max: size(limits.write_decoded_bytes_max),
+            decoded_ratio_max: count(limits.write_decoded_ratio_max),
+            batch_bytes_max: size(limits.write_batch_bytes_max),
+            labels_max: count(limits.labels_per_series_max),
+            label_name_bytes_max: size(limits.label_name_bytes_max),
+            label_value_bytes_max: size(limits.label_value_bytes_max),
+            metadata_bytes_max: size(limits.metadata_bytes_max),
+            line_bytes_max: size(limits.import_line_bytes_max),
+        },
+        query: query::Options {
+            samples_max: limits.query_samples_max.min(memory_share(4) / SAMPLE_BYTES),
+            series_max: count(limits.query_series_max),
+            // Prometheus limits the intervals between points, but the engine counts the points.
+            steps_max: limits.query_steps_max.saturating_add(1),
+            subquery_steps_max: limits.query_subquery_steps_max,
+            threads: count(cpus()),
+            lookback_ms: 5 * 60_000,
+            subquery_step_ms: 60_000,
+            start_timestamps: config.query_start_timestamps,
+            delayed_name_removal: false,
+        },
+        write_timeout: limits.write_timeout,
+        query_timeout: limits.query_timeout,
+        query_fetch_bytes_max: limits.query_fetch_bytes_max.0,
+        lookup_names_max: count(limits.lookup_names_max),
+        series_created_rate_max: limits.series_created_rate_max,
+        series_created_burst_max: limits.series_created_burst_max,
+        retention_bytes: config.retention_bytes.0,
+        retention_grace: config.retention_grace,
+        scrub_period: config.scrub_period,
     }
 }

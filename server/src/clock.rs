@@ -1,9 +1,7 @@
-//! Creates the node's clock, and warns when other evidence contradicts it or a shortened retention hides samples.
+//! Creates the node's clock, and warns when other evidence contradicts it.
 
-use crate::app::App;
 use crate::time;
-use model::clock::{Clock, Doubt};
-use std::future::Future;
+use model::clock::{Clock, Doubt, Standing};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,35 +18,43 @@ pub fn machine(future_max: Duration) -> Clock {
 }
 
 /// Returns a message that says what contradicts the clock, the consequence and the fix.
-pub fn sentence(doubt: Doubt) -> String {
+pub fn message(doubt: Doubt) -> String {
     format!(
         "{doubt}: until one of them is set right, no sample is refused, hidden or removed because of its age; check the clock (`timedatectl`, NTP)"
     )
 }
 
-/// Logs when the clock becomes doubted or stops being doubted, and counts the samples that a lowered limit hides.
-/// Runs until `stopped` resolves.
-pub async fn watch(app: Arc<App>, stopped: impl Future<Output = ()>) {
-    let mut stopped = std::pin::pin!(stopped);
+/// Logs when the clock becomes doubted or stops being doubted.
+pub async fn watch(clock: Clock) {
     let mut doubted = None;
     loop {
-        let doubt = app.clock.doubt();
+        let doubt = clock.doubt();
         match (doubted, doubt) {
             (before, now) if before == now.map(Doubt::word) => {}
-            (_, Some(doubt)) => tracing::warn!("{}", sentence(doubt)),
+            (_, Some(doubt)) => tracing::warn!("{}", message(doubt)),
             (_, None) => tracing::info!("nothing contradicts this machine's clock any more"),
         }
         doubted = doubt.map(Doubt::word);
-        if let Some(engine) =
-            app.opened().map(|db| db.engine.clone()).filter(|engine| engine.shortened().is_some())
-        {
-            let app = app.clone();
-            // The panic hook logs a panic.
-            let _ = tokio::task::spawn_blocking(move || app.shortening.count(&engine)).await;
-        }
-        tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => {}
-            () = &mut stopped => return,
-        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Converts the clock's state to the API type.
+pub fn describe(machine: &Clock) -> api::Clock {
+    let (standing, doubt) = match machine.standing() {
+        Standing::Confirmed => ("confirmed", None),
+        Standing::Unconfirmed => ("unconfirmed", None),
+        Standing::Doubted(doubt) => ("doubted", Some(message(doubt))),
+    };
+    let nodes = machine
+        .nodes()
+        .into_iter()
+        .map(|(node, ahead_ms)| (cluster::placement::NodeId(node).to_string(), ahead_ms))
+        .collect();
+    api::Clock {
+        now: time::print_rfc3339(machine.now()),
+        standing: standing.to_owned(),
+        doubt,
+        nodes_ahead_ms: nodes,
     }
 }

@@ -56,6 +56,17 @@ fn boot_seconds() -> Option<f64> {
     stat.lines().find_map(|l| l.strip_prefix("btime "))?.trim().parse().ok()
 }
 
+/// Returns the number of CPUs available to this process. Cached, because the lookup reads several files.
+pub fn cpus() -> u64 {
+    static CPUS: OnceLock<u64> = OnceLock::new();
+    *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, |n| n.get() as u64))
+}
+
+/// Returns the memory available to this process divided by `parts`, in bytes, or `u64::MAX` if it is unknown.
+pub fn memory_share(parts: u64) -> u64 {
+    memory_bytes().map_or(u64::MAX, |bytes| bytes / parts)
+}
+
 /// Returns the memory available to this process: the smaller of physical memory and the cgroup limit. Cached.
 pub fn memory_bytes() -> Option<u64> {
     static BYTES: OnceLock<Option<u64>> = OnceLock::new();

@@ -3,10 +3,9 @@
 //! Settings that are read on every request take effect immediately. Settings that are read only at startup keep their
 //! values, and the log lists them. An invalid configuration changes nothing.
 
-use crate::app::App;
 use crate::config::{Config, Error, Limits, Sources};
 use crate::log;
-use crate::security::Loaded;
+use crate::security::{Loaded, Security};
 use model::Timestamp;
 use parking_lot::RwLock;
 use std::ops::Deref;
@@ -17,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// Replaced configurations are leaked, because a request may still be reading them. Each is a few KiB, and only a
 /// reload that changes something creates one.
-pub struct InForce {
+pub struct LiveConfig {
     now: RwLock<&'static Config>,
     sources: OnceLock<Sources>,
     last_load: RwLock<(bool, Timestamp)>,
@@ -32,7 +31,7 @@ pub struct Reloaded {
     pub restart: Vec<String>,
 }
 
-impl Deref for InForce {
+impl Deref for LiveConfig {
     type Target = Config;
 
     fn deref(&self) -> &Config {
@@ -40,9 +39,9 @@ impl Deref for InForce {
     }
 }
 
-impl InForce {
-    pub fn new(config: Config) -> InForce {
-        InForce {
+impl LiveConfig {
+    pub fn new(config: Config) -> LiveConfig {
+        LiveConfig {
             now: RwLock::new(Box::leak(Box::new(config))),
             sources: OnceLock::new(),
             last_load: RwLock::new((true, crate::time::now())),
@@ -54,7 +53,7 @@ impl InForce {
         *self.last_load.read()
     }
 
-    /// Records the sources that [`InForce::reload`] reads. Panics if called twice.
+    /// Records the sources that [`LiveConfig::reload`] reads. Panics if called twice.
     pub fn read_from(&self, sources: Sources) {
         assert!(self.sources.set(sources).is_ok(), "BUG: a configuration of two sources");
     }
@@ -63,7 +62,7 @@ impl InForce {
     pub fn reload(&self) -> Result<Reloaded, Error> {
         let Some(sources) = self.sources.get() else { return Ok(Reloaded::default()) };
         let (before, wanted) = (&**self, Config::load(sources)?);
-        let next = changeable(before, &wanted);
+        let next = reloadable(before, &wanted);
         let differ = |a: &Config, b: &Config| -> Vec<String> {
             a.values().zip(b.values()).filter(|(a, b)| a != b).map(|((key, _), _)| key).collect()
         };
@@ -85,7 +84,7 @@ impl InForce {
 }
 
 /// Returns `before` with the reloadable settings taken from `wanted`.
-fn changeable(before: &Config, wanted: &Config) -> Config {
+fn reloadable(before: &Config, wanted: &Config) -> Config {
     let limits = &wanted.limits;
     Config {
         log_level: wanted.log_level,
@@ -122,18 +121,18 @@ fn changeable(before: &Config, wanted: &Config) -> Config {
 }
 
 /// Reloads the configuration and credentials, and logs the result.
-pub fn run(app: &App) -> anyhow::Result<Reloaded> {
-    let read = Loaded::read(&app.config).and_then(|credentials| Ok((credentials, app.config.reload()?)));
+pub fn run(config: &LiveConfig, security: &Security) -> anyhow::Result<Reloaded> {
+    let read = Loaded::read(config).and_then(|credentials| Ok((credentials, config.reload()?)));
     let (credentials, reloaded) = read.inspect_err(|error| {
-        app.config.last_load.write().0 = false;
+        config.last_load.write().0 = false;
         tracing::error!(
             error = format!("{error:#}"),
             "the configuration was read again and has a mistake: nothing is changed"
         );
     })?;
-    *app.config.last_load.write() = (true, crate::time::now());
-    app.security.apply(credentials);
-    log::set_level(app.config.log_level);
+    *config.last_load.write() = (true, crate::time::now());
+    security.apply(credentials);
+    log::set_level(config.log_level);
     tracing::info!(changed = reloaded.changed.join(", "), "the configuration was read again");
     if !reloaded.restart.is_empty() {
         let keys = reloaded.restart.join(", ");
@@ -143,12 +142,12 @@ pub fn run(app: &App) -> anyhow::Result<Reloaded> {
 }
 
 /// Spawns a task that reloads on every SIGHUP. Once this returns, SIGHUP no longer terminates the process.
-pub fn at_signals(app: Arc<App>) -> std::io::Result<()> {
+pub fn on_sighup(config: Arc<LiveConfig>, security: Arc<Security>) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
             // `run` logs any error.
-            let _ = run(&app);
+            let _ = run(&config, &security);
         }
     });
     Ok(())
@@ -166,7 +165,7 @@ mod tests {
             let write = |value: &str| std::fs::write(&file, format!("{}: {value}", line.key)).unwrap();
             write("one");
             let sources = Sources { file: Some(file.clone()), ..Sources::default() };
-            let config = InForce::new(Config::load(&sources).unwrap());
+            let config = LiveConfig::new(Config::load(&sources).unwrap());
             config.read_from(sources);
             write("other");
             assert_eq!(config.reload().unwrap().restart, [line.key]);
@@ -181,7 +180,7 @@ mod tests {
         write("join_token: one\nlimits:\n  query_timeout: 20s\n");
         let flags = vec![("log_level", "warn".to_string())];
         let sources = Sources { file: Some(file.clone()), flags, ..Sources::default() };
-        let config = InForce::new(Config::load(&sources).unwrap());
+        let config = LiveConfig::new(Config::load(&sources).unwrap());
         config.read_from(sources);
         assert_eq!(config.reload().unwrap(), Reloaded::default());
 

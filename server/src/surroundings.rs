@@ -1,6 +1,6 @@
 //! Startup checks of the process's environment: the open file limit, memory, and the data directory's file system.
 
-use crate::app::{App, VERSION};
+use crate::VERSION;
 use crate::config::Config;
 use crate::process;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -34,12 +34,11 @@ fn connections_of(wanted: u64, files_max: u64) -> u64 {
 }
 
 /// Logs the available resources for later diagnosis, and warns about a low file limit or a volatile file system.
-pub fn log(app: &App) {
-    let config = &app.config;
+pub fn log(config: &Config) {
     let (files_max, connections) = (files_max(), connections_max(config));
     tracing::info!(
         version = VERSION,
-        cpus = crate::app::cpus(),
+        cpus = process::cpus(),
         memory_bytes = process::memory_bytes().unwrap_or(0),
         files_max,
         "starting"

@@ -103,7 +103,7 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
 fn analyze(dir: &Path, limit: usize) -> anyhow::Result<Value> {
     let engine = open(dir)?;
     let mut body = crate::http::json::Json::default();
-    crate::http::status::write_tsdb(&mut body, &engine, limit);
+    crate::http::status::write_tsdb(&mut body, &engine.stats(), &engine.cardinality(limit));
     serde_json::from_slice(&body.0).context("BUG: not JSON")
 }
 

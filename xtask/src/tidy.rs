@@ -3,6 +3,7 @@
 //! Formatting and lints are left to rustfmt and clippy.
 
 mod layers;
+mod server;
 mod text;
 
 use crate::workspace;
@@ -39,6 +40,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(layers::purity()?);
     problems.extend(layers::test_features()?);
     problems.extend(text::check(&files, &layers::members(&metadata)));
+    problems.extend(files.iter().flat_map(server::check));
     problems.sort();
     Ok(problems)
 }

@@ -150,7 +150,7 @@ mod tests {
 
     const NODE: &str = "0a0b0c0d0e0f01020304050607080900";
 
-    /// Returns a cluster status in the format of `server/src/http/overview.rs`.
+    /// Returns a cluster status in the format of `database/src/admin/status.rs`.
     fn status() -> Value {
         let address = |instance: &str| format!("{instance}.metrics-nodes.db.svc:7421");
         json!({

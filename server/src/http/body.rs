@@ -2,17 +2,14 @@
 
 use super::Rejected;
 use super::error::ApiError;
-use crate::gate::Gate;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
+use database::{BODY_UNIT_BYTES, Gate};
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
-
-/// Bytes of body memory per [`Gate`] unit.
-pub const STEP: u64 = 64 << 10;
 
 /// Grace period before the minimum upload rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
@@ -25,7 +22,7 @@ pub struct Bounds<'a> {
     pub key: &'static str,
     /// Minimum average upload rate after the grace period, in bytes per second.
     pub rate_min: u64,
-    /// Memory budget shared by all bodies, in units of [`STEP`].
+    /// Memory budget shared by all bodies, in units of [`BODY_UNIT_BYTES`].
     pub memory: Option<&'a Gate>,
 }
 
@@ -91,9 +88,9 @@ pub async fn receive(
             // Reserve up to the announced length, but at most twice the bytes received. This keeps waits rare without
             // trusting the header.
             let wanted = announced.unwrap_or(len).min(len * 2).max(len) - held;
-            let steps = wanted.div_ceil(STEP);
-            permits.push(memory.enter(steps).await?);
-            held += steps * STEP;
+            let units = wanted.div_ceil(BODY_UNIT_BYTES);
+            permits.push(memory.enter(units).await?);
+            held += units * BODY_UNIT_BYTES;
         }
         if into.capacity() == 0 {
             into.reserve(announced.unwrap_or(0).min(len * 2) as usize);

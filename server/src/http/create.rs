@@ -1,8 +1,7 @@
 //! `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.
 
-use super::commands::failed;
 use super::error::{ApiError, Kind};
-use super::operations::answer;
+use super::json::answer;
 use super::params::NoParams;
 use crate::app::App;
 use axum::Json;
@@ -30,7 +29,7 @@ fn describe(facts: Facts) -> api::Created {
 
 /// Builds the error response. A 409 also carries the node and cluster ids in `data`.
 fn refused(error: Error, facts: Facts) -> Response {
-    let error = failed(error);
+    let error = ApiError::from(error);
     if error.kind != Kind::Conflict {
         return error.into_response();
     }

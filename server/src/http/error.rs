@@ -4,6 +4,8 @@ use super::Rejected;
 use super::json::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use cluster::control::ControlError;
+use cluster::state::{Fault, Refusal};
 
 /// `errorType` of Prometheus's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,8 @@ impl Kind {
 }
 
 /// An error response of the HTTP API.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct ApiError {
     pub kind: Kind,
     /// Overrides the default status of `kind`, for example with 413.
@@ -134,15 +137,51 @@ impl From<model::Error> for ApiError {
     }
 }
 
-impl From<query::Error> for ApiError {
-    fn from(error: query::Error) -> ApiError {
+impl From<database::Error> for ApiError {
+    fn from(error: database::Error) -> ApiError {
+        use database::Error::*;
+        let message = error.to_string();
         match error {
-            query::Error::Parse(e) => ApiError::parameter("query", e),
-            query::Error::BadData(message) => ApiError::bad_data(message),
-            query::Error::Execution(message) => ApiError::new(Kind::Execution, message),
-            query::Error::Canceled => ApiError::new(Kind::Canceled, "query was canceled"),
-            query::Error::Source(e) => e.into(),
+            Data(error) => error.into(),
+            Control(error) => error.into(),
+            Decode(refusal) => {
+                ApiError { rejected: refusal.limit.map(Rejected::by), ..ApiError::bad_data(message) }
+            }
+            Query(query::Error::Parse(_)) => ApiError::parameter("query", message),
+            Query(query::Error::BadData(_)) | Invalid(_) => ApiError::bad_data(message),
+            Query(query::Error::Canceled) | Stopped => ApiError::new(Kind::Canceled, message),
+            Query(_) => ApiError::new(Kind::Execution, message),
+            Overloaded { key, retry_after_s, .. } => {
+                ApiError::busy(message, retry_after_s).by(Rejected::by(key))
+            }
+            Timeout { key, .. } => ApiError::new(Kind::Timeout, message).by(Rejected::by(key)),
+            NotFound(_) => ApiError::new(Kind::NotFound, message),
+            Conflict(_) => ApiError::new(Kind::Conflict, message),
+            Panicked => ApiError::new(Kind::Internal, message),
         }
+    }
+}
+
+impl From<cluster::node::Error> for ApiError {
+    fn from(error: cluster::node::Error) -> ApiError {
+        use cluster::node::Error;
+        let (outcome, message, cause) = match &error {
+            Error::Unconfirmed(cause) => ("unknown", error.to_string(), &**cause),
+            _ => ("not_committed", format!("this request changed nothing: {error}"), &error),
+        };
+        let busy = match cause {
+            Error::Control(ControlError::Refused(Refusal { fault, text })) => {
+                return match fault {
+                    Fault::NotFound => ApiError::new(Kind::NotFound, text),
+                    Fault::Conflict => ApiError::new(Kind::Conflict, text),
+                    Fault::Invalid | Fault::Limit | Fault::Directory(_) => ApiError::bad_data(text),
+                };
+            }
+            Error::Refused(stop) => return ApiError::new(Kind::Internal, stop.to_string()),
+            Error::Control(ControlError::NoMajority { .. }) => ApiError::busy(message, 60),
+            _ => ApiError::busy(format!("{message}; reads and writes go on meanwhile"), 5),
+        };
+        ApiError { outcome: Some(outcome), ..busy }
     }
 }
 

@@ -1,6 +1,6 @@
 //! `/api/v1/features`: the supported features, by category.
 
-use super::status::data;
+use super::json::data;
 use crate::app::App;
 use axum::extract::State;
 use axum::response::Response;

@@ -5,16 +5,15 @@ use super::error::ApiError;
 use super::json::put_float;
 use super::params::Params;
 use super::query::lookback_ms;
-use crate::node::query_options;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
+use database::Scan;
 use ingest::exposition::encode;
 use model::labels::{METRIC_NAME, is_legacy_name};
-use model::{Error, Histogram, Labels, MetricType, Samples, Selection, SeriesId, TimeRange, value};
+use model::{Histogram, Labels, MetricType, Samples, TimeRange, value};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Content type of the text exposition format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -108,7 +107,7 @@ fn protobuf(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
 /// Returns the newest samples by family. Omits series that are stale or have no sample within the lookback window.
 fn families(context: &Context, params: &Params) -> Result<BTreeMap<String, Family>, ApiError> {
     let selectors = params.selectors().map_err(|error| ApiError::parameter("match[]", error.message))?;
-    let options = query_options(&context.app.config);
+    let options = &context.reader.settings.query;
     // VictoriaMetrics takes a time range here, too.
     let max = params.optional_time("end")?.unwrap_or(context.now).0;
     let lookback_ms = lookback_ms(params)?.unwrap_or(options.lookback_ms);
@@ -116,35 +115,21 @@ fn families(context: &Context, params: &Params) -> Result<BTreeMap<String, Famil
     if max < min {
         return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
     }
-    let range = TimeRange::new(min, max);
-    let selections: Vec<Selection> = selectors
-        .into_iter()
-        .map(|matchers| Selection { matchers, range, series_max: options.series_max, shards: None })
-        .collect();
-    let (mut samples, mut seen) = (Samples::default(), HashSet::<SeriesId>::new());
+    let mut scan = Scan::new(&selectors, TimeRange::new(min, max), options.series_max, None);
+    let mut samples = Samples::default();
     // Group by family: a family's series must be adjacent, under a single TYPE line.
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let types: BTreeMap<String, MetricType> =
-        context.source.metadata(None)?.into_iter().map(|known| (known.family, known.metric_type)).collect();
-    for set in context.source.select_all(&selections)? {
-        for index in 0..set.len() {
-            if context.cancel.load(Ordering::Relaxed) {
-                return Err(Error::Canceled.into());
-            }
-            if !seen.insert(set.id(index)) {
-                continue;
-            }
-            set.read(index, range, &mut samples)?;
-            let labels = set.labels(index);
-            let (Some(name), Some((timestamp, value))) = (labels.metric_name(), newest(&samples)) else {
-                continue;
-            };
-            let family = families.entry(family(name, &types).to_owned()).or_insert_with_key(|name| Family {
-                known: types.get(name).copied().unwrap_or_default(),
-                series: Vec::new(),
-            });
-            family.series.push(Newest { labels, timestamp, value });
-        }
+        context.reader.metadata(None)?.into_iter().map(|known| (known.family, known.metric_type)).collect();
+    while let Some(labels) = scan.next(context.reader, &mut samples)? {
+        let (Some(name), Some((timestamp, value))) = (labels.metric_name(), newest(&samples)) else {
+            continue;
+        };
+        let family = families.entry(family(name, &types).to_owned()).or_insert_with_key(|name| Family {
+            known: types.get(name).copied().unwrap_or_default(),
+            series: Vec::new(),
+        });
+        family.series.push(Newest { labels, timestamp, value });
     }
     for family in families.values_mut() {
         family.series.sort_unstable_by(|a, b| (a.name(), &a.labels).cmp(&(b.name(), &b.labels)));

@@ -2,14 +2,15 @@
 //!
 //! Lines are stored as they arrive, so the size of a body is unlimited. An error therefore says how much was stored.
 
-use super::body::{Incoming, STEP};
+use super::body::Incoming;
 use super::params::Params;
-use super::write::{self, Failure, Way, answer, answer_with, text};
+use super::write::{self, Failure, RequestWriter, answer, answer_with, text};
 use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
+use database::{BODY_UNIT_BYTES, Error};
 use flate2::write::MultiGzDecoder;
 use ingest::{Import, Refusal, Stored, exposition};
 use model::{Batch, Timestamp};
@@ -23,20 +24,20 @@ use tokio::time::Instant;
 const COMPRESSED_BYTES: usize = 1 << 10;
 
 /// Maximum time that an import keeps retrying one batch while the node is busy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally gzipped.
 pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
-    exposed(&app, request, Vec::new(), None).await
+    import_exposition(&app, request, Vec::new(), None).await
 }
 
-/// Returns the parameters of [`exposed`].
-pub(super) fn exposed_params() -> Vec<&'static str> {
+/// Returns the parameters of [`import_exposition`].
+pub(super) fn exposition_params() -> Vec<&'static str> {
     [&["timestamp", "timestamp_unit"][..], &write::PARAMS].concat()
 }
 
 /// Stores a body in a Prometheus exposition format, with `labels` on every series, followed by the lines in `trailer`.
-pub(super) async fn exposed(
+pub(super) async fn import_exposition(
     app: &Arc<App>,
     request: Request<Body>,
     labels: Vec<(String, String)>,
@@ -45,15 +46,17 @@ pub(super) async fn exposed(
     let (parts, body) = request.into_parts();
     let begin = || {
         let params = Params::of_url(&parts);
-        let (way, extra_labels) = Way::open(app, &parts, &params, &exposed_params(), labels)?;
-        let default_timestamp = crate::time::now().0;
-        let mut options = exposition::Options { default_timestamp, extra_labels, ..Default::default() };
+        let writer = RequestWriter::open(app, &parts, &params, &exposition_params(), labels)?;
+        let mut options =
+            exposition::Options { default_timestamp: crate::time::now().0, ..Default::default() };
         options.timestamp(params.get("timestamp"), params.get("timestamp_unit"))?;
-        let stamped = Some(Timestamp(options.default_timestamp));
-        let mut import =
-            Import::exposition(text(&parts.headers, header::CONTENT_TYPE), options, app.ingest());
-        import.trailer = trailer;
-        Ok(Upload { stamped, is_text: true, ..Upload::new(app, way, import) })
+        let assigned_time = Some(Timestamp(options.default_timestamp));
+        let mut upload = Upload::new(app, writer, |extra_labels, limits| {
+            let content_type = text(&parts.headers, header::CONTENT_TYPE);
+            Import::exposition(content_type, exposition::Options { extra_labels, ..options }, limits)
+        });
+        upload.import.trailer = trailer;
+        Ok(Upload { assigned_time, is_text: true, ..upload })
     };
     run(begin(), &parts.headers, body).await
 }
@@ -61,8 +64,8 @@ pub(super) async fn exposed(
 /// `POST /api/v1/import`: imports JSON lines, optionally gzipped.
 pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
-    let opened = Way::open(&app, &parts, &Params::of_url(&parts), &write::PARAMS, Vec::new());
-    let upload = opened.map(|(way, labels)| Upload::new(&app, way, Import::json_lines(labels, app.ingest())));
+    let writer = RequestWriter::open(&app, &parts, &Params::of_url(&parts), &write::PARAMS, Vec::new());
+    let upload = writer.map(|writer| Upload::new(&app, writer, Import::json_lines));
     run(upload.map_err(Failure::Api), &parts.headers, body).await
 }
 
@@ -92,15 +95,15 @@ async fn run(upload: Result<Upload<'_>, Failure>, headers: &HeaderMap, body: Bod
 /// An import in progress.
 struct Upload<'a> {
     app: &'a App,
-    way: Way<'a>,
+    writer: RequestWriter<'a>,
     import: Import,
     /// The timestamp of samples that have none.
-    stamped: Option<Timestamp>,
+    assigned_time: Option<Timestamp>,
     /// Whether the body is in an exposition format. Those may be buffered, and are mostly sent by clients that do not
     /// wait long.
     is_text: bool,
     batch: Arc<Batch>,
-    /// One permit for each [`STEP`] of buffered text.
+    /// One permit for each [`BODY_UNIT_BYTES`] of buffered text.
     memory: Vec<OwnedSemaphorePermit>,
     stored: Stored,
     /// Number of lines whose samples are in `stored`.
@@ -108,9 +111,15 @@ struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    fn new(app: &'a App, way: Way<'a>, import: Import) -> Upload<'a> {
+    /// `import` creates the decoder, which takes over the scope's labels and adds them while it parses.
+    fn new(
+        app: &'a App,
+        mut writer: RequestWriter<'a>,
+        import: impl FnOnce(Vec<(String, String)>, ingest::Limits) -> Import,
+    ) -> Upload<'a> {
+        let import = import(std::mem::take(&mut writer.scope.labels), writer.db.settings().ingest);
         let (batch, memory, stored) = (Arc::default(), Vec::new(), Stored::nothing());
-        Upload { app, way, import, stamped: None, is_text: false, batch, memory, stored, lines: 0 }
+        Upload { app, writer, import, assigned_time: None, is_text: false, batch, memory, stored, lines: 0 }
     }
 
     async fn receive(&mut self, headers: &HeaderMap, body: Body) -> Result<(), Failure> {
@@ -155,10 +164,10 @@ impl<'a> Upload<'a> {
         if self.is_text {
             // The gate is guaranteed to hold one body of the maximum size, but no more.
             let held = (self.import.waiting() as u64).min(self.app.config.limits.write_body_bytes_max.0);
-            let steps = held.div_ceil(STEP) as usize;
-            self.memory.truncate(steps);
-            while self.memory.len() < steps {
-                self.memory.push(self.app.bodies.enter(1).await?);
+            let units = held.div_ceil(BODY_UNIT_BYTES) as usize;
+            self.memory.truncate(units);
+            while self.memory.len() < units {
+                self.memory.push(self.app.resources.bodies.enter(1).await?);
             }
         }
         Ok(())
@@ -179,16 +188,17 @@ impl<'a> Upload<'a> {
     /// long upload.
     async fn store(&mut self) -> Result<Stored, Failure> {
         let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
-        let until = Instant::now() + if is_short_text { Duration::ZERO } else { PATIENCE };
+        let until = Instant::now() + if is_short_text { Duration::ZERO } else { RETRY_TIMEOUT };
         loop {
-            let decode = |rows: &mut Batch, key| self.import.decode(rows, key);
-            match self.way.store(&mut self.batch, self.stamped, decode).await {
-                Err(Failure::Sink(model::Error::Busy { retry_after_s, .. }))
+            let decode = |rows: &mut Batch, key, _: &ingest::Limits| self.import.decode(rows, key);
+            match self.writer.db.write(&self.writer.scope, &mut self.batch, self.assigned_time, decode).await
+            {
+                Err(Error::Data(model::Error::Busy { retry_after_s, .. }))
                     if Instant::now() + Duration::from_secs(retry_after_s.into()) < until =>
                 {
                     tokio::time::sleep(Duration::from_secs(retry_after_s.into())).await;
                 }
-                outcome => return outcome,
+                outcome => return Ok(outcome?),
             }
         }
     }

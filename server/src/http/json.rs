@@ -5,6 +5,7 @@
 
 use super::error::ApiError;
 use super::histogram;
+use axum::response::{IntoResponse, Response};
 use model::{Exemplar, Labels, Metadata};
 use query::{Point, Value, number};
 
@@ -286,6 +287,22 @@ pub fn put_float(out: &mut Vec<u8>, value: f64) {
     } else {
         number::put_plain(out, value);
     }
+}
+
+/// Returns a success response. The `write` callback writes its `data` field.
+pub fn data(write: impl FnOnce(&mut Json)) -> Response {
+    let body = success(&Notes::default(), |json| {
+        write(json);
+        Ok(())
+    });
+    body.map(super::json_response).into_response()
+}
+
+/// Returns a success response with `value` as its `data`.
+pub fn answer(value: &impl serde::Serialize) -> Response {
+    data(|json| {
+        json.value(value);
+    })
 }
 
 #[cfg(test)]

@@ -1,17 +1,15 @@
 //! The HTTP API: Prometheus's API, matched exactly, plus Sarsen's own endpoints.
 //!
 //! ```text
-//! serve ── accept loop ── front ── count ── access ── write      decode and append on this thread, await the fsync
-//!                                                 └── endpoint   parse parameters, take a query permit, then on a
-//!                                                                blocking thread: evaluate, write JSON, compress
+//! serve ── accept loop ── front ── count ── access ── write      receive the body, then `Database::write`
+//!                                                 ├── endpoint   parse parameters, then `Database::query`
+//!                                                 └── admin
 //! ```
 
 pub mod access;
-mod autopilot;
+mod admin;
 pub mod body;
 mod cardinality;
-mod cluster;
-mod commands;
 mod create;
 mod deletion;
 mod endpoint;
@@ -28,8 +26,6 @@ mod import;
 pub mod json;
 mod linger;
 mod lookup;
-mod operations;
-mod overview;
 mod page;
 pub mod params;
 mod pieces;
@@ -38,13 +34,11 @@ mod queries;
 mod query;
 mod read;
 mod reload;
-pub mod retention;
 mod rules;
 mod scope;
 mod scraping;
 mod search;
 pub mod serve;
-mod snapshot;
 mod socket;
 pub mod status;
 mod target;
@@ -60,7 +54,9 @@ use axum::http::StatusCode;
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post};
+use database::Database;
 use endpoint::{Handler, Read};
+use error::ApiError;
 use params::NoParams;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -69,7 +65,7 @@ const JSON: &str = "application/json";
 
 /// Returns every route with its access rule.
 ///
-/// A handler that reads series takes [`Read`], one that writes them opens a [`write::Way`], and one that administers
+/// A handler that reads series takes [`Read`], one that writes them opens a [`write::RequestWriter`], and one that administers
 /// takes [`params::Typed`]. Tests walk this table and check each route's treatment of parameters.
 pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let answer = |content_type, handler: Handler| move |read: Read| read.answer(content_type, handler);
@@ -128,37 +124,37 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/tsdb/blocks", read_only(status::blocks)),
         ("/api/v1/status/walreplay", get(status::wal_replay)),
         ("/api/v1/status/node", get(status::node)),
-        ("/api/v1/status/cluster", get(cluster::status)),
-        ("/api/v1/status/placement", get(cluster::placement)),
-        ("/api/v1/status/digests", read_only(cluster::digests)),
+        ("/api/v1/status/cluster", get(status::cluster)),
+        ("/api/v1/status/placement", get(status::placement)),
+        ("/api/v1/status/digests", read_only(status::digests)),
         ("/api/v1/status/cardinality", read(cardinality::cardinality)),
         ("/api/v1/status/queries", get(queries::list)),
-        ("/api/v1/admin/jobs", get(operations::jobs)),
-        ("/api/v1/admin/jobs/{id}", get(operations::job)),
+        ("/api/v1/admin/jobs", get(admin::jobs)),
+        ("/api/v1/admin/jobs/{id}", get(admin::job)),
         ("/", get(status::index)),
         ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
         ("/federate", get(federate::federate)),
     ];
     let settings = vec![
-        ("/api/v1/admin/namespaces", get(cluster::namespaces).post(cluster::apply_namespaces)),
-        ("/api/v1/admin/cluster/autopilot", get(autopilot::get).post(autopilot::pause)),
-        ("/api/v1/admin/cluster/lease", get(autopilot::get).post(autopilot::hold)),
+        ("/api/v1/admin/namespaces", get(admin::namespaces).post(admin::apply_namespaces)),
+        ("/api/v1/admin/cluster/autopilot", get(admin::autopilot).post(admin::pause_autopilot)),
+        ("/api/v1/admin/cluster/lease", get(admin::autopilot).post(admin::hold_lease)),
     ];
     let administration = vec![
-        ("/api/v1/admin/namespaces/{name}", delete(cluster::delete_namespace)),
-        ("/api/v1/admin/purge", post(retention::purge)),
+        ("/api/v1/admin/namespaces/{name}", delete(admin::delete_namespace)),
+        ("/api/v1/admin/purge", post(admin::purge)),
         ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
         (
             "/api/v1/admin/tsdb/clean_tombstones",
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
-        ("/api/v1/admin/tsdb/snapshot", post(snapshot::snapshot).put(snapshot::snapshot)),
+        ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
         ("/api/v1/admin/cluster/create", post(create::create)),
-        ("/api/v1/admin/cluster/throttle", post(operations::throttle)),
-        ("/api/v1/admin/cluster/{operation}", post(operations::start)),
-        ("/api/v1/admin/jobs/{id}/{step}", post(operations::step)),
+        ("/api/v1/admin/cluster/throttle", post(admin::throttle)),
+        ("/api/v1/admin/cluster/{operation}", post(admin::start_operation)),
+        ("/api/v1/admin/jobs/{id}/{step}", post(admin::change_job)),
         ("/drain", get(drain).post(drain)),
         ("/-/reload", post(reload::reload).put(reload::reload)),
     ];
@@ -173,6 +169,13 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         group.into_iter().map(move |(path, methods)| (path, access, methods))
     };
     groups.into_iter().flat_map(each).collect()
+}
+
+impl App {
+    /// Returns the database, or a 503 error with the startup progress.
+    fn database(&self) -> Result<&Arc<Database>, ApiError> {
+        self.opened().ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
+    }
 }
 
 /// Builds the router with all routes and middleware.

@@ -11,7 +11,7 @@ pub use typed::{NoParams, Typed};
 use super::error::ApiError;
 use crate::time;
 use axum::http::HeaderMap;
-use cluster::quorum::Consistency;
+use database::Consistency;
 use model::{Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
 use std::collections::BTreeMap;

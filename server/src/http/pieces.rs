@@ -8,13 +8,10 @@
 
 use super::error::ApiError;
 use super::gzip;
-use super::operations::run_blocking;
 use super::socket::Needed;
-use crate::app::{App, Database};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use cluster::node::ReadOptions;
-use model::{Error, Source};
+use database::{Database, Error, Reader, Scope};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -31,19 +28,15 @@ pub trait Pieces: Send + 'static {
     /// Description of the response, for log messages.
     const NAME: &str;
 
-    /// Produces the next piece. May block.
-    fn next(&mut self, source: &dyn Source) -> Result<Vec<u8>, Error>;
-
-    /// Returns whether all pieces have been produced.
-    fn is_done(&self) -> bool;
+    /// Returns the next piece, and whether it is the last. May block.
+    fn next(&mut self, reader: &Reader) -> Result<(Vec<u8>, bool), Error>;
 }
 
 /// Streams all pieces as a response. An error in the first piece is returned, so it can set the HTTP status. A later
 /// error aborts the body, so that the client cannot mistake it for complete. Stops when the client disconnects.
 pub async fn respond<P: Pieces>(
-    app: Arc<App>,
     db: Arc<Database>,
-    options: ReadOptions,
+    scope: Scope,
     needed: Option<Needed>,
     mut gzip: Option<gzip::Stream>,
     pieces: P,
@@ -53,8 +46,9 @@ pub async fn respond<P: Pieces>(
     tokio::spawn(async move {
         let _needed = needed;
         let (mut left, mut held) = (Some(pieces), Vec::new());
-        while let Some(pieces) = left.take() {
-            let (mut bytes, rest) = match next(&app, &db, options, pieces).await {
+        while let Some(mut pieces) = left.take() {
+            let next = db.query_piece(scope.clone(), move |reader| Ok((pieces.next(reader)?, pieces)));
+            let ((mut bytes, is_last), rest) = match next.await.map_err(ApiError::from) {
                 Ok(next) => next,
                 Err(error) => {
                     tracing::warn!("{} broke off: {}", P::NAME, error.message);
@@ -62,7 +56,7 @@ pub async fn respond<P: Pieces>(
                 }
             };
             bytes.splice(..0, held.drain(..));
-            if !rest.is_done() {
+            if !is_last {
                 held = bytes.split_off(bytes.len().saturating_sub(HELD_BYTES));
                 left = Some(rest);
             }
@@ -79,22 +73,4 @@ pub async fn respond<P: Pieces>(
     let first = made.next().await.transpose()?;
     let all = tokio_stream::iter(first.map(Ok)).chain(made.map(|piece| piece.map_err(|error| error.message)));
     Ok(Body::from_stream(all).into_response())
-}
-
-/// Produces the next piece on a blocking thread while holding a query permit.
-async fn next<P: Pieces>(
-    app: &App,
-    db: &Database,
-    options: ReadOptions,
-    mut pieces: P,
-) -> Result<(Vec<u8>, P), ApiError> {
-    let permit = app.queries.enter(1).await?;
-    db.cluster.before_read(app.config.limits.query_timeout).await?;
-    let source = db.cluster.source(options);
-    let work = move || {
-        let _permit = permit;
-        let piece = pieces.next(&*source)?;
-        Ok::<_, Error>((piece, pieces))
-    };
-    Ok(run_blocking(|| Ok(work())).await??)
 }

@@ -3,7 +3,7 @@
 //! The Pushgateway repeats pushed values on every scrape, forever. Here a push stores one ordinary sample per series,
 //! so queries must look back for it, for example with `last_over_time`.
 
-use super::import::{exposed, exposed_params};
+use super::import::{exposition_params, import_exposition};
 use super::params::Params;
 use super::write::answer;
 use crate::app::App;
@@ -25,14 +25,14 @@ pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Respon
     // Alerts use this metric to detect jobs that have stopped running.
     let now = crate::time::now().0 as f64 / 1000.0;
     let pushed = format!("# TYPE push_time_seconds gauge\npush_time_seconds {now}\n");
-    let response = exposed(&app, request, group, Some(pushed)).await;
+    let response = import_exposition(&app, request, group, Some(pushed)).await;
     // The Go client treats only 200 and 202 as success.
     if response.status().is_success() { StatusCode::OK.into_response() } else { response }
 }
 
 /// `DELETE /metrics/job/…`: succeeds without deleting anything. There is no group state, and stored samples are kept.
 pub async fn forget(uri: Uri, params: Params) -> Response {
-    match (group(uri.path()), params.only(&exposed_params())) {
+    match (group(uri.path()), params.only(&exposition_params())) {
         (Err(refusal), _) => answer(None, Err(refusal.into())),
         (_, Err(error)) => answer(None, Err(error.into())),
         _ => StatusCode::ACCEPTED.into_response(),

@@ -1,20 +1,20 @@
 //! Endpoints that list and stop this node's queries.
 
 use super::error::{ApiError, Kind};
-use super::operations::answer;
+use super::json::answer;
 use super::params::{NoParams, Params};
 use crate::app::App;
-use crate::query_log::shorten;
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
+use database::query_log::shorten;
 use model::Timestamp;
 use std::sync::Arc;
 
 /// `GET /api/v1/status/queries`. Needs no query permit, so it works even when the query gate is full.
 pub async fn list(State(app): State<Arc<App>>) -> Response {
-    answer(&app.query_log.list())
+    answer(&app.resources.query_log.list())
 }
 
 /// `POST /api/v1/admin/queries/{id}/stop`
@@ -23,7 +23,7 @@ pub async fn stop(
     Path(id): Path<String>,
     _: NoParams,
 ) -> Result<StatusCode, ApiError> {
-    if id.parse().is_ok_and(|id| app.query_log.stop(id)) {
+    if id.parse().is_ok_and(|id| app.resources.query_log.stop(id)) {
         tracing::info!(id, "stopped a query on request");
         return Ok(StatusCode::NO_CONTENT);
     }

@@ -8,7 +8,7 @@ use super::json::{self, Json, Notes};
 use super::params::Params;
 use super::tree;
 use crate::time;
-use model::Limited;
+use model::{Limited, TimeRange};
 use query::{Answer, Point, Value};
 use std::time::Instant;
 
@@ -20,9 +20,9 @@ pub fn instant(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> 
     let limit = params.limit()?;
     let at = params.optional_time("time")?.unwrap_or(context.now);
     let text = text(context, params)?;
-    let settings = settings(context, params)?;
+    let settings = settings(params)?;
     let started = Instant::now();
-    let answer = evaluate(|| engine(context).instant(context.source, text, at, &settings))?;
+    let answer = context.reader.instant(text, at, settings)?;
     respond(context, params, answer, limit, started)
 }
 
@@ -49,24 +49,10 @@ pub fn range(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
         .by(Rejected::by("limits.query_steps_max")));
     }
     let text = text(context, params)?;
-    let settings = settings(context, params)?;
+    let settings = settings(params)?;
     let started = Instant::now();
-    let answer = evaluate(|| engine(context).range(context.source, text, start, end, step, &settings))?;
+    let answer = context.reader.range(text, TimeRange { min: start, max: end }, step, settings)?;
     respond(context, params, answer, limit, started)
-}
-
-/// Creates a query engine with the current limits, which a reload may change.
-fn engine(context: &Context) -> query::Engine {
-    query::Engine::new(crate::node::query_options(&context.app.config))
-}
-
-/// Runs `once`, and retries once on corruption. The first attempt marks the local data as damaged, so the retry reads
-/// it from other replicas.
-fn evaluate(mut once: impl FnMut() -> Result<Answer, query::Error>) -> Result<Answer, query::Error> {
-    match once() {
-        Err(query::Error::Source(model::Error::Corrupt { .. })) => once(),
-        ended => ended,
-    }
 }
 
 /// `/api/v1/query_exemplars`: the exemplars of the series that match any selector in the query.
@@ -80,7 +66,7 @@ pub fn exemplars(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError
     let found = if selectors.is_empty() {
         Limited::default()
     } else {
-        context.source.exemplars(&selectors, range)?
+        context.reader.exemplars(&selectors, range)?
     };
     json::success(&Notes { warnings: found.warnings, ..Notes::default() }, |json| {
         json::exemplars(json, &found.items);
@@ -130,11 +116,11 @@ pub fn lookback_ms(params: &Params) -> Result<Option<i64>, ApiError> {
     Ok((millis > 0).then_some(millis))
 }
 
-fn settings(context: &Context, params: &Params) -> Result<query::Params, ApiError> {
+fn settings(params: &Params) -> Result<query::Params, ApiError> {
     let lookback_ms = lookback_ms(params)?;
     let explain = params.get("explain").is_some_and(|value| !matches!(value, "" | "0" | "false"));
     let by_step = params.get("stats") == Some("all");
-    Ok(query::Params { lookback_ms, cancel: Some(context.cancel.clone()), explain, by_step })
+    Ok(query::Params { lookback_ms, cancel: None, explain, by_step })
 }
 
 fn respond(
@@ -145,7 +131,6 @@ fn respond(
     started: Instant,
 ) -> Result<Vec<u8>, ApiError> {
     let seconds = started.elapsed().as_secs_f64();
-    context.app.metrics.query(answer.samples_read, context.queued);
     if cut(&mut answer.value, limit) {
         answer.warnings.push(TRUNCATED.to_string());
     }
@@ -162,7 +147,7 @@ fn respond(
         json::result(json, &answer.value, bytes_max)?;
         // As in Prometheus, an empty `stats` parameter is ignored.
         if params.get("stats").is_some_and(|stats| !stats.is_empty()) {
-            stats(json, context.queued.as_secs_f64(), seconds, &answer);
+            stats(json, context.reader.queued.as_secs_f64(), seconds, &answer);
         }
         if let Some(part) = &answer.explained {
             json.raw(",\"explain\":").value(&explain::describe(part));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// Reloads the configuration. The response lists the settings that changed and those that need a restart.
 pub async fn reload(State(app): State<Arc<App>>, _: NoParams) -> Response {
-    match reload::run(&app) {
+    match reload::run(&app.config, &app.security) {
         Ok(reloaded) => {
             let mut text = String::new();
             for (keys, what) in [(reloaded.changed, "changed"), (reloaded.restart, "after a restart")] {

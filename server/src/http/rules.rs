@@ -1,8 +1,8 @@
 //! Rule and alert endpoints. Sarsen evaluates no rules, so the lists are empty, but parameters are still validated.
 
 use super::error::ApiError;
+use super::json::data;
 use super::params::Params;
-use super::status::data;
 use axum::response::{IntoResponse, Response};
 
 /// `/api/v1/rules`

@@ -1,8 +1,8 @@
 //! Prometheus's scrape status endpoints. Sarsen has no targets, so they return empty lists in the usual format.
 
 use super::error::ApiError;
+use super::json::data;
 use super::params::{Params, selector};
-use super::status::data;
 use axum::response::{IntoResponse, Response};
 
 /// `/api/v1/targets`

@@ -27,10 +27,10 @@ const TERMS_MAX: usize = 32;
 pub fn metric_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let mut known = HashMap::new();
     if params.flag("include_metadata")? {
-        known = context.source.metadata(None)?.into_iter().map(|one| (one.family.clone(), one)).collect();
+        known = context.reader.metadata(None)?.into_iter().map(|one| (one.family.clone(), one)).collect();
     }
     Search::new(params)?.write(
-        context.source.label_values(METRIC_NAME, &query(context, params)?)?,
+        context.reader.label_values(METRIC_NAME, &query(context, params)?)?,
         &["name"],
         &known,
     )
@@ -39,7 +39,7 @@ pub fn metric_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
 /// `/api/v1/search/label_names`
 pub fn label_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     Search::new(params)?.write(
-        context.source.label_names(&query(context, params)?)?,
+        context.reader.label_names(&query(context, params)?)?,
         &["name"],
         &HashMap::new(),
     )
@@ -51,7 +51,7 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
     // Prometheus's key is `value`. Clients of earlier releases read `name`.
     let keys = ["value", "name"];
     Search::new(params)?.write(
-        context.source.label_values(label, &query(context, params)?)?,
+        context.reader.label_values(label, &query(context, params)?)?,
         &keys,
         &HashMap::new(),
     )
@@ -59,7 +59,7 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
 
 /// Builds the lookup that fetches the candidate names.
 fn query(context: &Context, params: &Params) -> Result<LabelQuery, ApiError> {
-    let limit = usize::try_from(context.app.config.limits.lookup_names_max).unwrap_or(usize::MAX);
+    let limit = context.reader.settings.lookup_names_max;
     let (selectors, range) = (params.selectors()?, params.lookup_range()?);
     Ok(LabelQuery { selectors, range, limit: Some(limit), shards: None })
 }

@@ -1,39 +1,24 @@
-//! Node status endpoints, `/` and `/metrics`.
+//! Status endpoints, `/` and `/metrics`.
 
 use super::endpoint::Context;
 use super::error::ApiError;
-use super::json::{self, Json, Notes};
-use super::json_response;
-use super::operations::answer;
+use super::json::{self, Json, Notes, answer, data};
 use super::page;
 use super::params::Params;
-use super::retention;
-use crate::app::{App, Phase, VERSION};
-use crate::conditions::{self, Conditions};
+use crate::app::{App, Phase};
 use crate::metrics::plain::plain;
-use crate::namespaces;
 use crate::time::print_rfc3339;
+use crate::{VERSION, clock};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use cluster::safety;
-use model::Replica;
+use database::conditions::Conditions;
+use database::{Cardinality, Stats, namespaces};
 use std::sync::Arc;
 
 /// The Prometheus version whose API and PromQL Sarsen implements. Clients use it to decide which features to use.
 pub const PROMETHEUS: &str = "3.14.0";
-
-/// Returns a success response. The `write` callback writes its `data` field.
-pub fn data(write: impl FnOnce(&mut Json)) -> Response {
-    let body = json::success(&Notes::default(), |json| {
-        write(json);
-        Ok(())
-    });
-    match body {
-        Ok(body) => json_response(body),
-        Err(error) => error.into_response(),
-    }
-}
 
 /// `/api/v1/status/buildinfo`. Must not include `features`, or Grafana would detect the server as Mimir.
 pub async fn buildinfo() -> Response {
@@ -57,24 +42,21 @@ pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
         "serverTime": print_rfc3339(crate::time::now()),
         "reloadConfigSuccess": is_loaded,
         "lastConfigTime": print_rfc3339(loaded_at),
-        "timeSeriesCount": app.opened().map_or(0, |db| db.engine.series_count()),
-        "corruptionCount": app.opened().map_or(0, |db| db.engine.damage().len()),
+        "timeSeriesCount": app.opened().map_or(0, |db| db.series_count()),
+        "corruptionCount": app.opened().map_or(0, |db| db.damage_count()),
         "goroutineCount": tokio::runtime::Handle::current().metrics().num_alive_tasks(),
-        "GOMAXPROCS": crate::app::cpus(),
+        "GOMAXPROCS": crate::process::cpus(),
         "GOMEMLIMIT": i64::MAX,
         "GOGC": "",
         "GODEBUG": "",
-        "storageRetention": in_force(&app, "retention"),
+        "storageRetention": setting_in_effect(&app, "retention"),
     }))
 }
 
 /// Returns a setting of the `default` namespace, or the node's configured value while the node is starting.
-fn in_force(app: &App, setting: &str) -> String {
+fn setting_in_effect(app: &App, setting: &str) -> String {
     match app.opened() {
-        Some(db) => {
-            let namespace = db.cluster.view().namespaces.get(namespaces::DEFAULT).copied();
-            namespaces::get(&namespace.unwrap_or_default(), setting)
-        }
+        Some(db) => namespaces::get(&db.default_namespace(), setting),
         None => {
             app.config.values().find(|(key, _)| key == setting).map(|(_, value)| value).unwrap_or_default()
         }
@@ -118,14 +100,13 @@ pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
         return Err(ApiError::bad_data("limit must not exceed 10000"));
     }
     json::success(&Notes::default(), |json| {
-        write_tsdb(json, &db.engine, limit);
+        write_tsdb(json, &db.stats(), &db.head_cardinality(limit));
         Ok(())
     })
 }
 
 /// Appends the `data` of `/api/v1/status/tsdb`.
-pub fn write_tsdb(json: &mut Json, engine: &storage::Engine, limit: usize) {
-    let (stats, top) = (engine.stats(), engine.cardinality(limit));
+pub fn write_tsdb(json: &mut Json, stats: &Stats, top: &Cardinality) {
     let (min, max) = stats.head_range.unwrap_or((i64::MAX, i64::MIN));
     json.raw(&format!(
         "{{\"headStats\":{{\"numSeries\":{},\"numLabelPairs\":{},\"chunkCount\":{},\"minTime\":{min},\"maxTime\":{max}}}",
@@ -146,7 +127,7 @@ pub fn write_tsdb(json: &mut Json, engine: &storage::Engine, limit: usize) {
 
 /// `/api/v1/status/tsdb/blocks`: the blocks on this node.
 pub fn blocks(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
-    let mut blocks = context.unrestricted()?.engine.blocks();
+    let mut blocks = context.unrestricted()?.blocks();
     blocks.sort_unstable_by_key(|block| (block.span.min, block.span.max, block.id));
     json::success(&Notes::default(), |json| {
         json.raw("{\"blocks\":").list(&blocks, |json, block| {
@@ -195,22 +176,22 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
 /// UI, which polls every second.
 pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Response, ApiError> {
     let is_brief = params.flag("brief")?;
-    let stats = app.opened().filter(|_| !is_brief).map(|db| db.engine.stats());
+    let stats = app.opened().filter(|_| !is_brief).map(|db| db.stats());
     let usage = crate::process::Usage::read();
-    let (phase, conditions) = (app.phase(), conditions::now(&app));
+    let (phase, conditions) = (app.phase(), app.conditions());
     let facts = app.node().map(|node| node.facts());
     Ok(answer(&api::NodeStatus {
         version: VERSION.to_owned(),
         state: api::Phase::from_word(phase.word()),
-        reason: conditions::reason(&phase, &conditions),
+        reason: phase.reason_with(&conditions),
         conditions: list_conditions(&conditions),
         node: facts.map(|facts| facts.node.to_string()),
         cluster: facts.and_then(|facts| facts.cluster).map(|cluster| format!("{cluster:032x}")),
         epoch: app.node().and_then(|node| node.view()).map(|view| view.epoch()),
         uptime_seconds: app.started.elapsed().as_secs(),
         data_dir: app.config.data_dir.display().to_string(),
-        retention: in_force(&app, "retention"),
-        durability: in_force(&app, "durability"),
+        retention: setting_in_effect(&app, "retention"),
+        durability: setting_in_effect(&app, "durability"),
         resident_bytes: usage.map(|usage| usage.resident_bytes),
         cpu_seconds: usage.map(|usage| usage.cpu_seconds),
         storage: stats.map(|stats| api::Storage {
@@ -226,8 +207,29 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             suspect: stats.suspect,
         }),
         progress: start_progress(&phase),
-        clock: retention::describe_clock(&app.clock),
+        clock: clock::describe(&app.clock),
     }))
+}
+
+/// `/api/v1/status/cluster`
+pub async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    Ok(answer(&app.database()?.cluster_status()))
+}
+
+/// `/api/v1/status/placement`
+pub async fn placement(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    Ok(answer(&app.database()?.placement()))
+}
+
+/// `/api/v1/status/digests`: two nodes with equal digests for a shard hold the same samples between `start` and `end`.
+pub fn digests(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+    let digests = context.unrestricted()?.digests(params.lookup_range()?)?;
+    let fields: Vec<String> =
+        digests.iter().map(|(shard, digest)| format!("\"{}\":\"{digest:?}\"", shard.0)).collect();
+    json::success(&Notes::default(), |json| {
+        json.raw("{").raw(&fields.join(",")).raw("}");
+        Ok(())
+    })
 }
 
 /// Converts the active conditions to API types.
@@ -257,10 +259,10 @@ pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response 
 }
 
 fn summary(app: &App) -> String {
-    let (phase, conditions) = (app.phase(), conditions::now(app));
-    let mut now = format!("This node: {}.\n", conditions::reason(&phase, &conditions));
+    let (phase, conditions) = (app.phase(), app.conditions());
+    let mut now = format!("This node: {}.\n", phase.reason_with(&conditions));
     if let Some(db) = app.opened() {
-        let (safety, summary) = safety::assess(&super::cluster::view(db));
+        let (safety, summary) = safety::assess(&db.view());
         now = format!("{}: {summary}.\n{now}", safety.title());
     }
     for (condition, text) in &conditions {
@@ -283,9 +285,9 @@ pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Respons
     let accepted =
         headers.get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let (kind, text) = if accepted.contains("application/openmetrics-text") {
-        ("application/openmetrics-text; version=1.0.0; charset=utf-8", app.metrics.text(&app))
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", app.metrics_text())
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", plain(&app.metrics.text(&app)))
+        ("text/plain; version=0.0.4; charset=utf-8", plain(&app.metrics_text()))
     };
     ([(header::CONTENT_TYPE, kind), (header::VARY, "Accept")], text).into_response()
 }

@@ -1,11 +1,8 @@
-//! The write path: receive, decode, append, wait for the fsync, respond.
-//!
-//! Decoding and appending run on the runtime thread that received the body. A request takes well under a millisecond
-//! and holds no lock for long, so handing it to another thread would cost as much as it saves.
+//! Remote write, and the handling that all write routes share.
 
 use super::Rejected;
 use super::body::{self, Bounds};
-use super::error::{ApiError, Kind};
+use super::error::ApiError;
 use super::params::Params;
 use super::scope;
 use crate::app::App;
@@ -14,13 +11,11 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use database::{Database, Error, Scope};
 use ingest::remote_write::{self, Protocol};
-use ingest::store::Decoded;
 use ingest::{Refusal, Reply, Stored};
-use model::{Batch, SeriesKey, Sink, Timestamp};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use model::Batch;
 use std::sync::Arc;
-use tokio::time::Instant;
 
 /// The parameters of every write. The last six have no effect on a write: vmagent sends one, and proxies add the
 /// others to all requests.
@@ -43,7 +38,7 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
         Ok(protocol) => protocol,
         Err(refusal) => return respond(Reply::refused(None, &refusal)),
     };
-    answer(Some(protocol), take(&app, request, protocol).await)
+    answer(Some(protocol), receive(&app, request, protocol).await)
 }
 
 /// Converts the outcome of a write to a response.
@@ -62,7 +57,7 @@ pub(super) fn answer_with(
         Err(Failure::Refused(refusal)) => {
             (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected::by))
         }
-        Err(Failure::Sink(error)) => (Reply::failed(protocol, &error), Rejected::of(&error)),
+        Err(Failure::Store(error)) => (Reply::failed(protocol, &error), Rejected::of(&error)),
         Err(Failure::Api(error)) => {
             let refusal = Refusal::new(error.status().as_u16(), error.message);
             let mut reply = Reply::refused(protocol, &refusal);
@@ -85,14 +80,24 @@ pub(super) enum Failure {
     /// The request is invalid.
     Refused(Refusal),
     /// The database could not store the data.
-    Sink(model::Error),
-    /// An error in the HTTP layer, such as a full gate or a body that could not be received.
+    Store(model::Error),
+    /// Any other error, such as a full gate or a body that could not be received.
     Api(ApiError),
 }
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Failure {
         Failure::Api(error)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error {
+            Error::Decode(refusal) => Failure::Refused(refusal),
+            Error::Data(error) => Failure::Store(error),
+            error => Failure::Api(error.into()),
+        }
     }
 }
 
@@ -103,100 +108,53 @@ impl From<Refusal> for Failure {
 }
 
 /// Receives a remote write body, decodes it into a batch and stores the batch.
-async fn take(app: &Arc<App>, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
+async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
-    let (way, extra_labels) = Way::open(app, &parts, &Params::of_url(&parts), &PARAMS, Vec::new())?;
+    let RequestWriter { db, scope } =
+        RequestWriter::open(app, &parts, &Params::of_url(&parts), &PARAMS, Vec::new())?;
     let (mut buffer, mut batch) = app.buffers.take();
     let limits = &app.config.limits;
     let bounds = Bounds {
         bytes_max: limits.write_body_bytes_max.0,
         key: ingest::limits::BODY_BYTES_MAX,
         rate_min: limits.body_rate_min.0,
-        memory: Some(&app.bodies),
+        memory: Some(&app.resources.bodies),
     };
     let memory = body::receive(&parts.headers, body, &mut buffer, bounds).await?;
-    let limits = app.ingest();
-    let decode = |rows: &mut Batch, key| {
-        remote_write::decompress(&buffer, &mut rows.bytes, &limits)?;
-        let decoded = remote_write::decode(protocol, rows, key, &app.seen, &limits)?;
-        ingest::add_labels(rows, &extra_labels, key, &limits)?;
-        Ok(decoded)
+    let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {
+        remote_write::decompress(&buffer, &mut rows.bytes, limits)?;
+        remote_write::decode(protocol, rows, key, &app.seen, limits)
     };
-    let stored = way.store(&mut batch, None, decode).await;
+    let stored = db.write(&scope, &mut batch, None, decode).await;
     app.buffers.give((buffer, batch));
     drop(memory);
-    stored
+    Ok(stored?)
 }
 
-/// Writes one request's batches to the database at the requested consistency level.
-pub(super) struct Way<'a> {
-    app: &'a Arc<App>,
-    sink: Arc<dyn Sink>,
+/// The database and the scope that one request writes to.
+pub(super) struct RequestWriter<'a> {
+    pub db: &'a Database,
+    pub scope: Scope,
 }
 
-impl Way<'_> {
-    /// Returns the writer, and the labels to set on every series: `labels` and those that the request adds.
+impl RequestWriter<'_> {
+    /// Returns the writer, whose scope has `labels` and the labels that the request adds.
     ///
     /// Fails if a parameter is not in `known`, the database is not open, or series are being created too fast.
     pub fn open<'a>(
-        app: &'a Arc<App>,
+        app: &'a App,
         request: &Parts,
         params: &Params,
         known: &[&str],
         labels: Vec<(String, String)>,
-    ) -> Result<(Way<'a>, Vec<(String, String)>), ApiError> {
+    ) -> Result<RequestWriter<'a>, ApiError> {
         let db = app.database()?;
-        app.check_creation()?;
+        db.admit_write()?;
         let consistency = params.consistency(&request.headers)?;
         params.only(known)?;
-        let labels =
-            scope::extra_labels(params, &request.headers, labels, app.config.limits.labels_per_series_max)?;
-        Ok((Way { app, sink: db.cluster.sink(consistency) }, labels))
-    }
-
-    /// Decodes into `batch`, stores it, and waits until it is durable. `stamped` is the timestamp that this node assigns
-    /// to samples without one; the clock check ignores those samples.
-    pub async fn store(
-        &self,
-        batch: &mut Arc<Batch>,
-        stamped: Option<Timestamp>,
-        decode: impl FnOnce(&mut Batch, SeriesKey) -> Result<Decoded, Refusal>,
-    ) -> Result<Stored, Failure> {
-        let Way { app, sink } = self;
-        let began = Instant::now();
-        let turn = app.writes.enter(1).await?;
-        let worked = catch_unwind(AssertUnwindSafe(|| {
-            // If the sink still holds a reference to the batch, allocate a new one.
-            if Arc::get_mut(batch).is_none() {
-                *batch = Arc::default();
-            }
-            let rows = Arc::get_mut(batch).expect("BUG: the batch is shared");
-            // Keep `bytes`: decompression overwrites it, and would have to zero-fill it again if it were cleared.
-            rows.clear_rows();
-            let decoded = decode(rows, sink.key()).map_err(Failure::Refused)?;
-            app.clock.compare(rows, stamped).map_err(Failure::Sink)?;
-            ingest::store(&**sink, batch, decoded, &app.ingest()).map_err(Failure::Sink)
-        }));
-        drop(turn);
-        let mut stored = worked.unwrap_or_else(|_| {
-            // The panic hook has already logged the details. The outcome is unknown, so let the sender retry.
-            let text = "a bug stopped this write; the log of the node has the details";
-            Err(Failure::Api(ApiError::new(Kind::Internal, text)))
-        })?;
-        let durable = std::mem::replace(&mut stored.durable, Box::pin(async { Ok(()) }));
-        let durable = tokio::time::timeout(app.config.limits.write_timeout, durable).await;
-        app.latency.note(began.elapsed());
-        match durable {
-            Ok(Ok(())) => {
-                app.metrics.stored(&stored);
-                Ok(stored)
-            }
-            Ok(Err(error)) => Err(Failure::Sink(error)),
-            Err(_) => {
-                let reason = "the disks did not confirm this write in time (`limits.write_timeout`)";
-                Err(Failure::Sink(model::Error::Busy { reason, retry_after_s: 5 }))
-            }
-        }
+        let scope =
+            scope::of_write(params, &request.headers, labels, app.config.limits.labels_per_series_max)?;
+        Ok(RequestWriter { db, scope: Scope { consistency, ..scope } })
     }
 }
 

@@ -1,12 +1,12 @@
 //! Cluster metrics, read from the node's status on each scrape.
 
-use crate::app::Database;
 use crate::process;
 use cluster::node::Status;
 use cluster::placement::NodeId;
 use cluster::safety;
 use cluster::transport::{Flow, Kind, Refusal};
 use cluster::view::View;
+use database::Database;
 use model::clock::{Clock, Doubt};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
@@ -33,8 +33,8 @@ pub struct Cluster(Vec<Family>);
 const STATES: [&str; 7] = ["up", "joining", "draining", "suspect", "down", "lost", "gone"];
 
 impl Cluster {
-    pub fn read(db: &Database) -> Cluster {
-        let status = db.cluster.status();
+    pub fn read(db: &Database, clock: &Clock) -> Cluster {
+        let status = db.node_status();
         let mut all = Cluster(Vec::new());
         all.agreement(&status);
         all.copies(&status.view);
@@ -43,7 +43,7 @@ impl Cluster {
         all.traffic(&status);
         all.hints(&status);
         all.repair(&status, db);
-        all.clocks(&status.view, db.engine.clock());
+        all.clocks(&status.view, clock);
         all
     }
 
@@ -349,7 +349,7 @@ impl Cluster {
         );
         let damage = status.damage.len() as f64;
         self.gauge("sarsen_storage_damage", "Damaged places that are not mended", damage);
-        let scrub = db.engine.scrub_progress();
+        let scrub = db.scrub_progress();
         self.gauge("sarsen_scrub_bytes", "Bytes of blocks to read in this round", scrub.total_bytes as f64);
         self.gauge("sarsen_scrub_done_bytes", "Bytes of blocks read in this round", scrub.done_bytes as f64);
         self.counter(

@@ -3,9 +3,10 @@
 mod cluster;
 pub(crate) mod plain;
 
-use crate::app::{App, VERSION};
-use crate::conditions::{self, Condition, Conditions};
-use ingest::{Reason, Stored};
+use crate::VERSION;
+use common::credentials::Expiry;
+use database::conditions::{Condition, Conditions};
+use database::{BODY_UNIT_BYTES, Database, Resources};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
@@ -16,7 +17,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
-use std::sync::atomic::AtomicU64;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Metrics that are updated as events happen.
@@ -24,16 +25,7 @@ pub struct Metrics {
     registry: Registry,
     requests: Family<Request, Counter>,
     request_seconds: Family<Route, Histogram, fn() -> Histogram>,
-    samples: Family<Kind, Counter>,
-    requests_rejected: Family<Turned, Counter>,
-    rejected: Family<Rejected, Counter>,
-    rejected_samples: Family<Rejected, Counter>,
-    exemplars: Counter,
-    exemplars_dropped: Counter,
-    query_samples: Counter,
-    query_queue_seconds: Counter<f64, AtomicU64>,
-    /// Number of panics caught in queries.
-    pub query_panics: Counter,
+    requests_rejected: Family<Rejection, Counter>,
     /// Number of self-scrapes that could not be stored.
     pub self_scrape_failures: Counter,
 }
@@ -50,23 +42,13 @@ struct Route {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Kind {
-    r#type: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Turned {
+struct Rejection {
     handler: &'static str,
     reason: &'static str,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Rejected {
-    reason: &'static str,
-}
-
 impl Metrics {
-    pub fn new() -> Metrics {
+    pub fn new(database: &Resources) -> Metrics {
         fn seconds() -> Histogram {
             Histogram::new([
                 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0,
@@ -76,15 +58,7 @@ impl Metrics {
         let metrics = Metrics {
             requests: Family::default(),
             request_seconds: Family::new_with_constructor(seconds as fn() -> Histogram),
-            samples: Family::default(),
             requests_rejected: Family::default(),
-            rejected: Family::default(),
-            rejected_samples: Family::default(),
-            exemplars: Counter::default(),
-            exemplars_dropped: Counter::default(),
-            query_samples: Counter::default(),
-            query_queue_seconds: Counter::default(),
-            query_panics: Counter::default(),
             self_scrape_failures: Counter::default(),
             registry: Registry::default(),
         };
@@ -100,45 +74,12 @@ impl Metrics {
             "Requests turned away as a whole, by route and by the limit or the state of the node that was the reason",
             metrics.requests_rejected.clone(),
         );
-        registry.register("ingest_samples", "Samples stored, by type", metrics.samples.clone());
-        registry.register(
-            "ingest_rejected",
-            "Series, lines or histograms of writes that were refused for good, by reason",
-            metrics.rejected.clone(),
-        );
-        registry.register(
-            "ingest_rejected_samples",
-            "Samples and histograms of writes that were refused for good, by reason",
-            metrics.rejected_samples.clone(),
-        );
-        registry.register("ingest_exemplars", "Exemplars stored", metrics.exemplars.clone());
-        registry.register(
-            "ingest_exemplars_dropped",
-            "Exemplars that were received and not kept",
-            metrics.exemplars_dropped.clone(),
-        );
-        registry.register("query_samples_read", "Samples that queries read", metrics.query_samples.clone());
-        registry.register_with_unit(
-            "query_queue",
-            "Time that queries waited for their turn",
-            Unit::Seconds,
-            metrics.query_queue_seconds.clone(),
-        );
-        registry.register("query_panics", "Queries stopped by a bug", metrics.query_panics.clone());
+        database.metrics.register(&mut registry);
         registry.register(
             "self_scrape_failures",
             "Times that the node's own metrics could not be stored",
             metrics.self_scrape_failures.clone(),
         );
-        // Initialize every label value to zero, so that `rate` sees the first increment.
-        for kind in ["float", "histogram"] {
-            drop(metrics.samples.get_or_create(&Kind { r#type: kind }));
-        }
-        for reason in Reason::ALL {
-            let label = Rejected { reason: reason.as_str() };
-            drop(metrics.rejected.get_or_create(&label));
-            drop(metrics.rejected_samples.get_or_create(&label));
-        }
         Metrics { registry, ..metrics }
     }
 
@@ -150,37 +91,18 @@ impl Metrics {
 
     /// Counts a request that was rejected as a whole.
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
-        self.requests_rejected.get_or_create(&Turned { handler, reason }).inc();
-    }
-
-    /// Counts the samples and exemplars that a write stored or rejected.
-    pub fn stored(&self, stored: &Stored) {
-        self.samples.get_or_create(&Kind { r#type: "float" }).inc_by(stored.written.samples);
-        self.samples.get_or_create(&Kind { r#type: "histogram" }).inc_by(stored.written.histograms);
-        self.exemplars.inc_by(stored.written.exemplars);
-        self.exemplars_dropped.inc_by(stored.exemplars_received.saturating_sub(stored.written.exemplars));
-        for (reason, tally) in stored.problems.tallies() {
-            let label = Rejected { reason: reason.as_str() };
-            self.rejected.get_or_create(&label).inc_by(tally.problems);
-            self.rejected_samples.get_or_create(&label).inc_by(tally.rows);
-        }
-    }
-
-    /// Records a query's samples read and queue time.
-    pub fn query(&self, samples_read: u64, queued: Duration) {
-        self.query_samples.inc_by(samples_read);
-        self.query_queue_seconds.inc_by(queued.as_secs_f64());
+        self.requests_rejected.get_or_create(&Rejection { handler, reason }).inc();
     }
 
     /// Returns all metrics as OpenMetrics text.
-    pub fn text(&self, app: &App) -> String {
+    pub fn text(&self, node: NodeState) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("BUG: writing to memory failed");
         // Values that are read at scrape time go in a temporary registry.
         let mut now = Registry::default();
-        now.register_collector(Box::new(Now::read(app)));
-        if let Some(db) = app.opened() {
-            now.register_collector(Box::new(cluster::Cluster::read(db)));
+        now.register_collector(Box::new(Now::read(&node)));
+        if let Some(db) = node.database {
+            now.register_collector(Box::new(cluster::Cluster::read(db, node.clock)));
         }
         let mut rest = String::new();
         encode(&mut rest, &now).expect("BUG: writing to memory failed");
@@ -190,10 +112,14 @@ impl Metrics {
     }
 }
 
-impl Default for Metrics {
-    fn default() -> Metrics {
-        Metrics::new()
-    }
+/// The state that metrics are read from at scrape time.
+pub struct NodeState<'a> {
+    pub is_ready: bool,
+    pub conditions: Conditions,
+    pub certificate_expiry: Option<Expiry>,
+    pub clock: &'a model::Clock,
+    pub resources: &'a Resources,
+    pub database: Option<&'a Arc<Database>>,
 }
 
 /// A snapshot of the metrics that are read at scrape time.
@@ -205,14 +131,20 @@ struct Now {
 }
 
 impl Now {
-    fn read(app: &App) -> Now {
-        let mut now = Now { counters: Vec::new(), gauges: Vec::new(), conditions: conditions::now(app) };
+    fn read(node: &NodeState) -> Now {
+        let mut now = Now { counters: Vec::new(), gauges: Vec::new(), conditions: node.conditions.clone() };
         now.process();
-        let ready = f64::from(app.phase() == crate::app::Phase::Ready);
+        let ready = f64::from(node.is_ready);
         now.gauge("sarsen_ready", "Whether requests are to be sent here, as /-/ready says", ready);
         for (gate, names) in [
-            (&app.queries, ["sarsen_queries_running", "sarsen_queries_waiting", "sarsen_queries_refused"]),
-            (&app.writes, ["sarsen_writes_running", "sarsen_writes_waiting", "sarsen_writes_refused"]),
+            (
+                &node.resources.queries,
+                ["sarsen_queries_running", "sarsen_queries_waiting", "sarsen_queries_refused"],
+            ),
+            (
+                &node.resources.writes,
+                ["sarsen_writes_running", "sarsen_writes_waiting", "sarsen_writes_refused"],
+            ),
         ] {
             now.gauge(names[0], "Requests that have their turn", gate.taken() as f64);
             now.gauge(names[1], "Requests that wait for their turn", gate.waiting() as f64);
@@ -220,14 +152,14 @@ impl Now {
         }
         let dropped = crate::stderr::dropped() as f64;
         now.counter("sarsen_log_lines_dropped", "Log lines that standard error did not take", dropped);
-        if let Some(expiry) = app.security.expiry() {
+        if let Some(expiry) = &node.certificate_expiry {
             let help = "When the first of this node's certificates from files ends";
             now.gauge("sarsen_certificate_expiry_timestamp_seconds", help, expiry.at_s as f64);
         }
-        let bodies = app.bodies.taken() * crate::http::body::STEP;
+        let bodies = node.resources.bodies.taken() * BODY_UNIT_BYTES;
         now.gauge("sarsen_write_bodies_bytes", "Memory of bodies of writes under way", bodies as f64);
-        if let Some(db) = app.opened() {
-            now.storage(&db.engine.stats());
+        if let Some(db) = node.database {
+            now.storage(&db.stats());
         }
         now
     }
@@ -240,7 +172,7 @@ impl Now {
         self.gauges.push((name, help, value));
     }
 
-    fn storage(&mut self, s: &storage::Stats) {
+    fn storage(&mut self, s: &database::Stats) {
         for (name, help, value) in [
             ("sarsen_storage_series", "Series in memory", s.series),
             ("sarsen_storage_head_samples", "Samples in memory", s.head_samples),

@@ -2,7 +2,7 @@
 
 use super::open::reached_at;
 use super::token::Token;
-use crate::app::VERSION;
+use crate::VERSION;
 use crate::config::{self, Config};
 use cluster::view::View;
 use std::io::Write;

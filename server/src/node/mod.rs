@@ -15,34 +15,23 @@
 
 mod banner;
 mod open;
+mod self_scrape;
 mod settings;
 mod token;
-mod workers;
 
 pub use open::{Open, open, storage_options};
 
-use crate::app::{App, Database};
+use crate::app::App;
 use crate::config::{Config, Listen, Sources};
 use crate::http::serve;
-use crate::latency::Foreground;
-use crate::{clock, http, reload, security, self_scrape, surroundings, systemd};
+use crate::{clock, http, reload, security, surroundings, systemd};
 use anyhow::Context;
-use std::future::Future;
+use database::{Database, Workers};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::Instant;
-use workers::{MAINTENANCE_INTERVAL, Workers};
-
-/// Interval between write latency reports.
-const LATENCY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Memory per sample held by a query: a timestamp and a value.
-pub const SAMPLE_BYTES: u64 = 16;
 
 /// Runs a node until it receives a stop signal or fails. All acknowledged writes are durable when this returns.
 pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
@@ -51,9 +40,9 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let app = Arc::new(App::new(config));
     app.config.read_from(sources);
     app.security.apply(credentials);
-    tokio::spawn(security::watch(app.clone()));
-    reload::at_signals(app.clone())?;
-    surroundings::log(&app);
+    tokio::spawn(security::watch(app.security.clone(), app.config.clone()));
+    reload::on_sighup(app.config.clone(), app.security.clone())?;
+    surroundings::log(&app.config);
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(serve::serve(
         listener,
@@ -70,10 +59,11 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             return Ok(());
         }
     };
-    let workers = Workers::start(&app, &engine);
+    let database = Database::new(cluster.clone(), engine, app.resources.clone());
+    let workers = Workers::start(&database);
     settings::reconcile(&app.config, &cluster).await;
-    let mut settings = settings::Follower::new(&app.config, &cluster, &engine);
-    app.open(Database { cluster: cluster.clone(), engine: engine.clone() });
+    let tasks = database.spawn_tasks(until(stopped.clone()));
+    app.open(database);
     tracing::info!(
         seconds = app.started.elapsed().as_secs_f64(),
         data_dir = %app.config.data_dir.display(),
@@ -82,13 +72,8 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     );
     systemd::notify(&[systemd::Ready, systemd::Status("ready")]);
     banner::print(&app.config, app.security.web().scheme(), address, &cluster.view(), &token);
-    let background = [
-        tokio::spawn(self_scrape::run(app.clone(), http_address, until(stopped.clone()))),
-        tokio::spawn(clock::watch(app.clone(), until(stopped.clone()))),
-        tokio::spawn(watch_creation(app.clone(), until(stopped.clone()))),
-        tokio::spawn(watch_latency(app.clone(), cluster.clone(), until(stopped.clone()))),
-        tokio::spawn(async move { settings.run(until(stopped)).await }),
-    ];
+    let self_scrape = tokio::spawn(self_scrape::run(app.clone(), http_address, until(stopped)));
+    tokio::spawn(clock::watch(app.clock.clone()));
 
     let failure = tokio::select! {
         () = signals.next() => None,
@@ -111,30 +96,18 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     if cut > 0 {
         tracing::warn!(connections = cut, "requests did not finish within `shutdown_timeout` and were cut");
     }
-    for task in background {
+    for task in [tasks, self_scrape] {
         let _ = task.await;
     }
     cluster.stop().await;
-    let flushes = app.config.shutdown_flush && failure.is_none();
-    let closing = tokio::task::spawn_blocking(move || {
-        if flushes {
-            flush_for_stop(&engine);
-        }
-        workers.stop(&engine)
-    });
+    let flush = app.config.shutdown_flush && failure.is_none();
+    let closing = tokio::task::spawn_blocking(move || workers.stop(flush));
     let closed = closing.await.context("closing the data was stopped by a bug")?.context("closing the data");
     match failure {
         // Report the original failure, because an error while closing may only be a consequence of it.
         Some(stop) => Err(stop.into()),
         None => closed.inspect(|()| tracing::info!("stopped")),
     }
-}
-
-/// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
-pub fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
-    let error = engine.flush_all().err()?;
-    tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
-    Some(error)
 }
 
 /// Resolves when `stopped` becomes true or its sender is dropped.
@@ -156,67 +129,6 @@ async fn listen(listen: &Listen) -> anyhow::Result<(TcpListener, SocketAddr)> {
     })?;
     let address = listener.local_addr()?;
     Ok((listener, address))
-}
-
-/// Returns 128 random bits from the operating system.
-pub fn random() -> u128 {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the operating system has no randomness");
-    u128::from_le_bytes(bytes)
-}
-
-/// Builds the query engine's options from the configuration.
-pub fn query_options(config: &Config) -> query::Options {
-    let limits = &config.limits;
-    query::Options {
-        samples_max: limits.query_samples_max.min(crate::app::memory_share(4) / SAMPLE_BYTES),
-        series_max: usize::try_from(limits.query_series_max).unwrap_or(usize::MAX),
-        // Prometheus limits the intervals between points, but the engine counts the points.
-        steps_max: limits.query_steps_max.saturating_add(1),
-        subquery_steps_max: limits.query_subquery_steps_max,
-        threads: crate::app::cpus() as usize,
-        lookback_ms: 5 * 60_000,
-        subquery_step_ms: 60_000,
-        start_timestamps: config.query_start_timestamps,
-        delayed_name_removal: false,
-    }
-}
-
-/// Limits the series creation rate with a leaky bucket. While the bucket overflows, writes get 503. The level is only
-/// updated every few seconds, so the burst limit can be exceeded by the series created in between.
-async fn watch_creation(app: Arc<App>, stopped: impl Future<Output = ()>) {
-    let mut stopped = std::pin::pin!(stopped);
-    let (mut level, mut created, mut last) = (0.0, 0, Instant::now());
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(MAINTENANCE_INTERVAL) => {}
-            () = &mut stopped => return,
-        }
-        let Some(db) = app.opened() else { continue };
-        let limits = &app.config.limits;
-        let (rate, burst) = (limits.series_created_rate_max as f64, limits.series_created_burst_max as f64);
-        let (now, so_far) = (Instant::now(), db.engine.series_created());
-        level = (level - rate * (now - last).as_secs_f64()).max(0.0) + (so_far - created) as f64;
-        (created, last) = (so_far, now);
-        app.creating_too_fast.store(level > burst, Ordering::Relaxed);
-    }
-}
-
-/// Reports write latency to the cluster node once a second, so that shard copying can back off.
-async fn watch_latency(app: Arc<App>, cluster: Arc<cluster::node::Node>, stopped: impl Future<Output = ()>) {
-    let mut stopped = std::pin::pin!(stopped);
-    let mut foreground = Foreground::default();
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(LATENCY_INTERVAL) => {}
-            () = &mut stopped => return,
-        }
-        // Count moves to other nodes too, because this node may be their source.
-        let is_copying = cluster.view().placement.moving().next().is_some();
-        if let Some((latency, usual)) = foreground.look(&app.latency, is_copying) {
-            cluster.tell_latency(latency, usual).await;
-        }
-    }
 }
 
 /// Listeners for SIGTERM and SIGINT.

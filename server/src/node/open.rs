@@ -6,14 +6,14 @@
 //!
 //! The data directory is locked from the boot step onwards.
 
-use super::random;
 use super::token::{self, Token};
-use crate::app::{App, VERSION};
-use crate::config::{Auto, Bytes, Config, Durability, Listen, Retention, Secret};
-use crate::{namespaces, process, time};
+use crate::app::App;
+use crate::config::{Auto, Bytes, Config, Listen, Secret};
+use crate::{VERSION, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
+use database::{namespaces, random};
 use disk::{RealVfs, Vfs};
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
@@ -141,7 +141,7 @@ fn report(engine: Arc<OnceLock<Weak<storage::Engine>>>) -> Arc<dyn Fn() -> NodeR
             engine.map_or((0, 0), |engine| (engine.series_count(), engine.data_bytes()));
         let (now, used) = (Instant::now(), process::Usage::read().map_or(0.0, |usage| usage.cpu_seconds));
         let (then, used_then) = std::mem::replace(&mut *before.lock(), (now, used));
-        let share = (used - used_then) / (now - then).as_secs_f64().max(0.001) / crate::app::cpus() as f64;
+        let share = (used - used_then) / (now - then).as_secs_f64().max(0.001) / process::cpus() as f64;
         NodeReport { series, data_bytes, load_permille: (share * 1000.0) as u32, ..NodeReport::default() }
     })
 }
@@ -233,7 +233,7 @@ fn open_engine(
     let mut options = storage_options(&app.config, &view.namespace(), &*vfs)?;
     // With one node or a replication factor of 1, no other node has a copy of this data.
     options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
-    options.retention_bytes = retention_bytes(&app.config, view);
+    options.retention_bytes = namespaces::size_limit(app.config.retention_bytes.0, view);
     options.identity = Some(identity);
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
@@ -256,15 +256,9 @@ pub fn storage_options(
 ) -> anyhow::Result<storage::Options> {
     let limits = &config.limits;
     let memory = process::memory_bytes().unwrap_or(4 << 30);
-    vfs.create_dir_all(&config.data_dir).with_context(|| {
-        format!(
-            "the data directory {} cannot be made; choose another with --data-dir",
-            config.data_dir.display()
-        )
-    })?;
     let total = vfs.space(&config.data_dir)?.total;
     let mut options = storage::Options::new(&config.data_dir, random);
-    options.future_max_ms = i64::try_from(limits.future_max.as_millis()).unwrap_or(i64::MAX);
+    options.future_max_ms = time::millis(limits.future_max);
     options.retention_grace_ms = u64::try_from(config.retention_grace.as_millis()).unwrap_or(u64::MAX);
     options.series_max = limits.series_max.or(|| memory / 2 / 2048);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
@@ -273,30 +267,8 @@ pub fn storage_options(
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes((memory / 32).max(16 << 20))).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
-    options.retention_ms = retention_ms(namespaces::retention(namespace));
-    options.durability = durability(namespaces::durability(namespace));
+    (options.retention_ms, options.durability) = namespaces::storage_settings(namespace);
     Ok(options)
-}
-
-/// Converts a retention to the engine's form, in which `None` means forever.
-pub fn retention_ms(retention: Retention) -> Option<i64> {
-    match retention {
-        Retention::Forever => None,
-        Retention::Millis(ms) => Some(ms),
-    }
-}
-
-/// Returns the engine's size limit. With several nodes there is none, because repair would restore the removed data.
-pub fn retention_bytes(config: &Config, view: &View) -> Option<u64> {
-    Some(config.retention_bytes.0).filter(|bytes| *bytes > 0 && view.nodes.len() == 1)
-}
-
-/// Converts a durability setting to the engine's type.
-pub fn durability(durability: Durability) -> storage::Durability {
-    match durability {
-        Durability::Fsync => storage::Durability::Fsync,
-        Durability::Interval => storage::Durability::Interval(Duration::from_millis(200)),
-    }
 }
 
 /// Returns the address that other nodes should use to reach this node.
@@ -310,6 +282,7 @@ pub fn reached_at(listen: &Listen, advertise: &Auto<Listen>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Durability, Retention};
 
     #[test]
     fn a_copy_is_opened_as_the_namespace_says_not_as_its_node_is_configured() {

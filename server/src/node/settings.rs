@@ -1,26 +1,22 @@
-//! Applies the settings of the `default` namespace to this node.
+//! Reconciles this node's configuration with the settings of the `default` namespace.
 //!
 //! Namespace settings are cluster-wide. In a single-node cluster, the node's configuration is copied to the namespace
 //! at startup. With more nodes the namespace is authoritative, and a conflicting configuration only logs a warning.
 
-use super::open;
-use crate::config::{Auto, Config, Durability};
-use crate::namespaces::{self, DEFAULT};
+use crate::config::{Auto, Config, Durability, Retention};
 use cluster::node::Node;
 use cluster::state::Command;
 use cluster::view::Namespace;
-use std::future::Future;
-use std::sync::Arc;
-use std::time::Duration;
-
-/// Polling interval for namespace settings. A change reaches every node within this time plus Raft's replication delay.
-const INTERVAL: Duration = Duration::from_secs(1);
+use database::namespaces::{self, DEFAULT};
 
 /// Returns the namespace with this node's configured values applied, or `None` if that changes nothing.
 fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
     let mut wanted = *now;
     if let Auto::Set(retention) = config.retention {
-        wanted.retention_ms = open::retention_ms(retention).map_or(0, i64::unsigned_abs);
+        wanted.retention_ms = match retention {
+            Retention::Forever => 0,
+            Retention::Millis(ms) => ms.unsigned_abs(),
+        };
     }
     if let Auto::Set(durability) = config.durability {
         wanted.fsync = durability == Durability::Fsync;
@@ -63,60 +59,9 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
     }
 }
 
-/// Keeps the engine's retention and durability in sync with the namespace.
-pub struct Follower {
-    cluster: Arc<Node>,
-    engine: Arc<storage::Engine>,
-    in_force: Namespace,
-}
-
-impl Follower {
-    /// Creates a follower and applies the current settings to the engine.
-    pub fn new(config: &Config, cluster: &Arc<Node>, engine: &Arc<storage::Engine>) -> Follower {
-        let in_force = cluster.view().namespace();
-        let follower = Follower { cluster: cluster.clone(), engine: engine.clone(), in_force };
-        follower.apply();
-        engine.keep_bytes(open::retention_bytes(config, &cluster.view()));
-        follower
-    }
-
-    fn apply(&self) {
-        let retention = open::retention_ms(namespaces::retention(&self.in_force));
-        let durability = open::durability(namespaces::durability(&self.in_force));
-        self.engine.keep(retention, durability);
-    }
-
-    /// Applies changes to the settings until `stopped` resolves.
-    pub async fn run(&mut self, stopped: impl Future<Output = ()>) {
-        let mut stopped = std::pin::pin!(stopped);
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
-                () = &mut stopped => return,
-            }
-            let now = self.cluster.view().namespace();
-            if now != self.in_force {
-                let of = |namespace: &Namespace| {
-                    namespaces::SETTINGS
-                        .map(|setting| format!("{setting}={}", namespaces::get(namespace, setting)))
-                        .join(" ")
-                };
-                tracing::info!(
-                    was = of(&self.in_force),
-                    is = of(&now),
-                    "the namespace `default` has other settings"
-                );
-                self.in_force = now;
-                self.apply();
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Retention;
 
     #[test]
     fn only_what_is_set_here_is_wanted_of_the_namespace() {

@@ -9,13 +9,13 @@ mod peers;
 mod rate;
 pub mod web;
 
-use crate::app::App;
-use crate::conditions::{Condition, Conditions};
 use crate::config::{ClusterTls, Config, Secret};
+use crate::reload::LiveConfig;
 use anyhow::ensure;
 use cluster::transport::tls::{Provided, Tls};
 use common::credentials::{Expiry, Files};
 use common::trust;
+use database::conditions::{Condition, Conditions};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -104,6 +104,45 @@ impl Security {
         }
     }
 
+    /// Returns the active security conditions: missing protection, expiring certificates and invalid files.
+    pub fn conditions(&self, config: &Config) -> Conditions {
+        let is_open = !config.http_listen.is_loopback() && self.web().is_open();
+        let open = is_open.then(|| {
+        format!(
+            "{} has no authentication: every client that reaches it can read, write and administer; set `web_config_file`",
+            config.http_listen.0
+        )
+    });
+        let in_clear = self.peers.get().and_then(Option::as_ref).map_or(0, |tls| tls.peers_in_clear().len());
+        let clear = if config.cluster_tls == ClusterTls::Off && !config.cluster_listen.is_loopback() {
+            Some(
+                "samples and the join token travel in clear between nodes, since `cluster_tls` is off"
+                    .to_owned(),
+            )
+        } else {
+            (in_clear > 0).then(|| {
+                format!(
+                    "{in_clear} of the other nodes talk without TLS; upgrade them, then change the join token"
+                )
+            })
+        };
+        // Clients without credentials can read conditions, so the sentence is fixed.
+        let mistake = self.mistake.lock().is_some().then(|| {
+        "changed certificates or credentials cannot be used, and the earlier ones stay in force; the node's log has the cause"
+            .to_owned()
+    });
+        let all = [
+            (Condition::Unauthenticated, open),
+            (Condition::Unencrypted, clear),
+            (
+                Condition::CertificateExpiring,
+                self.expiry().and_then(|expiry| expiry.warning(crate::time::now().0 / 1000)),
+            ),
+            (Condition::CredentialsInvalid, mistake),
+        ];
+        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
+    }
+
     /// Applies changed files once two consecutive polls read the same content, because a partly written file may lack
     /// users or roles. Refuses a change that would turn off a protection.
     fn follow(&self, config: &Config, last_look: &mut Vec<u8>) -> anyhow::Result<()> {
@@ -122,70 +161,30 @@ impl Security {
 }
 
 /// Polls the files for changes, and logs each security condition when it appears or its message changes.
-pub async fn watch(app: Arc<App>) {
-    let config = &app.config;
+pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
     let has_files = config.web_config_file.0.is_some() || config.cluster_tls_ca_file.0.is_some();
     let (mut last_look, mut logged) = (Vec::new(), Conditions::new());
     loop {
-        let now = conditions(&app);
+        let now = security.conditions(&config);
         for (condition, text) in now.iter().filter(|(condition, text)| logged.get(condition) != Some(text)) {
             tracing::warn!(condition = condition.word(), "{text}");
         }
         logged = now;
         tokio::time::sleep(LOOK).await;
         if has_files {
-            let app = app.clone();
+            let (security, config) = (security.clone(), config.clone());
             let look = tokio::task::spawn_blocking(move || {
-                let followed = app.security.follow(&app.config, &mut last_look);
+                let followed = security.follow(&config, &mut last_look);
                 let mistake = followed.err().map(|error| format!("{error:#}"));
                 if let Some(error) = &mistake
-                    && *app.security.mistake.lock() != mistake
+                    && *security.mistake.lock() != mistake
                 {
                     tracing::warn!(error, "changed certificates or credentials cannot be used");
                 }
-                *app.security.mistake.lock() = mistake;
+                *security.mistake.lock() = mistake;
                 last_look
             });
             last_look = look.await.unwrap_or_default();
         }
     }
-}
-
-/// Returns the active security conditions: missing protection, expiring certificates and invalid files.
-pub fn conditions(app: &App) -> Conditions {
-    let (config, security) = (&app.config, &app.security);
-    let is_open = !config.http_listen.is_loopback() && security.web().is_open();
-    let open = is_open.then(|| {
-        format!(
-            "{} has no authentication: every client that reaches it can read, write and administer; set `web_config_file`",
-            config.http_listen.0
-        )
-    });
-    let in_clear = security.peers.get().and_then(Option::as_ref).map_or(0, |tls| tls.peers_in_clear().len());
-    let clear = if config.cluster_tls == ClusterTls::Off && !config.cluster_listen.is_loopback() {
-        Some(
-            "samples and the join token travel in clear between nodes, since `cluster_tls` is off".to_owned(),
-        )
-    } else {
-        (in_clear > 0).then(|| {
-            format!(
-                "{in_clear} of the other nodes talk without TLS; upgrade them, then change the join token"
-            )
-        })
-    };
-    // Clients without credentials can read conditions, so the sentence is fixed.
-    let mistake = security.mistake.lock().is_some().then(|| {
-        "changed certificates or credentials cannot be used, and the earlier ones stay in force; the node's log has the cause"
-            .to_owned()
-    });
-    let all = [
-        (Condition::Unauthenticated, open),
-        (Condition::Unencrypted, clear),
-        (
-            Condition::CertificateExpiring,
-            security.expiry().and_then(|expiry| expiry.warning(crate::time::now().0 / 1000)),
-        ),
-        (Condition::CredentialsInvalid, mistake),
-    ];
-    all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
 }

@@ -1,8 +1,9 @@
 //! Startup, shutdown and startup failures.
 
 use crate::node::{Node, PATIENCE, request, sarsen, until};
+use database::Database;
 use ingest::remote_write::encode::{self, Series};
-use server::app::{App, Database};
+use server::app::App;
 use server::config::{Config, Listen};
 use server::http;
 use std::io::{Read, Write};
@@ -54,7 +55,7 @@ async fn until_the_data_is_open_the_node_says_how_far_it_is() {
     }
 
     let open = server::node::open(&app, address).await.unwrap();
-    app.open(Database { cluster: open.cluster, engine: open.engine });
+    app.open(Database::new(open.cluster, open.engine, app.resources.clone()));
     let ready = ask("GET", "/-/ready").await;
     assert_eq!((ready.status, ready.json()["ready"].as_bool()), (200, Some(true)));
     assert_eq!(ask("GET", "/api/v1/query?query=1").await.status, 200);

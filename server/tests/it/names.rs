@@ -88,9 +88,10 @@ fn texts() -> Vec<(String, String)> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut out = Vec::new();
-    for part in
-        ["model", "common", "cli", "disk", "storage", "ingest", "query", "cluster", "server", "operator"]
-    {
+    for part in [
+        "model", "common", "cli", "database", "disk", "storage", "ingest", "query", "cluster", "server",
+        "operator",
+    ] {
         visit(&root.join(part).join("src"), &mut out);
     }
     ["docs", "README.md", "CONTRIBUTING.md"].iter().for_each(|part| visit(&root.join(part), &mut out));

@@ -8,15 +8,19 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 7] = [
+const LAYERS: [&[&str]; 8] = [
     &["model", "api", "common"],
     &["disk"],
     &["ingest", "query", "cluster", "storage"],
+    &["database"],
     &["cli"],
     &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
     &["kubernetes"],
     &[FEATURES_PACKAGE],
 ];
+
+/// The only crates that the command line may import, because it is a client of the HTTP API.
+const CLI_IMPORTS: [&str; 2] = ["api", "common"];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
 const PURE: [&str; 6] = ["model", "api", "disk", "storage", "query", "ingest"];
@@ -61,6 +65,8 @@ pub fn directions(metadata: &Value) -> Vec<String> {
                 problems.push(format!(
                     "`{name}` imports `{other}`, which does not stand below it (ARCHITECTURE.md, layers)"
                 ));
+            } else if is_ours && name == "cli" && !CLI_IMPORTS.contains(&other) {
+                problems.push(format!("`cli` imports `{other}`; it may use only the HTTP API"));
             }
         }
     }
@@ -134,6 +140,9 @@ mod tests {
         assert_eq!(imports("query", "storage").len(), 1, "siblings");
         assert_eq!(imports("model", "disk").len(), 1, "upwards");
         assert_eq!(imports("operator", "xtask").len(), 1, "beside");
+        assert!(imports("cli", "api").is_empty());
+        assert_eq!(imports("cli", "database").len(), 1, "a client");
+        assert_eq!(imports("database", "sarsen").len(), 1, "upwards");
         assert_eq!(imports("gadget", "model").len(), 1, "no layer");
     }
 

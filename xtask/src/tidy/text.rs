@@ -102,7 +102,7 @@ fn unfinished(file: &File) -> Vec<String> {
 }
 
 /// Returns whether `line` contains `word` as a whole word.
-fn has_word(line: &str, word: &str) -> bool {
+pub fn has_word(line: &str, word: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();

@@ -1,8 +1,8 @@
 //! Announces a lowered retention or size limit while it can be undone.
 
-use crate::config::{Bytes, Setting};
-use crate::time::print_rfc3339;
-use common::time::print_duration_ms;
+use common::setting::{Bytes, Setting};
+
+use common::time::{print_duration_ms, print_rfc3339};
 use parking_lot::Mutex;
 use storage::{Amount, Engine, Lowered, Shortened};
 
@@ -16,7 +16,7 @@ pub struct Shortening(Mutex<Option<(Shortened, String)>>);
 
 impl Shortening {
     /// Returns the announcement of the current limits, if there is one.
-    pub fn sentence(&self, engine: &Engine) -> Option<String> {
+    pub fn message(&self, engine: &Engine) -> Option<String> {
         self.cached(&engine.shortened()?, 2 * RECOUNT_MS)
     }
 
@@ -25,18 +25,18 @@ impl Shortening {
         let Some(now) = engine.shortened().filter(|now| self.cached(now, RECOUNT_MS).is_none()) else {
             return;
         };
-        let sentence = describe(engine, now);
-        if let Some(sentence) = sentence.as_ref().filter(|_| self.sentence(engine).is_none()) {
-            tracing::warn!("{sentence}");
+        let message = describe(engine, now);
+        if let Some(message) = message.as_ref().filter(|_| self.message(engine).is_none()) {
+            tracing::warn!("{message}");
         }
-        *self.0.lock() = sentence.map(|sentence| (now, sentence));
+        *self.0.lock() = message.map(|message| (now, message));
     }
 
     fn cached(&self, now: &Shortened, age_ms_max: u64) -> Option<String> {
-        let (then, sentence) = self.0.lock().clone()?;
+        let (then, message) = self.0.lock().clone()?;
         let is_current = is_alike(then.retention_ms, now.retention_ms, age_ms_max)
             && is_alike(then.bytes, now.bytes, age_ms_max);
-        is_current.then_some(sentence)
+        is_current.then_some(message)
     }
 }
 
@@ -54,7 +54,7 @@ fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age
 /// Describes the samples that a lowered limit will remove and how to keep them. Returns `None` if there are none.
 fn describe(engine: &Engine, Shortened { retention_ms, bytes }: Shortened) -> Option<String> {
     let by_time = retention_ms.and_then(|lowered| {
-        let (samples, left) = at_stake(engine, &lowered)?;
+        let (samples, left) = describe_affected(engine, &lowered)?;
         let was = lowered.was.map_or("forever".to_owned(), print_duration_ms);
         Some(format!(
             "the retention was shortened: {samples} are hidden, and removed for good after {left} of running time. \
@@ -62,7 +62,7 @@ fn describe(engine: &Engine, Shortened { retention_ms, bytes }: Shortened) -> Op
         ))
     });
     let by_size = bytes.and_then(|lowered| {
-        let (samples, left) = at_stake(engine, &lowered)?;
+        let (samples, left) = describe_affected(engine, &lowered)?;
         let was = lowered.was.map_or("0".to_owned(), |was| Bytes(was).print());
         Some(format!(
             "`retention_bytes` was lowered: {samples} exceed it, and are removed for good after {left} of running time. \
@@ -74,8 +74,8 @@ fn describe(engine: &Engine, Shortened { retention_ms, bytes }: Shortened) -> Op
 }
 
 /// Formats the samples beyond a lowered limit, and the time until they are removed.
-fn at_stake<T>(engine: &Engine, lowered: &Lowered<T>) -> Option<(String, String)> {
+fn describe_affected<T>(engine: &Engine, lowered: &Lowered<T>) -> Option<(String, String)> {
     let Amount { samples, oldest, .. } = engine.amount_before(lowered.before);
     let left_ms = i64::try_from(lowered.left_ms / 60_000 * 60_000).unwrap_or(i64::MAX).max(60_000);
-    Some((format!("{samples} samples from {} on", print_rfc3339(oldest?)), print_duration_ms(left_ms)))
+    Some((format!("{samples} samples from {} on", print_rfc3339(oldest?.0)), print_duration_ms(left_ms)))
 }

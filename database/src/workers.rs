@@ -3,20 +3,36 @@
 //! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
 //! any other panic, the work is retried.
 
-use crate::app::App;
+use crate::{Database, namespaces};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// Interval between runs of each background task.
-pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum factor by which the interval grows after consecutive panics.
-const PAUSES_MAX: u32 = 120;
+const BACKOFF_MAX: u32 = 120;
+
+/// Names of the background work whose last run panicked.
+#[derive(Default)]
+pub(crate) struct PanickedWork(Mutex<BTreeSet<&'static str>>);
+
+impl PanickedWork {
+    pub fn message(&self) -> Option<String> {
+        let name = *self.0.lock().first()?;
+        Some(format!(
+            "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
+        ))
+    }
+}
 
 /// Handles to the background threads.
 pub struct Workers {
+    engine: Arc<storage::Engine>,
     commit: std::thread::JoinHandle<()>,
     /// The maintenance, compaction and scrub threads. Dropping a sender stops its thread.
     background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 3],
@@ -28,19 +44,18 @@ pub struct Workers {
 const NICE: i32 = 10;
 
 impl Workers {
-    pub fn start(app: &Arc<App>, engine: &Arc<storage::Engine>) -> Workers {
+    pub fn start(database: &Arc<Database>) -> Workers {
+        let Database { engine, panicked_work: panicked, .. } = &**database;
         let committing = engine.clone();
         let commit = spawn("commit", move || {
             if let Err(error) = committing.commit_loop() {
                 tracing::error!(%error, "the write-ahead log failed: writes are refused, reads go on; restart on a healthy disk");
             }
         });
-        let (maintaining, node) = (engine.clone(), app.clone());
-        let maintain = every(app, MAINTENANCE_INTERVAL, "maintain", move || {
-            if let Some(db) = node.opened() {
-                maintaining.keep_bytes(super::open::retention_bytes(&node.config, &db.cluster.view()));
-            }
-            let done = maintaining.maintain()?;
+        let db = database.clone();
+        let maintain = every(panicked, MAINTENANCE_INTERVAL, "maintain", move || {
+            db.engine.keep_bytes(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
+            let done = db.engine.maintain()?;
             if done != storage::Maintained::default() {
                 tracing::info!(?done, "maintained");
             }
@@ -48,7 +63,7 @@ impl Workers {
         });
         let (compacting, is_ending) = (engine.clone(), Arc::new(AtomicBool::new(false)));
         let ends = is_ending.clone();
-        let compact = every(app, MAINTENANCE_INTERVAL, "compact", move || {
+        let compact = every(panicked, MAINTENANCE_INTERVAL, "compact", move || {
             // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
             let _ = rustix::process::setpriority_process(None, NICE);
             let done = compacting.compact(&mut || !ends.load(Relaxed))?;
@@ -58,10 +73,10 @@ impl Workers {
             Ok(())
         });
         let scrubbing = engine.clone();
-        let period_ms = i64::try_from(app.config.scrub_period.as_millis()).unwrap_or(i64::MAX);
-        let scrub = every(app, MAINTENANCE_INTERVAL, "scrub", move || {
+        let period_ms = common::time::millis(database.settings().scrub_period);
+        let scrub = every(panicked, MAINTENANCE_INTERVAL, "scrub", move || {
             let before = scrubbing.scrub_progress();
-            let budget = storage::pace(crate::time::now(), period_ms, &before);
+            let budget = storage::pace(scrubbing.clock().now(), period_ms, &before);
             if budget > 0 && scrubbing.scrub_step(budget)?.damaged > before.damaged {
                 tracing::error!(
                     "damaged blocks were found on the disk; `sarsen status` names them, and what other copies have is fetched"
@@ -69,47 +84,57 @@ impl Workers {
             }
             Ok(())
         });
-        Workers { commit, background: [maintain, compact, scrub], is_ending }
+        Workers { engine: engine.clone(), commit, background: [maintain, compact, scrub], is_ending }
     }
 
-    /// Stops the background threads, and then commits and closes the WAL.
-    pub fn stop(self, engine: &storage::Engine) -> storage::Result<()> {
+    /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.
+    pub fn stop(self, flush: bool) -> storage::Result<()> {
+        if flush {
+            flush_for_stop(&self.engine);
+        }
         self.is_ending.store(true, Relaxed);
         for (thread, keep) in self.background {
             drop(keep);
             let _ = thread.join();
         }
-        let closed = engine.close();
+        let closed = self.engine.close();
         let _ = self.commit.join();
         closed
     }
 }
 
+/// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
+pub(crate) fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
+    let error = engine.flush_all().err()?;
+    tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
+    Some(error)
+}
+
 /// Spawns a thread that runs `work` every `interval` until the returned sender is dropped. Consecutive identical errors
 /// are logged only once.
 fn every(
-    app: &Arc<App>,
+    panicked: &Arc<PanickedWork>,
     interval: Duration,
     name: &'static str,
     mut work: impl FnMut() -> storage::Result<()> + Send + 'static,
 ) -> (std::thread::JoinHandle<()>, mpsc::Sender<()>) {
-    let (app, (keep, kept)) = (app.clone(), mpsc::channel());
+    let (panicked, (keep, kept)) = (panicked.clone(), mpsc::channel());
     let thread = spawn(name, move || {
-        let (mut before, mut pauses) = (None, 1);
-        while kept.recv_timeout(interval * pauses) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let (mut before, mut backoff) = (None, 1);
+        while kept.recv_timeout(interval * backoff) == Err(mpsc::RecvTimeoutError::Timeout) {
             let Ok(outcome) = catch_unwind(AssertUnwindSafe(&mut work)) else {
-                pauses = (pauses * 2).min(PAUSES_MAX);
-                let seconds = (interval * pauses).as_secs_f64();
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+                let seconds = (interval * backoff).as_secs_f64();
                 tracing::error!(
                     work = name,
                     seconds,
                     "a bug stopped background work; it begins again after a pause"
                 );
-                app.panicked_work.lock().insert(name);
+                panicked.0.lock().insert(name);
                 continue;
             };
-            pauses = 1;
-            app.panicked_work.lock().remove(name);
+            backoff = 1;
+            panicked.0.lock().remove(name);
             let failure = outcome.err().map(|error| error.to_string());
             if let Some(error) = failure.as_ref().filter(|_| failure != before) {
                 tracing::error!(%error, work = name, "background work failed and is tried again");
@@ -127,19 +152,17 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::thread::JoinH
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conditions::{self, Condition};
-    use crate::config::Config;
 
     #[test]
     fn work_that_a_bug_stopped_begins_again() {
         let (tell, told) = mpsc::channel();
         let mut times = 0;
-        let app = Arc::new(App::new(Config::default()));
-        let observed = app.clone();
-        let (thread, keep) = every(&app, Duration::from_millis(1), "test", move || {
+        let panicked = Arc::new(PanickedWork::default());
+        let observed = panicked.clone();
+        let (thread, keep) = every(&panicked, Duration::from_millis(1), "test", move || {
             times += 1;
             assert!(times != 2, "planted");
-            let condition = conditions::now(&observed).remove(&Condition::WorkRestarted);
+            let condition = observed.message();
             let _ = tell.send((times, condition.is_some_and(|text| text.contains("\"test\""))));
             Ok(())
         });

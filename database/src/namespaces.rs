@@ -3,11 +3,14 @@
 //! An update names only the settings to change. The user sees the diff first, and must confirm a change that removes
 //! samples.
 
-use crate::config::{Durability, Retention, Setting};
+use crate::{Database, Error};
 use api::SettingChange;
 use cluster::quorum::Consistency;
-use cluster::view::{Namespace, NamespacePatch};
+use cluster::state::Command;
+use cluster::view::{Namespace, NamespacePatch, View};
+use common::setting::{Durability, Retention, Setting};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The namespace that all series belong to.
 pub const DEFAULT: &str = "default";
@@ -18,22 +21,76 @@ pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 /// Setting names, in display order.
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
-pub fn retention(namespace: &Namespace) -> Retention {
-    match i64::try_from(namespace.retention_ms) {
-        Ok(0) | Err(_) => Retention::Forever,
-        Ok(ms) => Retention::Millis(ms),
+impl Database {
+    /// Returns the settings of the default namespace.
+    pub fn default_namespace(&self) -> Namespace {
+        self.cluster.view().namespace()
+    }
+
+    pub fn namespaces(&self) -> Vec<api::Namespace> {
+        let describe = |(name, namespace): (&String, &Namespace)| {
+            let [retention, durability, write_consistency, read_consistency] =
+                SETTINGS.map(|setting| get(namespace, setting));
+            api::Namespace { name: name.clone(), retention, durability, write_consistency, read_consistency }
+        };
+        self.cluster.view().namespaces.iter().map(describe).collect()
+    }
+
+    /// Applies a partial update, unless `dry_run` is set, and returns the changes.
+    pub async fn apply_namespaces(
+        &self,
+        command_id: Option<&[u8]>,
+        wanted: &Wanted,
+        dry_run: bool,
+    ) -> Result<api::NamespaceChanges, Error> {
+        if !dry_run {
+            self.cluster.catch_up().await?;
+        }
+        let view = self.cluster.view();
+        let (patches, changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
+        let hides = match changes.iter().find(|change| change.removes).map(|change| &change.namespace) {
+            Some(name) => Some(self.hidden_by(&patches[name].apply(view.namespaces[name])).await),
+            None => None,
+        };
+        // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
+        if !dry_run && (!changes.is_empty() || command_id.is_some()) {
+            for (name, patch) in patches {
+                self.cluster.propose_once(command_id, Command::PatchNamespace { name, patch }).await?;
+            }
+        }
+        Ok(api::NamespaceChanges { applied: !dry_run, changes, hides })
+    }
+
+    pub async fn delete_namespace(&self, command_id: Option<&[u8]>, name: &str) -> Result<(), Error> {
+        if let Some(why) = refuse_deletion(&self.cluster.view().namespaces, name) {
+            return Err(Error::Invalid(why));
+        }
+        self.cluster.propose_once(command_id, Command::DeleteNamespace { name: name.to_owned() }).await?;
+        Ok(())
     }
 }
 
-pub fn durability(namespace: &Namespace) -> Durability {
-    if namespace.fsync { Durability::Fsync } else { Durability::Interval }
+/// Returns the retention, or `None` if samples are kept forever.
+pub(crate) fn retention_ms(namespace: &Namespace) -> Option<i64> {
+    i64::try_from(namespace.retention_ms).ok().filter(|&ms| ms > 0)
+}
+
+/// Returns the engine's retention and durability for a namespace.
+pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durability) {
+    let interval = storage::Durability::Interval(Duration::from_millis(200));
+    (retention_ms(namespace), if namespace.fsync { storage::Durability::Fsync } else { interval })
+}
+
+/// Returns the engine's size limit. With several nodes there is none, because repair would restore the removed data.
+pub fn size_limit(retention_bytes: u64, view: &View) -> Option<u64> {
+    (retention_bytes > 0 && view.nodes.len() == 1).then_some(retention_bytes)
 }
 
 /// Returns the value of `setting` as text that an update accepts. Panics if it is not one of [`SETTINGS`].
 pub fn get(namespace: &Namespace, setting: &str) -> String {
     match setting {
-        "retention" => retention(namespace).print(),
-        "durability" => durability(namespace).print(),
+        "retention" => retention_ms(namespace).map_or(Retention::Forever, Retention::Millis).print(),
+        "durability" => if namespace.fsync { Durability::Fsync } else { Durability::Interval }.print(),
         "write_consistency" => namespace.write.to_string(),
         "read_consistency" => namespace.read.to_string(),
         _ => unreachable!("BUG: not a setting of namespaces"),
@@ -61,7 +118,7 @@ fn set(patch: &mut NamespacePatch, setting: &str, text: &str) -> Result<(), Stri
 }
 
 /// Parses `wanted`. Returns the patch of each namespace, and the changes that the patches would make to `now`.
-pub fn plan(
+fn plan(
     now: &BTreeMap<String, Namespace>,
     wanted: &Wanted,
 ) -> Result<(BTreeMap<String, NamespacePatch>, Vec<SettingChange>), String> {
@@ -101,7 +158,7 @@ pub fn plan(
 }
 
 /// Returns the reason why the namespace cannot be deleted, or `None` if it can.
-pub fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
+fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
     match name {
         DEFAULT => Some(format!(
             "`{DEFAULT}` cannot be deleted: every series belongs to it; to let old samples go, give it a retention \

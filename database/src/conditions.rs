@@ -1,9 +1,8 @@
 //! Abnormal conditions of this node. The status, readiness, metrics and `/` endpoints all report this one list.
 //!
-//! Every condition is derived from the current state in [`now`], so none can outlive its cause.
+//! Every condition is derived from the current state, so none can outlive its cause.
 
-use crate::app::{App, Phase};
-use crate::{clock, security};
+use crate::Database;
 use cluster::safety;
 use cluster::view::View;
 use model::Replica;
@@ -58,40 +57,22 @@ conditions! {
 /// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.
 pub type Conditions = BTreeMap<Condition, String>;
 
-/// Returns the active conditions. Cheap enough to call on every `/-/ready` probe.
-pub fn now(app: &App) -> Conditions {
-    let mut all = Conditions::new();
-    if let Some(name) = app.panicked_work.lock().first() {
-        let text = format!(
-            "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
-        );
-        all.insert(Condition::WorkRestarted, text);
-    }
-    all.extend(security::conditions(app));
-    all.extend(app.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::sentence(doubt))));
-    if let Some(db) = app.opened() {
-        all.extend(db.engine.read_only().map(|why| (Condition::ReadOnly, why)));
-        all.extend(damage(&db.engine.damage()).map(|what| (Condition::Damage, what)));
-        all.extend(app.shortening.sentence(&db.engine).map(|text| (Condition::RetentionShortened, text)));
-        all.extend(open_nodes(&db.cluster.view()).map(|text| (Condition::OpenNode, text)));
-        if db.engine.is_at_series_limit() {
-            let count = db.engine.series_count();
-            let text = format!(
-                "this node has {count} active series and rejects new ones; raise `limits.series_max`, or send fewer"
-            );
-            all.insert(Condition::SeriesLimit, text);
-        }
-    }
-    all
-}
-
-/// Returns a one-line description of the node's state.
-pub fn reason(phase: &Phase, conditions: &Conditions) -> String {
-    match (phase, conditions.get(&Condition::ReadOnly)) {
-        (Phase::Ready, Some(why)) => {
-            format!("read-only: queries are answered and writes are refused, since {why}")
-        }
-        _ => phase.reason(),
+impl Database {
+    /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
+    pub fn conditions(&self) -> Conditions {
+        let series_limit = self.engine.is_at_series_limit().then(|| {
+            let count = self.engine.series_count();
+            format!("this node has {count} active series and rejects new ones; raise `limits.series_max`, or send fewer")
+        });
+        let all = [
+            (Condition::ReadOnly, self.engine.read_only()),
+            (Condition::RetentionShortened, self.shortening.message(&self.engine)),
+            (Condition::Damage, damage(&self.engine.damage())),
+            (Condition::SeriesLimit, series_limit),
+            (Condition::WorkRestarted, self.panicked_work.message()),
+            (Condition::OpenNode, open_nodes(&self.cluster.view())),
+        ];
+        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A connection carries one request at a time, so `limits.connections_max` bounds the number of running queries.
 
-use crate::http::error::{ApiError, Kind};
+use crate::Error;
 use api::QueryRecord;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -35,18 +35,18 @@ impl Default for QueryLog {
     fn default() -> QueryLog {
         // Start at a random id, so that an id from another node or from before a restart cannot stop a query here.
         // JavaScript represents 48 bits exactly.
-        let last_id = crate::node::random() as u64 >> 16;
+        let last_id = crate::random() as u64 >> 16;
         QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new() }))
     }
 }
 
 impl QueryLog {
     /// Runs `evaluation` and lists it as a running query meanwhile. [`QueryLog::stop`] cancels it by dropping it.
-    pub async fn follow<T>(
+    pub(crate) async fn track<T, E: From<Error> + ToString>(
         &self,
         record: QueryRecord,
-        evaluation: impl Future<Output = Result<T, ApiError>>,
-    ) -> Result<T, ApiError> {
+        evaluation: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         let stop = Arc::new(Notify::new());
         let id = self.insert(record, stop.clone());
         let mut entry =
@@ -55,10 +55,10 @@ impl QueryLog {
             result = evaluation => result,
             () = stop.notified() => {
                 entry.is_stopped = true;
-                Err(ApiError::new(Kind::Canceled, "query was stopped by an administrator"))
+                Err(Error::Stopped.into())
             }
         };
-        entry.error = result.as_ref().err().map(|error| shorten(&error.message));
+        entry.error = result.as_ref().err().map(|error| shorten(&error.to_string()));
         result
     }
 
@@ -137,9 +137,9 @@ mod tests {
         for number in 0..300 {
             let evaluation = async {
                 advance(if number % 2 == 0 { SLOW } else { SLOW / 2 }).await;
-                Ok(())
+                Ok::<_, Error>(())
             };
-            log.follow(QueryRecord { query: number.to_string(), ..Default::default() }, evaluation)
+            log.track(QueryRecord { query: number.to_string(), ..Default::default() }, evaluation)
                 .await
                 .unwrap();
         }
@@ -151,9 +151,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_query_leaves_the_list_when_it_is_stopped_or_abandoned() {
         let log = QueryLog::default();
-        let endless = || log.follow::<()>(QueryRecord::default(), pending());
+        let endless = || log.track::<(), Error>(QueryRecord::default(), pending());
         let (result, found) = tokio::join!(biased; endless(), async { log.stop(log.list().running[0].id) });
-        assert_eq!((result.unwrap_err().kind, found), (Kind::Canceled, true));
+        assert!(found && matches!(result, Err(Error::Stopped)));
         timeout(SLOW, endless()).await.unwrap_err();
         let api::Queries { running, slow, .. } = log.list();
         assert!(running.is_empty() && !log.stop(slow[0].id));

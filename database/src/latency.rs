@@ -1,7 +1,7 @@
 //! Tracks recent and baseline write latency, so that shard copying can back off when it slows down client writes.
 //!
 //! ```text
-//!   requests ─► Writes: latency histogram ─► once a second ─► Foreground: recent p99, and baseline p99 without copying
+//!   requests ─► WriteLatencies: latency histogram ─► once a second ─► LatencyTracker: recent p99, and baseline p99 without copying
 //! ```
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,24 +16,24 @@ const BUCKETS: usize = 84;
 /// Per-second decay factor of the recent histogram, which gives a window of about three seconds.
 const RECENT: f64 = 0.7;
 /// Per-second decay factor of the baseline histogram, which gives a window of about a minute.
-const USUAL: f64 = 1.0 - 1.0 / 60.0;
+const BASELINE: f64 = 1.0 - 1.0 / 60.0;
 /// Minimum number of writes needed to compute the baseline percentile.
-const USUAL_COUNT_MIN: f64 = 20.0;
+const BASELINE_COUNT_MIN: f64 = 20.0;
 /// Lower bound on the baseline latency. Clients do not notice differences below it.
-const USUAL_MIN: Duration = Duration::from_millis(2);
+const BASELINE_MIN: Duration = Duration::from_millis(2);
 
-/// Latency histogram of the writes that finished since the last [`Foreground::look`].
-pub struct Writes([AtomicU32; BUCKETS]);
+/// Latency histogram of the writes that finished since the last [`LatencyTracker::update`].
+pub struct WriteLatencies([AtomicU32; BUCKETS]);
 
-impl Default for Writes {
-    fn default() -> Writes {
-        Writes([const { AtomicU32::new(0) }; BUCKETS])
+impl Default for WriteLatencies {
+    fn default() -> WriteLatencies {
+        WriteLatencies([const { AtomicU32::new(0) }; BUCKETS])
     }
 }
 
-impl Writes {
+impl WriteLatencies {
     /// Records the latency of a finished write.
-    pub fn note(&self, took: Duration) {
+    pub fn record(&self, took: Duration) {
         self.0[bucket(took)].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -49,9 +49,9 @@ fn bucket(took: Duration) -> usize {
 }
 
 /// A histogram whose counts decay exponentially.
-struct Faded([f64; BUCKETS]);
+struct Decaying([f64; BUCKETS]);
 
-impl Faded {
+impl Decaying {
     fn add(&mut self, counts: &[u32; BUCKETS], kept: f64) {
         self.0.iter_mut().zip(counts).for_each(|(sum, count)| *sum = *sum * kept + f64::from(*count));
     }
@@ -70,29 +70,29 @@ impl Faded {
 }
 
 /// Recent and baseline latency of client writes. The baseline is only updated while no shard is being copied.
-pub struct Foreground {
-    recent: Faded,
-    usual: Faded,
+pub struct LatencyTracker {
+    recent: Decaying,
+    baseline: Decaying,
 }
 
-impl Default for Foreground {
-    fn default() -> Foreground {
-        Foreground { recent: Faded([0.0; BUCKETS]), usual: Faded([0.0; BUCKETS]) }
+impl Default for LatencyTracker {
+    fn default() -> LatencyTracker {
+        LatencyTracker { recent: Decaying([0.0; BUCKETS]), baseline: Decaying([0.0; BUCKETS]) }
     }
 }
 
-impl Foreground {
+impl LatencyTracker {
     /// Consumes the counts in `writes`; call once a second. Returns the recent p99 (zero without recent writes) and the
     /// baseline p99, or `None` until there are enough writes for a baseline.
-    pub fn look(&mut self, writes: &Writes, is_copying: bool) -> Option<(Duration, Duration)> {
+    pub fn update(&mut self, writes: &WriteLatencies, is_copying: bool) -> Option<(Duration, Duration)> {
         let counts = writes.take();
         self.recent.add(&counts, RECENT);
         if !is_copying && counts.iter().any(|count| *count > 0) {
-            self.usual.add(&counts, USUAL);
+            self.baseline.add(&counts, BASELINE);
         }
-        let usual = self.usual.p99(USUAL_COUNT_MIN)?.max(USUAL_MIN);
+        let baseline = self.baseline.p99(BASELINE_COUNT_MIN)?.max(BASELINE_MIN);
         // Ignore old writes once their total weight has decayed below 0.5.
-        Some((self.recent.p99(0.5).unwrap_or_default(), usual))
+        Some((self.recent.p99(0.5).unwrap_or_default(), baseline))
     }
 }
 
@@ -105,11 +105,15 @@ mod tests {
     }
 
     /// Simulates one second of writes, given as (count, latency in ms). Returns the recent and baseline p99 in ms.
-    fn second(foreground: &mut Foreground, is_copying: bool, took: &[(u64, u64)]) -> Option<(u128, u128)> {
-        let writes = Writes::default();
-        took.iter().for_each(|(count, took)| (0..*count).for_each(|_| writes.note(ms(*took))));
-        let (late, usual) = foreground.look(&writes, is_copying)?;
-        Some((late.as_millis(), usual.as_millis()))
+    fn second(
+        foreground: &mut LatencyTracker,
+        is_copying: bool,
+        took: &[(u64, u64)],
+    ) -> Option<(u128, u128)> {
+        let writes = WriteLatencies::default();
+        took.iter().for_each(|(count, took)| (0..*count).for_each(|_| writes.record(ms(*took))));
+        let (late, baseline) = foreground.update(&writes, is_copying)?;
+        Some((late.as_millis(), baseline.as_millis()))
     }
 
     fn is_near(got: u128, wanted: u128) -> bool {
@@ -127,24 +131,24 @@ mod tests {
 
     #[test]
     fn the_slowest_hundredth_counts() {
-        let mut foreground = Foreground::default();
+        let mut foreground = LatencyTracker::default();
         let (late, _) = second(&mut foreground, false, &[(995, 5), (5, 700)]).unwrap();
         assert!(is_near(late, 5), "{late}");
-        let mut foreground = Foreground::default();
+        let mut foreground = LatencyTracker::default();
         let (late, _) = second(&mut foreground, false, &[(980, 5), (20, 700)]).unwrap();
         assert!(is_near(late, 700), "{late}");
     }
 
     #[test]
     fn what_is_usual_is_learned_in_quiet_times_only() {
-        let mut foreground = Foreground::default();
+        let mut foreground = LatencyTracker::default();
         assert_eq!(second(&mut foreground, true, &[(100, 10)]), None, "it was never quiet");
         assert_eq!(second(&mut foreground, false, &[(5, 10)]), None, "too few");
-        let (_, usual) = second(&mut foreground, false, &[(100, 10)]).unwrap();
-        assert!(is_near(usual, 10), "{usual}");
+        let (_, baseline) = second(&mut foreground, false, &[(100, 10)]).unwrap();
+        assert!(is_near(baseline, 10), "{baseline}");
         for _ in 0..60 {
-            let (late, usual) = second(&mut foreground, true, &[(100, 80)]).unwrap();
-            assert!(is_near(late, 80) && is_near(usual, 10), "{late} {usual}");
+            let (late, baseline) = second(&mut foreground, true, &[(100, 80)]).unwrap();
+            assert!(is_near(late, 80) && is_near(baseline, 10), "{late} {baseline}");
         }
         // The machine slows down while nothing is being copied, so the higher latency becomes the baseline.
         let told: Vec<_> = (0..120).filter_map(|_| second(&mut foreground, false, &[(100, 80)])).collect();
@@ -153,13 +157,13 @@ mod tests {
 
     #[test]
     fn after_a_burst_and_in_silence_nobody_is_hurt() {
-        let mut foreground = Foreground::default();
+        let mut foreground = LatencyTracker::default();
         second(&mut foreground, false, &[(100, 10)]);
         second(&mut foreground, true, &[(3, 900)]);
         let told: Vec<_> = (0..30).map(|_| second(&mut foreground, true, &[]).unwrap().0).collect();
         assert!(is_near(told[0], 900) && told[29] == 0, "{told:?}");
         // The baseline has a floor, so that doubling a near-zero latency does not count as slow.
-        let mut foreground = Foreground::default();
+        let mut foreground = LatencyTracker::default();
         assert_eq!(second(&mut foreground, false, &[(100, 0)]).unwrap(), (0, 2));
     }
 }

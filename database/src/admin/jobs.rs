@@ -1,79 +1,135 @@
-//! Endpoints that start cluster operations and report their progress.
+//! Starts cluster operations and reports their progress.
 //!
-//! Every operation is a job ([`cluster::jobs`]). The job is committed before the response is sent, and then runs
-//! independently of the client.
+//! Every operation is a job ([`cluster::jobs`]). Once committed, it runs independently of the client. A change first
+//! catches up with the control plane, so that it is not validated against a stale view.
 
-use super::commands::{CommandId, catch_up, failed};
-use super::error::{ApiError, Kind};
-use super::params::{NoParams, Typed};
-use super::status::data;
-use crate::app::{App, Database};
-use crate::time;
+use crate::{Database, Error};
 use api::{OperationRequest, Throttle};
-use axum::extract::{Path, State};
-use axum::response::Response;
 use cluster::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
 use cluster::node::Status;
 use cluster::placement::NodeId;
 use cluster::state::{Command, Outcome};
 use cluster::view::{Health, View};
-use std::sync::Arc;
 
 /// Maximum number of finished jobs in the cluster status.
-const OVER_SHOWN: usize = 8;
+const FINISHED_SHOWN_MAX: usize = 8;
 /// Maximum length of a requester's name, in characters. Longer names are truncated.
 const BY_CHARS_MAX: usize = 60;
 
-/// `POST /api/v1/admin/cluster/{operation}`
-pub async fn start(
-    State(app): State<Arc<App>>,
-    Path(operation): Path<String>,
-    command_id: CommandId,
-    Typed(ask): Typed<OperationRequest>,
-) -> Result<Response, ApiError> {
-    let operation = operation.as_str();
-    let db = app.database()?;
-    if !ask.dry_run {
-        catch_up(&db).await?;
+impl Database {
+    /// Returns the moves that an operation such as `drain` would make.
+    pub async fn plan_operation(
+        &self,
+        operation: &str,
+        request: &OperationRequest,
+    ) -> Result<api::Plan, Error> {
+        let view = self.cluster.view();
+        let (kind, _, preview) = self.preview(&view, operation, request).await?;
+        let limit = view.move_bytes_per_second.unwrap_or(self.cluster.copying_limit());
+        Ok(plan(&self.cluster.status(), view.epoch(), limit, &kind, &preview))
     }
-    let view = db.cluster.view();
-    let kind = kind(&view, operation, &ask)?;
-    let lost = ask.lost || matches!(kind, Operation::Heal(_));
-    if lost {
-        may_be_lost(&view, &kind)?;
+
+    pub async fn start_operation(
+        &self,
+        command_id: Option<&[u8]>,
+        operation: &str,
+        request: &OperationRequest,
+    ) -> Result<api::JobAnswer, Error> {
+        self.cluster.catch_up().await?;
+        let (kind, lost, Preview { copies, bytes, .. }) =
+            self.preview(&self.cluster.view(), operation, request).await?;
+        let by = request.by.as_deref().unwrap_or("http").chars().take(BY_CHARS_MAX).collect();
+        let (epoch, at_ms) = (request.epoch, self.now_ms());
+        self.propose_job(command_id, Command::StartJob { kind, lost, epoch, at_ms, by, copies, bytes }).await
     }
-    let preview = db.cluster.preview(kind, lost).await.map_err(failed)?;
-    if ask.dry_run {
-        let limit = view.move_bytes_per_second.unwrap_or(db.cluster.copying_limit());
-        let plan = plan(&db.cluster.status(), view.epoch(), limit, &kind, &preview);
-        return Ok(answer(&api::PlanAnswer { plan }));
+
+    /// Validates an operation. Returns it, whether its leaving node is lost, and its moves.
+    async fn preview(
+        &self,
+        view: &View,
+        operation: &str,
+        request: &OperationRequest,
+    ) -> Result<(Operation, bool, Preview), Error> {
+        let kind = kind(view, operation, request)?;
+        let lost = request.lost || matches!(kind, Operation::Heal(_));
+        if lost {
+            check_is_down(view, &kind)?;
+        }
+        Ok((kind, lost, self.cluster.preview(kind, lost).await?))
     }
-    let by: String = ask.by.as_deref().unwrap_or("http").chars().take(BY_CHARS_MAX).collect();
-    let at_ms = u64::try_from(time::now().0).unwrap_or(0);
-    let Preview { copies, bytes, .. } = preview;
-    let command = Command::StartJob { kind, lost, epoch: ask.epoch, at_ms, by, copies, bytes };
-    let outcome = command_id.propose(&db, command).await?;
-    Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
+
+    /// Limits the rate at which each node copies shards.
+    pub async fn throttle(&self, command_id: Option<&[u8]>, throttle: &Throttle) -> Result<(), Error> {
+        if throttle.bytes_per_second == Some(0) {
+            let text =
+                "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)";
+            return Err(Error::Invalid(text.to_owned()));
+        }
+        let bytes_per_second = throttle.bytes_per_second.unwrap_or(0);
+        self.cluster.propose_once(command_id, Command::ThrottleMoves { bytes_per_second }).await?;
+        Ok(())
+    }
+
+    pub async fn jobs(&self) -> Vec<api::Job> {
+        let status = self.newest_status().await;
+        status.view.jobs.iter().map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
+    }
+
+    pub async fn job(&self, id: &str) -> Result<api::Job, Error> {
+        let status = self.newest_status().await;
+        let (id, job) = find_job(&status.view, id)?;
+        Ok(describe_job(id, job, &status.outlook))
+    }
+
+    /// Applies the step `pause`, `resume` or `cancel` to a job.
+    pub async fn change_job(
+        &self,
+        command_id: Option<&[u8]>,
+        id: &str,
+        step: &str,
+    ) -> Result<api::JobAnswer, Error> {
+        let step = match step {
+            "pause" => Step::Pause,
+            "resume" => Step::Resume,
+            "cancel" => Step::Cancel,
+            _ => return Err(Error::NotFound(format!("a job cannot {step:?}; it can pause, resume, cancel"))),
+        };
+        self.cluster.catch_up().await?;
+        let (id, revision) = find_job(&self.cluster.view(), id).map(|(id, job)| (id, job.revision))?;
+        self.propose_job(command_id, Command::ChangeJob { id, revision, step, at_ms: self.now_ms() }).await
+    }
+
+    /// Proposes `command`, and returns the job that it started or changed.
+    async fn propose_job(
+        &self,
+        command_id: Option<&[u8]>,
+        command: Command,
+    ) -> Result<api::JobAnswer, Error> {
+        let Outcome::Record { id, .. } = self.cluster.propose_once(command_id, command).await? else {
+            return Ok(api::JobAnswer { job: None });
+        };
+        let status = self.cluster.status();
+        // If many jobs have finished, this job may already have been pruned.
+        let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.outlook));
+        Ok(api::JobAnswer { job: Some(job.unwrap_or(api::Job { id, ..api::Job::default() })) })
+    }
+
+    /// Returns the cluster status after trying to catch up. Does not wait if no leader is known.
+    async fn newest_status(&self) -> Status {
+        if self.cluster.view().leader.is_some() {
+            // Without an answer from the leader, the local view is the best there is.
+            let _ = self.cluster.catch_up().await;
+        }
+        self.cluster.status()
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.engine.clock().now().0).unwrap_or(0)
+    }
 }
 
-/// `POST /api/v1/admin/cluster/throttle`
-pub async fn throttle(
-    State(app): State<Arc<App>>,
-    command_id: CommandId,
-    Typed(Throttle { bytes_per_second }): Typed<Throttle>,
-) -> Result<Response, ApiError> {
-    let db = app.database()?;
-    if bytes_per_second == Some(0) {
-        return Err(ApiError::bad_data(
-            "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)",
-        ));
-    }
-    let command = Command::ThrottleMoves { bytes_per_second: bytes_per_second.unwrap_or(0) };
-    command_id.propose(&db, command).await?;
-    Ok(answer(&Throttle { bytes_per_second }))
-}
-
-fn form(operation: &str) -> &'static str {
+/// Returns an example of an operation's request, for error messages.
+fn example(operation: &str) -> &'static str {
     match operation {
         "replace" => r#"{"old":"OLD-ID","new":"NEW-ID","dry_run":false,"lost":false,"epoch":null}"#,
         "rebalance" => r#"{"dry_run":false,"epoch":null}"#,
@@ -83,37 +139,35 @@ fn form(operation: &str) -> &'static str {
     }
 }
 
-fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operation, ApiError> {
+fn kind(view: &View, operation: &str, request: &OperationRequest) -> Result<Operation, Error> {
     let node = |given: &Option<String>| match given {
         Some(given) => find(view, given),
-        None => Err(ApiError::bad_data(format!("name the node: the body is {}", form(operation)))),
+        None => Err(Error::Invalid(format!("name the node: the body is {}", example(operation)))),
     };
     let kind = match operation {
-        "add" => Operation::Add(node(&ask.node)?),
-        "drain" => Operation::Drain(node(&ask.node)?),
-        "heal" => Operation::Heal(node(&ask.node)?),
-        "remove" => Operation::Remove(node(&ask.node)?),
-        "replace" => Operation::Replace { old: node(&ask.old)?, new: node(&ask.new)? },
+        "add" => Operation::Add(node(&request.node)?),
+        "drain" => Operation::Drain(node(&request.node)?),
+        "heal" => Operation::Heal(node(&request.node)?),
+        "remove" => Operation::Remove(node(&request.node)?),
+        "replace" => Operation::Replace { old: node(&request.old)?, new: node(&request.new)? },
         "rebalance" => Operation::Rebalance,
         "replication-factor" => {
-            let to =
-                ask.factor.ok_or_else(|| ApiError::bad_data(format!("the body is {}", form(operation))))?;
+            let to = request
+                .factor
+                .ok_or_else(|| Error::Invalid(format!("the body is {}", example(operation))))?;
             Operation::ReplicationFactor { from: view.replication_factor, to }
         }
         _ => {
-            return Err(ApiError::new(
-                Kind::NotFound,
-                format!(
-                    "there is no operation {operation:?}; there are add, drain, heal, remove, replace, rebalance and replication-factor"
-                ),
-            ));
+            return Err(Error::NotFound(format!(
+                "there is no operation {operation:?}; there are add, drain, heal, remove, replace, rebalance and replication-factor"
+            )));
         }
     };
     let given = [
-        ("node", ask.node.is_some()),
-        ("old", ask.old.is_some()),
-        ("new", ask.new.is_some()),
-        ("factor", ask.factor.is_some()),
+        ("node", request.node.is_some()),
+        ("old", request.old.is_some()),
+        ("new", request.new.is_some()),
+        ("factor", request.factor.is_some()),
     ];
     let needed: &[&str] = match kind {
         Operation::Replace { .. } => &["old", "new"],
@@ -122,16 +176,19 @@ fn kind(view: &View, operation: &str, ask: &OperationRequest) -> Result<Operatio
         _ => &["node"],
     };
     if let Some((name, _)) = given.iter().find(|(name, is_given)| *is_given && !needed.contains(name)) {
-        return Err(ApiError::parameter(name, format_args!("`{operation}` takes {}", form(operation))));
+        return Err(Error::Invalid(format!(
+            "invalid parameter {name:?}: `{operation}` takes {}",
+            example(operation)
+        )));
     }
-    match ask.lost && !matches!(kind, Operation::Remove(_) | Operation::Replace { .. }) {
-        true => Err(ApiError::bad_data("only a node that is removed or replaced can be `lost`")),
+    match request.lost && !matches!(kind, Operation::Remove(_) | Operation::Replace { .. }) {
+        true => Err(Error::Invalid("only a node that is removed or replaced can be `lost`".to_owned())),
         false => Ok(kind),
     }
 }
 
 /// Resolves a node id or a unique prefix of one.
-fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
+fn find(view: &View, given: &str) -> Result<NodeId, Error> {
     let starts = |id: &&NodeId| !given.is_empty() && id.to_string().starts_with(given);
     let mut ids: Vec<&NodeId> = view.nodes.keys().filter(starts).collect();
     // A retried request may name a node that has been removed since.
@@ -143,13 +200,13 @@ fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
     };
     match ids[..] {
         [id] => Ok(*id),
-        [] => Err(ApiError::new(
-            Kind::NotFound,
-            format!("there is no node {given:?}; there are {}", named(&mut view.nodes.iter())),
-        )),
+        [] => Err(Error::NotFound(format!(
+            "there is no node {given:?}; there are {}",
+            named(&mut view.nodes.iter())
+        ))),
         _ => match ids.iter().find(|id| id.to_string() == given) {
             Some(id) => Ok(**id),
-            None => Err(ApiError::bad_data(format!(
+            None => Err(Error::Invalid(format!(
                 "{given:?} may be {}; write more of the id",
                 named(&mut view.nodes.iter().filter(|(id, _)| ids.contains(id)))
             ))),
@@ -158,133 +215,35 @@ fn find(view: &View, given: &str) -> Result<NodeId, ApiError> {
 }
 
 /// Refuses to declare the leaving node lost unless it is down. A reachable node should hand over its replicas first.
-fn may_be_lost(view: &View, kind: &Operation) -> Result<(), ApiError> {
+fn check_is_down(view: &View, kind: &Operation) -> Result<(), Error> {
     let Some(node) = kind.leaving() else { return Ok(()) };
     match view.nodes.get(&node) {
-        Some(peer) if peer.health == Health::Suspect => Err(ApiError::new(
-            Kind::Conflict,
-            format!(
-                "node {node} ({}) has not answered for a few seconds only; ask again when `sarsen status` says that it is down",
-                peer.address
-            ),
-        )),
-        Some(peer) if peer.health == Health::Up => Err(ApiError::new(
-            Kind::Conflict,
-            format!(
-                "node {node} ({}) answers, and only one that does not is lost: drain it, or remove or replace it without `lost`, so \
+        Some(peer) if peer.health == Health::Suspect => Err(Error::Conflict(format!(
+            "node {node} ({}) has not answered for a few seconds only; ask again when `sarsen status` says that it is down",
+            peer.address
+        ))),
+        Some(peer) if peer.health == Health::Up => Err(Error::Conflict(format!(
+            "node {node} ({}) answers, and only one that does not is lost: drain it, or remove or replace it without `lost`, so \
                  that its copies are taken over first; or stop the node first",
-                peer.address
-            ),
-        )),
+            peer.address
+        ))),
         _ => Ok(()),
     }
 }
 
-/// `GET /api/v1/admin/jobs`
-pub async fn jobs(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
-    Ok(answer(&all(&newest_status(&app).await?)))
-}
-
-/// `GET /api/v1/admin/jobs/{id}`
-pub async fn job(
-    State(app): State<Arc<App>>,
-    Path(id): Path<String>,
-    _: NoParams,
-) -> Result<Response, ApiError> {
-    let status = newest_status(&app).await?;
-    let (id, job) = find_job(&status.view, &id)?;
-    Ok(answer(&describe_job(id, job, &status.outlook)))
-}
-
-/// `POST /api/v1/admin/jobs/{id}/{step}`: pause, resume, cancel.
-pub async fn step(
-    State(app): State<Arc<App>>,
-    Path((id, step)): Path<(String, String)>,
-    command_id: CommandId,
-    _: NoParams,
-) -> Result<Response, ApiError> {
-    let (id, step) = (id.as_str(), step.as_str());
-    let db = app.database()?;
-    let step = match step {
-        "pause" => Step::Pause,
-        "resume" => Step::Resume,
-        "cancel" => Step::Cancel,
-        _ => {
-            return Err(ApiError::new(
-                Kind::NotFound,
-                format!("a job cannot {step:?}; it can pause, resume, cancel"),
-            ));
-        }
-    };
-    catch_up(&db).await?;
-    let view = db.cluster.view();
-    let (id, job) = find_job(&view, id)?;
-    let at_ms = u64::try_from(time::now().0).unwrap_or(0);
-    let outcome =
-        command_id.propose(&db, Command::ChangeJob { id, revision: job.revision, step, at_ms }).await?;
-    Ok(answer(&api::JobAnswer { job: changed(&db, outcome) }))
-}
-
-/// Returns the cluster status after trying to catch up. Does not wait if no leader is known.
-async fn newest_status(app: &App) -> Result<Status, ApiError> {
-    let db = app.database()?;
-    if db.cluster.view().leader.is_some() {
-        // Without an answer from the leader, the local view is the best there is.
-        let _ = db.cluster.catch_up().await;
-    }
-    Ok(db.cluster.status())
-}
-
-fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), ApiError> {
+fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), Error> {
     let found = id.parse().ok().and_then(|id| Some((id, view.jobs.get(&id)?)));
     found.ok_or_else(|| {
         let ids: Vec<String> = view.jobs.keys().map(ToString::to_string).collect();
         let there = if ids.is_empty() { "none yet".to_owned() } else { ids.join(", ") };
-        ApiError::new(Kind::NotFound, format!("there is no job {id:?}; there are {there}"))
+        Error::NotFound(format!("there is no job {id:?}; there are {there}"))
     })
-}
-
-/// Returns the job that `outcome` refers to, if any.
-fn changed(db: &Database, outcome: Outcome) -> Option<api::Job> {
-    let status = db.cluster.status();
-    match outcome {
-        Outcome::Record { id, .. } => {
-            // If many jobs have finished, this job may already have been pruned.
-            let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.outlook));
-            Some(job.unwrap_or(api::Job { id, ..api::Job::default() }))
-        }
-        _ => None,
-    }
-}
-
-/// Runs blocking storage work on the blocking thread pool.
-pub(super) async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> storage::Result<T> + Send + 'static,
-) -> Result<T, ApiError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| ApiError::from(model::Error::from(error))),
-        // The panic hook has already logged the details.
-        Err(_) => {
-            Err(ApiError::new(Kind::Internal, "a bug stopped this; the log of the node has the details"))
-        }
-    }
-}
-
-/// Returns a success response with `value` as its `data`.
-pub(super) fn answer(value: &impl serde::Serialize) -> Response {
-    data(|json| {
-        json.value(value);
-    })
-}
-
-fn all(status: &Status) -> Vec<api::Job> {
-    status.view.jobs.iter().map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
 }
 
 /// Returns the active jobs and the most recent finished jobs, for the cluster status.
 pub fn recent(status: &Status) -> Vec<api::Job> {
     let over = status.view.jobs.values().filter(|job| !job.is_active()).count();
-    let mut skip = over.saturating_sub(OVER_SHOWN);
+    let mut skip = over.saturating_sub(FINISHED_SHOWN_MAX);
     let shown = status.view.jobs.iter().filter(|(_, job)| {
         let hidden = !job.is_active() && skip > 0;
         skip -= usize::from(hidden);
@@ -423,14 +382,17 @@ mod tests {
         let view = view([0xabc1, 0xabc2, 0xabc]);
         assert_eq!(find(&view, "abc1").unwrap(), NodeId(0xabc1));
         assert_eq!(find(&view, "abc").unwrap(), NodeId(0xabc), "an id in full");
-        for (given, status, words) in [
-            ("ab", 400, "write more of the id"),
-            ("", 404, "there are abc (node-abc:7421), abc1"),
-            ("9", 404, "no node \"9\""),
+        for (given, is_ambiguous, words) in [
+            ("ab", true, "write more of the id"),
+            ("", false, "there are abc (node-abc:7421), abc1"),
+            ("9", false, "no node \"9\""),
         ] {
             let error = find(&view, given).unwrap_err();
-            assert_eq!(error.status().as_u16(), status, "{error:?}");
-            assert!(error.message.contains(words), "{error:?}");
+            assert!(
+                matches!((&error, is_ambiguous), (Error::Invalid(_), true) | (Error::NotFound(_), false)),
+                "{error:?}"
+            );
+            assert!(error.to_string().contains(words), "{error:?}");
         }
     }
 
@@ -438,15 +400,15 @@ mod tests {
     fn who_answers_is_not_lost() {
         let mut view = view([1, 2, 3]);
         view.nodes.get_mut(&NodeId(3)).unwrap().health = Health::Down;
-        let error = may_be_lost(&view, &Operation::Remove(NodeId(2))).unwrap_err();
-        assert_eq!(error.status().as_u16(), 409);
-        assert!(may_be_lost(&view, &Operation::Replace { old: NodeId(3), new: NodeId(2) }).is_ok());
-        let ask = OperationRequest { node: Some("2".into()), lost: true, ..OperationRequest::default() };
-        assert!(kind(&view, "drain", &ask).unwrap_err().message.contains("removed or replaced"));
-        assert_eq!(kind(&view, "remove", &ask).unwrap(), Operation::Remove(NodeId(2)));
-        assert!(kind(&view, "rebalance", &ask).unwrap_err().message.contains("parameter \"node\""));
-        assert!(kind(&view, "replace", &ask).unwrap_err().message.contains("OLD-ID"));
-        assert_eq!(kind(&view, "explode", &ask).unwrap_err().status().as_u16(), 404);
+        let error = check_is_down(&view, &Operation::Remove(NodeId(2))).unwrap_err();
+        assert!(matches!(error, Error::Conflict(_)));
+        assert!(check_is_down(&view, &Operation::Replace { old: NodeId(3), new: NodeId(2) }).is_ok());
+        let request = OperationRequest { node: Some("2".into()), lost: true, ..OperationRequest::default() };
+        assert!(kind(&view, "drain", &request).unwrap_err().to_string().contains("removed or replaced"));
+        assert_eq!(kind(&view, "remove", &request).unwrap(), Operation::Remove(NodeId(2)));
+        assert!(kind(&view, "rebalance", &request).unwrap_err().to_string().contains("parameter \"node\""));
+        assert!(kind(&view, "replace", &request).unwrap_err().to_string().contains("OLD-ID"));
+        assert!(matches!(kind(&view, "explode", &request), Err(Error::NotFound(_))));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Converts the cluster's status and placement to API types.
 
-use super::{autopilot, operations};
+use super::{autopilot, jobs};
+use crate::Database;
 use cluster::node::Status;
 use cluster::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
 use cluster::safety;
@@ -8,8 +9,19 @@ use cluster::view::{Health, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
-/// Builds the `data` of `/api/v1/status/cluster`.
-pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
+impl Database {
+    /// Returns the state of the nodes, replicas and control plane.
+    pub fn cluster_status(&self) -> api::ClusterStatus {
+        cluster(&self.cluster.status(), &self.view())
+    }
+
+    /// Returns the nodes that hold each shard.
+    pub fn placement(&self) -> api::Placement {
+        placement(&self.cluster.view())
+    }
+}
+
+fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
     let (safety, summary) = safety::assess(view);
     let safety::Shards { total, under_replicated, unavailable, moving, min_copies } = safety::shards(view);
     let mut copies = count_copies(view);
@@ -42,8 +54,8 @@ pub fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
         shards: api::ShardCounts { total, under_replicated, unavailable, min_copies, moving },
         nodes: nodes.collect(),
         gone: gone.collect(),
-        jobs: operations::recent(status),
-        moves: operations::remaining(status),
+        jobs: jobs::recent(status),
+        moves: jobs::remaining(status),
         waits_for: status.outlook.waits.clone(),
         autopilot: autopilot::describe(status),
         repair: repair(status),
@@ -142,8 +154,7 @@ fn hints(Status { hints, .. }: &Status) -> api::Hints {
     }
 }
 
-/// Builds the `data` of `/api/v1/status/placement`.
-pub fn placement(view: &View) -> api::Placement {
+fn placement(view: &View) -> api::Placement {
     let shards = (0..=u16::MAX).zip(view.placement.shards()).zip(safety::copies(view));
     let shards = shards.map(|((shard, replicas), copies)| api::PlacedShard {
         shard,

@@ -1,13 +1,12 @@
 //! A concurrency limit with a wait timeout.
 
-use crate::http::Rejected;
-use crate::http::error::ApiError;
+use crate::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A FIFO semaphore that rejects a request with 503 if it waits too long.
+/// A FIFO semaphore that rejects a request if it waits too long.
 #[derive(Debug)]
 pub struct Gate {
     permits: Arc<Semaphore>,
@@ -20,7 +19,7 @@ pub struct Gate {
     refused: AtomicU64,
 }
 
-/// `Retry-After` value for rejected requests, in seconds.
+/// Delay before a rejected request should be retried, in seconds.
 const RETRY_AFTER_S: u32 = 5;
 
 impl Gate {
@@ -40,27 +39,22 @@ impl Gate {
     }
 
     /// Acquires `units`, capped at the gate's size. Dropping the permit releases them.
-    pub async fn enter(&self, units: u64) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub async fn enter(&self, units: u64) -> Result<OwnedSemaphorePermit, Error> {
         let units = units.min(self.size) as u32;
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_many_owned(units) {
             return Ok(permit);
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         // The guard decrements the counter even if this future is dropped while waiting.
-        let _waiting = Leave(&self.waiting);
+        let _waiting = WaitingGuard(&self.waiting);
         match tokio::time::timeout(self.wait, Arc::clone(&self.permits).acquire_many_owned(units)).await {
             Ok(permit) => Ok(permit.expect("BUG: the semaphore is never closed")),
             Err(_) => {
                 self.refused.fetch_add(1, Ordering::Relaxed);
+                let Gate { full, key, size, .. } = *self;
                 let wait = self.wait.as_secs_f64();
-                Err(ApiError::busy(
-                    format!(
-                        "there was no room within {wait} s: {} (`{}` is {})",
-                        self.full, self.key, self.size
-                    ),
-                    RETRY_AFTER_S,
-                )
-                .by(Rejected::by(self.key)))
+                let message = format!("there was no room within {wait} s: {full} (`{key}` is {size})");
+                Err(Error::Overloaded { message, key, retry_after_s: RETRY_AFTER_S })
             }
         }
     }
@@ -81,9 +75,9 @@ impl Gate {
     }
 }
 
-struct Leave<'a>(&'a AtomicU64);
+struct WaitingGuard<'a>(&'a AtomicU64);
 
-impl Drop for Leave<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -98,9 +92,8 @@ mod tests {
         let gate = Gate::new(2, Duration::from_millis(5), "queries", "limits.x");
         let held = gate.enter(2).await.unwrap();
         let error = gate.enter(1).await.unwrap_err();
-        assert_eq!(error.status().as_u16(), 503);
-        assert_eq!(error.retry_after_s, Some(RETRY_AFTER_S));
-        assert!(error.message.contains("limits.x"), "{}", error.message);
+        assert!(matches!(error, Error::Overloaded { retry_after_s: RETRY_AFTER_S, .. }));
+        assert!(error.to_string().contains("limits.x"), "{error}");
         assert_eq!((gate.taken(), gate.waiting(), gate.refused()), (2, 0, 1));
         drop(held);
         assert!(gate.enter(1).await.is_ok());

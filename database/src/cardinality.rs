@@ -1,20 +1,96 @@
 //! Counts series by metric, label and label pair, and how many series would remain if a label were dropped.
 
-use model::Labels;
+use crate::{Error, Reader};
+use model::labels::METRIC_NAME;
+use model::{LabelQuery, Labels, MatchOp, Matcher, TimeRange, Timestamp};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::Ordering;
 
-/// Name of the label that holds the metric name.
-pub const METRIC: &str = "__name__";
+const HOUR_MS: i64 = 3_600_000;
+/// Maximum number of metrics per series lookup.
+const GROUP_METRICS_MAX: usize = 256;
 /// Approximate memory of a map entry, excluding the text of its key.
 const ENTRY_BYTES: usize = 64;
 
+impl Reader {
+    /// Counts the series in the hour before `end`, and in the same hour one day earlier. Returns the top `limit` items of
+    /// each list, and warnings. If `label` is given, only that label's pairs are listed.
+    pub fn cardinality(
+        &self,
+        selectors: &[Vec<Matcher>],
+        end: Timestamp,
+        label: Option<&str>,
+        limit: usize,
+    ) -> Result<(api::Cardinality, Vec<String>), Error> {
+        let mut warnings = Vec::new();
+        let now = count_hour(self, selectors, end.0, &mut warnings)?;
+        let before = count_hour(self, selectors, end.0.saturating_sub(24 * HOUR_MS), &mut warnings)?;
+        warnings.sort_unstable();
+        warnings.dedup();
+        Ok((now.report(&before, label, limit), warnings))
+    }
+}
+
+/// Counts the series in the hour before `end`. Metrics are looked up in groups to bound memory, and a group with more
+/// than `limits.query_series_max` series is split in half.
+fn count_hour(
+    reader: &Reader,
+    selectors: &[Vec<Matcher>],
+    end: i64,
+    warnings: &mut Vec<String>,
+) -> Result<Census, Error> {
+    let limits = &reader.settings;
+    let range = TimeRange::new(end.saturating_sub(HOUR_MS), end);
+    let lookup = |selectors, limit| LabelQuery { selectors, range, limit: Some(limit), shards: None };
+    let names = reader.label_values(METRIC_NAME, &lookup(selectors.to_vec(), limits.lookup_names_max))?;
+    warnings.extend(names.warnings);
+    if names.truncated {
+        warnings.push(format!("only {} metrics are counted (`limits.lookup_names_max`)", names.items.len()));
+    }
+    let mut census = Census::default();
+    let mut groups: Vec<&[String]> = names.items.chunks(GROUP_METRICS_MAX).collect();
+    while let Some(group) = groups.pop() {
+        if reader.cancel.load(Ordering::Relaxed) {
+            return Err(model::Error::Canceled.into());
+        }
+        let found = reader.series(&lookup(narrow(selectors, group)?, limits.query.series_max))?;
+        if found.truncated && group.len() > 1 {
+            groups.extend(group.chunks(group.len().div_ceil(2)));
+            continue;
+        }
+        if found.truncated {
+            let (count, metric) = (found.items.len(), &group[0]);
+            warnings.push(format!("only {count} series of {metric} are counted (`limits.query_series_max`)"));
+        }
+        warnings.extend(found.warnings);
+        census.add(&found.items);
+        let (max, got) = (limits.query_fetch_bytes_max, census.bytes as u64);
+        if got > max {
+            let key = "limits.query_fetch_bytes_max";
+            return Err(model::Error::Limit { what: "bytes of label values", key, max, got }.into());
+        }
+    }
+    Ok(census)
+}
+
+/// Restricts `selectors` to the given metric names.
+fn narrow(selectors: &[Vec<Matcher>], metrics: &[String]) -> Result<Vec<Vec<Matcher>>, Error> {
+    let pattern = metrics.iter().map(|name| regex_syntax::escape(name)).collect::<Vec<_>>().join("|");
+    let matcher = Matcher::new(METRIC_NAME, MatchOp::Matches, pattern)
+        .map_err(|error| Error::Invalid(error.to_string()))?;
+    let mut narrowed = if selectors.is_empty() { vec![Vec::new()] } else { selectors.to_vec() };
+    narrowed.iter_mut().for_each(|selector| selector.push(matcher.clone()));
+    Ok(narrowed)
+}
+
 /// Series counts for one time range.
 #[derive(Debug, Default)]
-pub struct Census {
+struct Census {
     series: u64,
     labels: HashMap<String, Label>,
+    /// Approximate memory used by the counts.
     bytes: usize,
 }
 
@@ -28,7 +104,7 @@ struct Label {
 impl Census {
     /// Adds distinct series to the counts. All series of a metric must be passed in one call, because series that
     /// would merge without a label are only detected within a call.
-    pub fn add(&mut self, series: &[Labels]) {
+    fn add(&mut self, series: &[Labels]) {
         // A series' hash is the XOR of the hashes of its label pairs, so one more XOR removes a label.
         let hasher = RandomState::new();
         let mut whole = Vec::with_capacity(series.len());
@@ -61,22 +137,16 @@ impl Census {
         }
     }
 
-    /// Returns the approximate memory used by the counts.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns the top `limit` items of each list, with their counts in `before` for comparison. If `label` is given,
-    /// only that label's pairs are listed.
-    pub fn report(&self, before: &Census, label: Option<&str>, limit: usize) -> api::Cardinality {
+    fn report(&self, before: &Census, label: Option<&str>, limit: usize) -> api::Cardinality {
         let metric = |name: &str| api::MetricCount {
             name: name.to_owned(),
-            series: self.count(METRIC, name),
-            series_before: before.count(METRIC, name),
+            series: self.count(METRIC_NAME, name),
+            series_before: before.count(METRIC_NAME, name),
         };
-        let gains =
-            self.values(METRIC).map(|(name, count)| (name, count.saturating_sub(before.count(METRIC, name))));
-        let names = || self.labels.keys().map(String::as_str).filter(|name| *name != METRIC);
+        let gains = self
+            .values(METRIC_NAME)
+            .map(|(name, count)| (name, count.saturating_sub(before.count(METRIC_NAME, name))));
+        let names = || self.labels.keys().map(String::as_str).filter(|name| *name != METRIC_NAME);
         let labels =
             top(names().map(|name| (name, self.value_count(name))), limit).map(|name| api::LabelCount {
                 name: name.to_owned(),
@@ -97,7 +167,7 @@ impl Census {
         api::Cardinality {
             series: self.series,
             series_before: before.series,
-            metrics: top(self.values(METRIC), limit).map(metric).collect(),
+            metrics: top(self.values(METRIC_NAME), limit).map(metric).collect(),
             growing: top(gains, limit).map(metric).collect(),
             labels: labels.collect(),
             pairs: pairs.collect(),

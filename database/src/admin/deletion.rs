@@ -1,0 +1,60 @@
+//! Deletion of series.
+
+use crate::{Database, Deadline, Error, Reader, Scan, Scope};
+use model::{Deletion, Matcher, Samples, TimeRange};
+use std::sync::Arc;
+
+impl Database {
+    /// Counts the series and samples that [`Database::delete`] would delete.
+    pub async fn count_deletion(
+        self: &Arc<Self>,
+        scope: Scope,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<api::Matched, Error> {
+        narrow(&scope, selectors)?;
+        let mut scan = Scan::new(selectors, range, usize::MAX, None);
+        let count = move |reader: &Reader| {
+            let (mut found, mut samples) = (api::Matched { series: 0, samples: 0 }, Samples::default());
+            while scan.next(reader, &mut samples)?.is_some() {
+                found.series += 1;
+                found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
+            }
+            Ok(found)
+        };
+        let deadline = scope.deadline.unwrap_or_else(|| Deadline::after(self.settings().query_timeout));
+        self.reader(scope, deadline).await?.run(None, count).await?
+    }
+
+    /// Deletes the existing samples of the matching series on all nodes. Returns the addresses of the live nodes that
+    /// have not applied the deletion yet.
+    pub async fn delete(
+        &self,
+        command_id: Option<&[u8]>,
+        scope: &Scope,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<Vec<String>, Error> {
+        let late = self.cluster.delete(command_id, narrow(scope, selectors)?, range).await?;
+        // Do not log the selectors: the series may be being deleted because a label contains a secret.
+        tracing::info!(start = %range.min, end = %range.max, "deleted series on request");
+        Ok(late)
+    }
+
+    /// Reclaims the disk space of deleted samples on this node now. Returns whether the selectors have also left the
+    /// Raft log, which keeps them until every node has applied the deletion.
+    pub async fn clean_tombstones(&self) -> Result<bool, Error> {
+        self.with_engine(|engine| engine.clean(&mut || true)).await?;
+        Ok(self.cluster.await_deletions_erased().await)
+    }
+}
+
+/// Restricts `selectors` to the scope, and checks that they fit into one deletion.
+fn narrow(scope: &Scope, selectors: &[Vec<Matcher>]) -> Result<Vec<Vec<Matcher>>, Error> {
+    scope.check_namespace()?;
+    let (selectors, max) = (scope.narrow(selectors)?, Deletion::MATCHERS_MAX);
+    if selectors.iter().map(Vec::len).sum::<usize>() > max {
+        return Err(Error::Invalid(format!("one deletion has at most {max} matchers; send several")));
+    }
+    Ok(selectors)
+}

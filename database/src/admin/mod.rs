@@ -1,0 +1,9 @@
+//! Administration. Methods that change the cluster take a `command_id`: a command that is repeated with the same id
+//! applies only once.
+
+mod autopilot;
+mod deletion;
+mod jobs;
+mod node;
+mod retention;
+mod status;

@@ -1,0 +1,40 @@
+//! The single entry point to a node's data: writes, queries, lookups and administration. It has no HTTP.
+//!
+//! ```text
+//! Database::write   write gate ─► decode ─► cluster's sink ─► wait until durable
+//! Database::query   query log ─► query gate ─► blocking thread ─► Reader ─► scope ─► cluster's source
+//! ```
+//!
+//! Callers never see the storage engine, a sink or a source, so they cannot bypass a [`Scope`] or a limit.
+
+mod admin;
+mod cardinality;
+pub mod conditions;
+mod database;
+mod error;
+mod export;
+mod gate;
+mod latency;
+mod metrics;
+pub mod namespaces;
+pub mod query_log;
+mod read;
+mod resources;
+mod scan;
+mod scope;
+mod shortened;
+mod tasks;
+mod workers;
+mod write;
+
+pub use cluster::quorum::Consistency;
+pub use database::{Database, random};
+pub use error::Error;
+pub use export::Export;
+pub use gate::Gate;
+pub use read::Reader;
+pub use resources::{BODY_UNIT_BYTES, Resources, Settings};
+pub use scan::Scan;
+pub use scope::{Deadline, Scope};
+pub use storage::{Cardinality, Stats};
+pub use workers::Workers;

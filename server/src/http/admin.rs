@@ -1,0 +1,139 @@
+//! Endpoints for administration. They only translate between HTTP and the database's methods.
+
+use super::error::{ApiError, Kind};
+use super::json::answer;
+use super::params::{NoParams, Params, Typed};
+use crate::app::App;
+use api::{LeaseRequest, OperationRequest, PauseRequest, PurgeRequest, Throttle};
+use axum::extract::{FromRequestParts, Path, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use database::{Error, namespaces};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+type Shared = State<Arc<App>>;
+type Reply = Result<Response, ApiError>;
+
+/// The `Idempotency-Key` header, if the request has one. A command that is repeated with the same key applies once.
+pub struct CommandId(Option<HeaderValue>);
+
+impl<S: Sync> FromRequestParts<S> for CommandId {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<CommandId, Infallible> {
+        Ok(CommandId(parts.headers.get("idempotency-key").filter(|key| !key.is_empty()).cloned()))
+    }
+}
+
+impl CommandId {
+    pub fn bytes(&self) -> Option<&[u8]> {
+        self.0.as_ref().map(HeaderValue::as_bytes)
+    }
+}
+
+/// `POST /api/v1/admin/cluster/{operation}`
+pub async fn start_operation(
+    app: Shared,
+    Path(operation): Path<String>,
+    id: CommandId,
+    Typed(request): Typed<OperationRequest>,
+) -> Reply {
+    let db = app.database()?;
+    Ok(match request.dry_run {
+        true => answer(&api::PlanAnswer { plan: db.plan_operation(&operation, &request).await? }),
+        false => answer(&db.start_operation(id.bytes(), &operation, &request).await?),
+    })
+}
+
+/// `POST /api/v1/admin/cluster/throttle`
+pub async fn throttle(app: Shared, id: CommandId, Typed(throttle): Typed<Throttle>) -> Reply {
+    app.database()?.throttle(id.bytes(), &throttle).await?;
+    Ok(answer(&throttle))
+}
+
+/// `GET /api/v1/admin/jobs`
+pub async fn jobs(app: Shared, _: NoParams) -> Reply {
+    Ok(answer(&app.database()?.jobs().await))
+}
+
+/// `GET /api/v1/admin/jobs/{id}`
+pub async fn job(app: Shared, Path(job): Path<String>, _: NoParams) -> Reply {
+    Ok(answer(&app.database()?.job(&job).await?))
+}
+
+/// `POST /api/v1/admin/jobs/{id}/{step}`
+pub async fn change_job(
+    app: Shared,
+    Path((job, step)): Path<(String, String)>,
+    id: CommandId,
+    _: NoParams,
+) -> Reply {
+    Ok(answer(&app.database()?.change_job(id.bytes(), &job, &step).await?))
+}
+
+/// `GET /api/v1/admin/cluster/autopilot` and `GET /api/v1/admin/cluster/lease`
+pub async fn autopilot(app: Shared, _: NoParams) -> Reply {
+    Ok(answer(&app.database()?.autopilot()))
+}
+
+/// `POST /api/v1/admin/cluster/autopilot`
+pub async fn pause_autopilot(app: Shared, id: CommandId, Typed(request): Typed<PauseRequest>) -> Reply {
+    Ok(answer(&app.database()?.pause_autopilot(id.bytes(), request.paused).await?))
+}
+
+/// `POST /api/v1/admin/cluster/lease`
+pub async fn hold_lease(app: Shared, id: CommandId, Typed(lease): Typed<LeaseRequest>) -> Reply {
+    Ok(answer(&app.database()?.hold_lease(id.bytes(), lease).await?))
+}
+
+/// `GET /api/v1/admin/namespaces`
+pub async fn namespaces(app: Shared, _: NoParams) -> Reply {
+    Ok(answer(&app.database()?.namespaces()))
+}
+
+/// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}`.
+pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) -> Reply {
+    #[derive(serde::Deserialize)]
+    struct Options {
+        #[serde(default)]
+        dry_run: bool,
+    }
+    let (db, wanted) = (app.database()?, params.take_groups()?);
+    let Options { dry_run } = params.parse().map_err(|error| {
+        let settings = r#"settings have the form {"default":{"retention":"30d"}} or default.retention=30d"#;
+        ApiError::bad_data(format!("{error} ({settings})"))
+    })?;
+    Ok(answer(&db.apply_namespaces(id.bytes(), &wanted, dry_run).await?))
+}
+
+/// `DELETE /api/v1/admin/namespaces/{name}`
+pub async fn delete_namespace(app: Shared, Path(name): Path<String>, id: CommandId, _: NoParams) -> Reply {
+    match app.database()?.delete_namespace(id.bytes(), &name).await {
+        Ok(()) => Ok(answer(&api::NamespaceDeleted { deleted: true })),
+        Err(error @ Error::Invalid(_)) if name != namespaces::DEFAULT => {
+            Err(ApiError { status: Some(StatusCode::NOT_FOUND), ..error.into() })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `POST /api/v1/admin/purge`
+pub async fn purge(app: Shared, Typed(request): Typed<PurgeRequest>) -> Reply {
+    Ok(answer(&app.database()?.purge(request).await?))
+}
+
+#[derive(serde::Deserialize)]
+pub struct SnapshotRequest {
+    /// Whether to include only the data that is already in blocks.
+    #[serde(default)]
+    skip_head: bool,
+}
+
+/// `POST /api/v1/admin/tsdb/snapshot`: as in Prometheus, copies this node's data to `snapshots/` in its data directory.
+pub async fn snapshot(app: Shared, Typed(request): Typed<SnapshotRequest>) -> Reply {
+    let parent = std::path::absolute(app.config.data_dir.join("snapshots"))
+        .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
+    Ok(answer(&app.database()?.snapshot(&parent, !request.skip_head).await?))
+}
