@@ -1,23 +1,17 @@
 //! The node's own metrics. Some are updated as events happen; the rest are read on each scrape.
 
-mod cluster;
 pub(crate) mod plain;
+mod snapshot;
 
-use crate::VERSION;
-use common::credentials::Expiry;
-use database::conditions::{Condition, Conditions};
-use database::{BODY_UNIT_BYTES, Database, Resources};
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
+pub use snapshot::NodeState;
+
+use database::Resources;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Metrics that are updated as events happen.
@@ -96,148 +90,10 @@ impl Metrics {
 
     /// Returns all metrics as OpenMetrics text.
     pub fn text(&self, node: NodeState) -> String {
-        let mut text = String::new();
-        encode(&mut text, &self.registry).expect("BUG: writing to memory failed");
-        // Values that are read at scrape time go in a temporary registry.
-        let mut now = Registry::default();
-        now.register_collector(Box::new(Now::read(&node)));
-        if let Some(db) = node.database {
-            now.register_collector(Box::new(cluster::Cluster::read(db, node.clock)));
-        }
-        let mut rest = String::new();
-        encode(&mut rest, &now).expect("BUG: writing to memory failed");
-        let end = text.len() - "# EOF\n".len();
-        text.truncate(end);
-        text + &rest
-    }
-}
-
-/// The state that metrics are read from at scrape time.
-pub struct NodeState<'a> {
-    pub is_ready: bool,
-    pub conditions: Conditions,
-    pub certificate_expiry: Option<Expiry>,
-    pub clock: &'a model::Clock,
-    pub resources: &'a Resources,
-    pub database: Option<&'a Arc<Database>>,
-}
-
-/// A snapshot of the metrics that are read at scrape time.
-#[derive(Debug)]
-struct Now {
-    counters: Vec<(&'static str, &'static str, f64)>,
-    gauges: Vec<(&'static str, &'static str, f64)>,
-    conditions: Conditions,
-}
-
-impl Now {
-    fn read(node: &NodeState) -> Now {
-        let mut now = Now { counters: Vec::new(), gauges: Vec::new(), conditions: node.conditions.clone() };
-        now.process();
-        let ready = f64::from(node.is_ready);
-        now.gauge("sarsen_ready", "Whether requests are to be sent here, as /-/ready says", ready);
-        for (gate, names) in [
-            (
-                &node.resources.queries,
-                ["sarsen_queries_running", "sarsen_queries_waiting", "sarsen_queries_refused"],
-            ),
-            (
-                &node.resources.writes,
-                ["sarsen_writes_running", "sarsen_writes_waiting", "sarsen_writes_refused"],
-            ),
-        ] {
-            now.gauge(names[0], "Requests that have their turn", gate.taken() as f64);
-            now.gauge(names[1], "Requests that wait for their turn", gate.waiting() as f64);
-            now.counter(names[2], "Requests sent away after waiting in vain", gate.refused() as f64);
-        }
-        let dropped = crate::stderr::dropped() as f64;
-        now.counter("sarsen_log_lines_dropped", "Log lines that standard error did not take", dropped);
-        if let Some(expiry) = &node.certificate_expiry {
-            let help = "When the first of this node's certificates from files ends";
-            now.gauge("sarsen_certificate_expiry_timestamp_seconds", help, expiry.at_s as f64);
-        }
-        let bodies = node.resources.bodies.taken() * BODY_UNIT_BYTES;
-        now.gauge("sarsen_write_bodies_bytes", "Memory of bodies of writes under way", bodies as f64);
-        if let Some(db) = node.database {
-            now.storage(&db.stats());
-        }
-        now
-    }
-
-    fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.counters.push((name, help, value));
-    }
-
-    fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.gauges.push((name, help, value));
-    }
-
-    fn storage(&mut self, s: &database::Stats) {
-        for (name, help, value) in [
-            ("sarsen_storage_series", "Series in memory", s.series),
-            ("sarsen_storage_head_samples", "Samples in memory", s.head_samples),
-            ("sarsen_storage_head_bytes", "Memory of series and their samples, roughly", s.head_bytes),
-            ("sarsen_storage_blocks", "Blocks on disk", s.blocks),
-            ("sarsen_storage_block_bytes", "Bytes of all blocks", s.block_bytes),
-            ("sarsen_storage_block_samples", "Samples in all blocks", s.block_samples),
-            ("sarsen_wal_segments", "Segments of the write-ahead log", s.wal_segments),
-            (
-                "sarsen_wal_pending_bytes",
-                "Bytes appended to the log that are not yet fsynced",
-                s.wal_pending_bytes,
-            ),
-            ("sarsen_storage_read_only", "Whether writes are refused", u64::from(s.read_only.is_some())),
-            ("sarsen_storage_suspect", "Damaged places found while opening", s.suspect.len() as u64),
-        ] {
-            self.gauge(name, help, value as f64);
-        }
-        for (name, help, value) in [
-            ("sarsen_storage_series_created", "Series created", s.series_created),
-            ("sarsen_storage_series_dropped", "Idle series dropped from memory", s.series_dropped),
-            ("sarsen_storage_out_of_order_samples", "Samples that came late", s.out_of_order),
-            ("sarsen_wal_bytes", "Bytes appended to the write-ahead log", s.wal_bytes),
-            ("sarsen_wal_commits", "Commits of the log, one fsync each", s.wal_commits),
-            ("sarsen_storage_flushes", "Flushes of memory to blocks", s.flushes),
-            ("sarsen_storage_blocks_expired", "Blocks removed by retention", s.blocks_expired),
-            ("sarsen_storage_flushed_bytes", "Bytes of the blocks that flushes wrote", s.flushed_bytes),
-            ("sarsen_storage_blocks_merged", "Blocks that were merged to larger ones", s.blocks_merged),
-            ("sarsen_storage_merged_bytes", "Bytes of the blocks that came out of merging", s.merged_bytes),
-        ] {
-            self.counter(name, help, value as f64);
-        }
-    }
-
-    /// Adds the standard `process_…` metrics of Prometheus client libraries.
-    fn process(&mut self) {
-        let Some(p) = crate::process::Usage::read() else { return };
-        self.counter("process_cpu_seconds", "User and system CPU time", p.cpu_seconds);
-        self.gauge("process_resident_memory_bytes", "Resident memory", p.resident_bytes as f64);
-        self.gauge("process_virtual_memory_bytes", "Virtual memory", p.virtual_bytes as f64);
-        self.gauge("process_threads", "Threads", p.threads as f64);
-        self.gauge("process_start_time_seconds", "Start of the process, Unix time", p.start_seconds);
-        self.gauge("process_open_fds", "Open file descriptors", p.open_fds as f64);
-        self.gauge("process_max_fds", "Largest number of open file descriptors", p.max_fds as f64);
-    }
-}
-
-impl Collector for Now {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        for &(name, help, value) in &self.counters {
-            let metric = ConstCounter::new(value);
-            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
-        }
-        for &(name, help, value) in &self.gauges {
-            let metric = ConstGauge::new(value);
-            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
-        }
-        let help = "Whether a condition is so that a person must know of; the status has a sentence for each";
-        let mut family = encoder.encode_descriptor("sarsen_condition", help, None, MetricType::Gauge)?;
-        for condition in Condition::ALL {
-            let is_so = ConstGauge::new(u64::from(self.conditions.contains_key(condition)));
-            is_so.encode(family.encode_family(&[("condition", condition.word())])?)?;
-        }
-        let info = prometheus_client::metrics::info::Info::new([("version", VERSION)]);
-        let help = "The program that runs";
-        info.encode(encoder.encode_descriptor("sarsen_build", help, None, info.metric_type())?)
+        let (mut text, mut now) = (String::new(), Registry::default());
+        now.register_collector(Box::new(snapshot::Snapshot::read(node)));
+        encode_registry(&mut text, &self.registry).expect("BUG: writing to memory failed");
+        encode(&mut text, &now).expect("BUG: writing to memory failed");
+        text
     }
 }

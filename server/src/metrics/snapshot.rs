@@ -1,0 +1,386 @@
+//! The metrics that are read on each scrape. The doc comments inside `collect!` are their help texts.
+
+use crate::{VERSION, process, stderr};
+use cluster::node::Status;
+use cluster::placement::NodeId;
+use cluster::safety;
+use cluster::transport::{Kind, Refusal};
+use common::credentials::Expiry;
+use database::conditions::{Condition, Conditions};
+use database::{BODY_UNIT_BYTES, Database, Resources};
+use model::clock::{Clock, Doubt};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::info::Info;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// The state that metrics are read from at scrape time.
+pub struct NodeState<'a> {
+    pub is_ready: bool,
+    pub conditions: Conditions,
+    pub certificate_expiry: Option<Expiry>,
+    pub clock: &'a Clock,
+    pub resources: &'a Resources,
+    pub database: Option<&'a Arc<Database>>,
+}
+
+#[derive(Debug)]
+pub struct Snapshot {
+    families: Vec<Family>,
+    conditions: Conditions,
+}
+
+#[derive(Debug)]
+struct Family {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    /// One value per label set.
+    values: Vec<(Vec<(&'static str, String)>, f64)>,
+}
+
+/// Adds families to a snapshot. A family without labels takes a number. One with labels takes an iterator of pairs: an
+/// array of label values, and a number.
+macro_rules! collect {
+    (@values $value:expr) => {
+        vec![(Vec::new(), $value as f64)]
+    };
+    (@values $values:expr, $($label:ident),+) => {
+        IntoIterator::into_iter($values)
+            .map(|(labels, value)| {
+                let labels = labels.iter().map(ToString::to_string);
+                ([$(stringify!($label)),+].into_iter().zip(labels).collect(), value as f64)
+            })
+            .collect()
+    };
+    ($snapshot:expr; $(#[doc = $help:literal] $kind:ident $name:ident $({$($label:ident),+})? = $value:expr;)+) => {
+        $($snapshot.families.push(Family {
+            name: stringify!($name),
+            help: $help.trim(),
+            kind: MetricType::$kind,
+            values: collect!(@values $value $($(, $label)+)?),
+        });)+
+    };
+}
+
+impl Snapshot {
+    pub fn read(node: NodeState) -> Snapshot {
+        let mut snapshot = Snapshot { families: Vec::new(), conditions: node.conditions.clone() };
+        let usage = process::Usage::read();
+        if let Some(usage) = &usage {
+            snapshot.process(usage);
+        }
+        snapshot.requests(&node);
+        if let Some(db) = node.database {
+            let status = db.node_status();
+            snapshot.storage(db);
+            snapshot.cluster(&status);
+            snapshot.machine(&status, node.clock, usage.map(|usage| usage.resident_bytes));
+            snapshot.traffic(&status);
+            snapshot.hints_and_repair(&status);
+        }
+        snapshot
+    }
+
+    /// Adds the standard metrics of Prometheus client libraries.
+    fn process(&mut self, usage: &process::Usage) {
+        collect! { self;
+            /// User and system CPU time
+            Counter process_cpu_seconds = usage.cpu_seconds;
+            /// Resident memory
+            Gauge process_resident_memory_bytes = usage.resident_bytes;
+            /// Virtual memory
+            Gauge process_virtual_memory_bytes = usage.virtual_bytes;
+            /// Number of threads
+            Gauge process_threads = usage.threads;
+            /// Start time of the process, in Unix seconds
+            Gauge process_start_time_seconds = usage.start_seconds;
+            /// Open file descriptors
+            Gauge process_open_fds = usage.open_fds;
+            /// Maximum number of open file descriptors
+            Gauge process_max_fds = usage.max_fds;
+        }
+    }
+
+    fn requests(&mut self, node: &NodeState) {
+        let Resources { queries, writes, bodies, .. } = node.resources;
+        collect! { self;
+            /// Whether the node is ready for requests, as reported by /-/ready
+            Gauge sarsen_ready = u8::from(node.is_ready);
+            /// Queries being evaluated
+            Gauge sarsen_queries_running = queries.taken();
+            /// Queries waiting in the queue
+            Gauge sarsen_queries_waiting = queries.waiting();
+            /// Queries rejected because they timed out in the queue
+            Counter sarsen_queries_refused = queries.refused();
+            /// Writes being decoded and appended
+            Gauge sarsen_writes_running = writes.taken();
+            /// Writes waiting in the queue
+            Gauge sarsen_writes_waiting = writes.waiting();
+            /// Writes rejected because they timed out in the queue
+            Counter sarsen_writes_refused = writes.refused();
+            /// Memory reserved for the bodies of in-flight writes
+            Gauge sarsen_write_bodies_bytes = bodies.taken() * BODY_UNIT_BYTES;
+            /// Log lines that could not be written to standard error
+            Counter sarsen_log_lines_dropped = stderr::dropped();
+        }
+        if let Some(expiry) = &node.certificate_expiry {
+            collect! { self;
+                /// Earliest expiry time of this node's certificate files, in Unix seconds
+                Gauge sarsen_certificate_expiry_timestamp_seconds = expiry.at_s;
+            }
+        }
+    }
+
+    fn storage(&mut self, db: &Database) {
+        let (stats, scrub) = (db.stats(), db.scrub_progress());
+        collect! { self;
+            /// Series in memory
+            Gauge sarsen_storage_series = stats.series;
+            /// Samples in memory
+            Gauge sarsen_storage_head_samples = stats.head_samples;
+            /// Approximate memory used by series and their samples
+            Gauge sarsen_storage_head_bytes = stats.head_bytes;
+            /// Blocks on disk
+            Gauge sarsen_storage_blocks = stats.blocks;
+            /// Total size of all blocks
+            Gauge sarsen_storage_block_bytes = stats.block_bytes;
+            /// Samples in all blocks
+            Gauge sarsen_storage_block_samples = stats.block_samples;
+            /// Segments of the write-ahead log
+            Gauge sarsen_wal_segments = stats.wal_segments;
+            /// Bytes appended to the write-ahead log but not yet fsynced
+            Gauge sarsen_wal_pending_bytes = stats.wal_pending_bytes;
+            /// Whether writes are refused
+            Gauge sarsen_storage_read_only = u8::from(stats.read_only.is_some());
+            /// Damaged locations found at startup
+            Gauge sarsen_storage_suspect = stats.suspect.len();
+            /// Series created
+            Counter sarsen_storage_series_created = stats.series_created;
+            /// Idle series dropped from memory
+            Counter sarsen_storage_series_dropped = stats.series_dropped;
+            /// Samples received out of order
+            Counter sarsen_storage_out_of_order_samples = stats.out_of_order;
+            /// Bytes appended to the write-ahead log
+            Counter sarsen_wal_bytes = stats.wal_bytes;
+            /// Commits of the write-ahead log, one fsync each
+            Counter sarsen_wal_commits = stats.wal_commits;
+            /// Flushes from memory to blocks
+            Counter sarsen_storage_flushes = stats.flushes;
+            /// Blocks removed by retention
+            Counter sarsen_storage_blocks_expired = stats.blocks_expired;
+            /// Bytes of blocks written by flushes
+            Counter sarsen_storage_flushed_bytes = stats.flushed_bytes;
+            /// Blocks merged into larger ones
+            Counter sarsen_storage_blocks_merged = stats.blocks_merged;
+            /// Bytes of blocks written by merges
+            Counter sarsen_storage_merged_bytes = stats.merged_bytes;
+            /// Total bytes to verify in the current scrub round
+            Gauge sarsen_scrub_bytes = scrub.total_bytes;
+            /// Bytes verified in the current scrub round
+            Gauge sarsen_scrub_done_bytes = scrub.done_bytes;
+            /// Completed scrub rounds, each of which verified every block
+            Counter sarsen_scrub_rounds = scrub.rounds;
+            /// Damaged blocks found in the current scrub round
+            Gauge sarsen_scrub_damaged = scrub.damaged;
+        }
+    }
+
+    fn cluster(&mut self, status: &Status) {
+        let (view, shards) = (&status.view, safety::shards(&status.view));
+        let states = ["up", "joining", "draining", "suspect", "down", "lost", "gone"];
+        let mut nodes = BTreeMap::from(states.map(|state| ([state], 0_usize)));
+        for peer in view.nodes.values() {
+            *nodes.entry([safety::state(peer)]).or_default() += 1;
+        }
+        let mut jobs: BTreeMap<[&str; 2], usize> = BTreeMap::new();
+        for job in view.jobs.values() {
+            *jobs.entry([job.kind.word(), job.stage.word()]).or_default() += 1;
+        }
+        collect! { self;
+            /// Placement epoch, which increases with every change of the placement
+            Gauge sarsen_cluster_epoch = view.epoch();
+            /// Whether this node knows a control plane leader
+            Gauge sarsen_cluster_has_leader = u8::from(view.leader.is_some());
+            /// Whether this node is the control plane leader
+            Gauge sarsen_cluster_is_leader = u8::from(view.leader == Some(view.me));
+            /// Nodes that vote in the control plane
+            Gauge sarsen_cluster_voters = view.voters.len();
+            /// Nodes by state, as seen by this node
+            Gauge sarsen_cluster_nodes{state} = nodes;
+            /// Invalid control plane messages
+            Counter sarsen_cluster_control_refused = status.control_refused;
+            /// Configured number of copies of each shard
+            Gauge sarsen_cluster_replication_factor = view.replication_factor;
+            /// Number of shards
+            Gauge sarsen_cluster_shards = shards.total;
+            /// Shards with fewer live copies than the replication factor
+            Gauge sarsen_cluster_shards_under_replicated = shards.under_replicated;
+            /// Shards without a live majority of their copies
+            Gauge sarsen_cluster_shards_unavailable = shards.unavailable;
+            /// Shards being moved
+            Gauge sarsen_cluster_shards_moving = shards.moving;
+            /// Smallest number of live copies of any shard
+            Gauge sarsen_shard_min_copies = shards.min_copies;
+            /// Shards of which this node has a copy
+            Gauge sarsen_cluster_shards_held = view.held_by(view.me).len();
+            /// Time during which this node saw under-replicated shards
+            Counter sarsen_shards_below_replication_factor_seconds = status.short_ms as f64 / 1e3;
+            /// Approximate bytes that remain to be copied, as last reported by the leader
+            Gauge sarsen_moves_bytes_remaining = status.outlook.bytes;
+            /// Shard copies that remain to be made, as last reported by the leader
+            Gauge sarsen_moves_copies_remaining = status.outlook.copies;
+            /// Whether the autopilot is paused, so that no node is declared lost
+            Gauge sarsen_autopilot_paused = u8::from(view.autopilot_paused);
+            /// Whether a node has been down for longer than node_loss_grace without being declared lost; the status says why
+            Gauge sarsen_autopilot_held = u8::from(!status.outlook.held.is_empty());
+            /// Active and recently finished jobs, by kind and state
+            Gauge sarsen_jobs{kind, state} = jobs;
+        }
+    }
+
+    /// Heartbeats do not carry memory usage, so the web UI finds that of other nodes here, by the `node` label.
+    fn machine(&mut self, status: &Status, clock: &Clock, resident_bytes: Option<u64>) {
+        let view = &status.view;
+        let report =
+            status.health.iter().find(|(node, _)| *node == view.me).map(|(_, seen)| seen.beat.report);
+        let disk = report.filter(|report| report.disk_total > 0);
+        let own = |bytes: Option<u64>| bytes.map(|bytes| ([view.me], bytes));
+        let doubt = clock.doubt().map(Doubt::word);
+        let doubts =
+            ["elapsed", "kept", "nodes", "samples"].map(|word| ([word], u8::from(doubt == Some(word))));
+        let clocks = clock.nodes().into_iter().filter_map(|(node, ahead_ms)| {
+            Some(([&view.nodes.get(&NodeId(node))?.address], ahead_ms as f64 / 1000.0))
+        });
+        collect! { self;
+            /// Resident memory of this node
+            Gauge sarsen_node_memory_bytes{node} = own(resident_bytes);
+            /// Memory available to this node
+            Gauge sarsen_node_memory_limit_bytes{node} = own(process::memory_bytes());
+            /// Size of this node's disk
+            Gauge sarsen_node_disk_bytes{node} = own(disk.map(|disk| disk.disk_total));
+            /// Free space on this node's disk; 0 while it refuses writes
+            Gauge sarsen_node_disk_free_bytes{node} = own(disk.map(|disk| disk.disk_free));
+            /// Whether other evidence contradicts this machine's clock, which suspends retention
+            Gauge sarsen_clock_doubted{evidence} = doubts;
+            /// Offset of each other node's clock from this node's
+            Gauge sarsen_clock_ahead_seconds{peer} = clocks;
+        }
+    }
+
+    fn traffic(&mut self, status: &Status) {
+        let network = &status.transport;
+        let mut flows = Vec::new();
+        for (direction, by_kind) in [("sent", &network.sent), ("received", &network.received)] {
+            flows
+                .extend(Kind::ALL.iter().zip(by_kind).map(|(kind, flow)| ([kind.as_str(), direction], flow)));
+        }
+        let sockets = [(["sent"], network.socket_sent), (["received"], network.socket_received)];
+        let refused = Refusal::ALL.iter().map(|reason| [reason.as_str()]).zip(network.refused);
+        collect! { self;
+            /// Requests and responses exchanged with other nodes
+            Counter sarsen_cluster_frames{kind, direction} = flows.iter().map(|(labels, flow)| (labels, flow.frames));
+            /// Bytes of requests and responses exchanged with other nodes
+            Counter sarsen_cluster_bytes{kind, direction} = flows.iter().map(|(labels, flow)| (labels, flow.bytes));
+            /// Bytes exchanged with other nodes, including protocol overhead
+            Counter sarsen_cluster_socket_bytes{direction} = sockets;
+            /// Refused connections and frames from other nodes
+            Counter sarsen_cluster_connections_refused{reason} = refused;
+            /// Attempts to connect to other nodes
+            Counter sarsen_cluster_connects = network.connects;
+            /// Open connections from other nodes
+            Gauge sarsen_cluster_connections = network.connections;
+            /// Bytes queued for sending to other nodes
+            Gauge sarsen_cluster_queue_bytes = status.queues.values().map(|queue| queue.bytes).sum::<usize>();
+            /// Requests to other nodes that await a response
+            Gauge sarsen_cluster_calls_waiting = status.queues.values().map(|queue| queue.waiting).sum::<usize>();
+        }
+    }
+
+    fn hints_and_repair(&mut self, status: &Status) {
+        let Status { view, hints, repair, .. } = status;
+        let waiting: BTreeMap<_, _> = hints.waiting.iter().copied().collect();
+        let peers = view.nodes.keys().filter(|node| **node != view.me);
+        let backlog = peers.map(|node| ([node], waiting.get(node).copied().unwrap_or(0)));
+        let dropped = [(["disk_behind"], hints.lost), (["never_taken"], hints.replayed.dropped)];
+        collect! { self;
+            /// Bytes of hints (writes that another node missed) stored for each node
+            Gauge sarsen_cluster_hints_bytes{node} = backlog;
+            /// Bytes of hints not yet written to disk
+            Gauge sarsen_cluster_hints_queued_bytes = hints.queued_bytes;
+            /// Hints stored
+            Counter sarsen_cluster_hints_kept = hints.counts.added;
+            /// Hints delivered
+            Counter sarsen_cluster_hints_replayed = hints.replayed.delivered;
+            /// Hints dropped and left to repair, because the disk was too slow or the node will never accept them
+            Counter sarsen_cluster_hints_dropped{reason} = dropped;
+            /// Bytes of hints dropped to make room for newer ones
+            Counter sarsen_cluster_hints_dropped_bytes = hints.counts.dropped_bytes;
+            /// Bytes of hints that expired before delivery
+            Counter sarsen_cluster_hints_expired_bytes = hints.counts.expired_bytes + hints.replayed.expired_bytes;
+            /// Time windows compared with another copy
+            Counter sarsen_cluster_repair_windows_compared = repair.compared;
+            /// Time windows that differed from another copy
+            Counter sarsen_cluster_repair_windows_divergent = repair.divergent;
+            /// Samples fetched by repair
+            Counter sarsen_cluster_repair_rows_fetched = repair.rows;
+            /// Bytes fetched by repair
+            Counter sarsen_cluster_repair_bytes_fetched = repair.bytes;
+            /// Fetched samples that were missing on this node and were stored
+            Counter sarsen_cluster_repair_rows_appended = repair.appended;
+            /// Comparisons that could not be finished
+            Counter sarsen_cluster_repair_failures = repair.failed;
+            /// Invalid responses to repair requests
+            Counter sarsen_cluster_repair_refused = repair.refused;
+            /// Comparisons that are queued or running
+            Gauge sarsen_cluster_repair_pending = repair.waiting + repair.running;
+            /// Time windows that differed when last compared
+            Gauge sarsen_cluster_repair_divergent = repair.divergent_now;
+            /// Damaged locations restored from other copies
+            Counter sarsen_cluster_damage_mended = repair.mended;
+            /// Damaged locations not yet repaired
+            Gauge sarsen_storage_damage = status.damage.len();
+        }
+    }
+}
+
+impl Collector for Snapshot {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
+        for Family { name, help, kind, values } in &self.families {
+            let put = |value: f64, encoder: MetricEncoder| match kind {
+                MetricType::Counter => ConstCounter::new(value).encode(encoder),
+                _ => ConstGauge::new(value).encode(encoder),
+            };
+            let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
+            if let [(labels, value)] = &values[..]
+                && labels.is_empty()
+            {
+                put(*value, family)?;
+                continue;
+            }
+            for (labels, value) in values {
+                let labels: Vec<(&str, &str)> =
+                    labels.iter().map(|(name, value)| (*name, value.as_str())).collect();
+                put(*value, family.encode_family(&labels)?)?;
+            }
+        }
+        let help = "Whether an abnormal condition is active; the status describes each";
+        let mut family = encoder.encode_descriptor("sarsen_condition", help, None, MetricType::Gauge)?;
+        for condition in Condition::ALL {
+            let is_active = ConstGauge::new(u64::from(self.conditions.contains_key(condition)));
+            is_active.encode(family.encode_family(&[("condition", condition.word())])?)?;
+        }
+        let info = Info::new([("version", VERSION)]);
+        info.encode(encoder.encode_descriptor(
+            "sarsen_build",
+            "Version of the running binary",
+            None,
+            info.metric_type(),
+        )?)
+    }
+}
