@@ -7,39 +7,39 @@ use std::path::PathBuf;
 /// The subcommands that talk to a running node.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Ask a node: PromQL, series, labels.
+    /// Run PromQL queries, and list series and labels.
     #[command(subcommand)]
     Query(QueryCommand),
-    /// Show whether the data is safe, and how the cluster and a node are doing.
+    /// Show whether the data is safe, and the status of the cluster and of one node.
     Status(Remote),
-    /// Look at the nodes of a cluster and at who holds what; add, drain, remove and replace nodes.
+    /// Show nodes and shard placement; add, drain, remove and replace nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Look at the work on a cluster; pause it, give it up.
+    /// List, watch, pause and cancel cluster jobs.
     #[command(subcommand)]
     Jobs(JobsCommand),
-    /// Look at namespaces and change how they keep samples.
+    /// List namespaces and change their settings.
     #[command(subcommand)]
     Ns(NsCommand),
-    /// Copy all data of a running node, within seconds: files are shared with it. docs/operate/backup.md tells more.
+    /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
     Snapshot {
-        /// A folder that does not exist yet, on the node's machine [default: below snapshots/ in its data directory]
+        /// A new directory on the node's machine [default: under snapshots/ in its data directory]
         #[arg(value_name = "DIR")]
         to: Option<PathBuf>,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Delete samples that there are of series, from all nodes. What is written later stays. The node must allow it (http_delete_series).
+    /// Delete the stored samples of matching series from all nodes. Later writes are not affected. Requires http_delete_series on the node.
     Delete {
         /// Selectors, such as 'up{job="node"}'
         #[arg(required = true, value_name = "SELECTOR")]
         selectors: Vec<String>,
         #[command(flatten)]
-        between: Between,
-        /// Only count
+        between: TimeRangeArgs,
+        /// Count the matching samples without deleting them
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask back
+        /// Confirm the deletion
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -47,117 +47,117 @@ pub enum Command {
     },
 }
 
-/// A node, and how to print its answer.
+/// The node to connect to, and the output format.
 #[derive(Debug, Args)]
 pub struct Remote {
     /// Address of the node [env: SARSEN_URL]
     #[arg(long, default_value = profile::url(), value_name = "URL")]
     pub url: String,
-    /// How to print the answer
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Let a node that waits for a cluster to join (--join) make one, as its first node.
+    /// Create a cluster on a node that is waiting to join one (--join).
     Create(Remote),
     /// List the nodes.
     Nodes(Remote),
     /// List the nodes that hold each shard.
     Placement(Remote),
-    /// List the shards that lack copies.
+    /// List the under-replicated and unavailable shards.
     Shards {
-        /// The others too
+        /// List healthy shards too
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Give a node its share of the copies.
+    /// Move a share of the shard copies to a node.
     Add {
-        /// The node, by its id or the beginning of it
+        /// Node id, or a unique prefix of it
         #[arg(value_name = "ID")]
         node: String,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// Empty a node: its copies go to others. It stays a member; `add` fills it again.
+    /// Move all copies off a node. It stays a member, and `add` fills it again.
     Drain {
-        /// The node, by its id or the beginning of it
+        /// Node id, or a unique prefix of it
         #[arg(value_name = "ID")]
         node: String,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// Take a node that does not answer for lost, and make its copies on others at once; it is welcome when it comes back.
+    /// Declare an unreachable node lost and rebuild its copies on other nodes now. It may return later.
     Heal {
-        /// The node, by its id or the beginning of it
+        /// Node id, or a unique prefix of it
         #[arg(value_name = "ID")]
         node: String,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// Empty a node and then remove it for ever.
+    /// Drain a node and then remove it permanently.
     Remove {
-        /// The node, by its id or the beginning of it
+        /// Node id, or a unique prefix of it
         #[arg(value_name = "ID")]
         node: String,
-        /// It never comes back: remove it at once and make its copies anew from the others
+        /// The node will never return: remove it now and rebuild its copies from other nodes
         #[arg(long)]
         lost: bool,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// Let a new node take over what another has, which is removed for ever.
+    /// Move a node's copies to a new node, and remove the old one permanently.
     Replace {
-        /// The node that goes
+        /// The node to remove
         #[arg(value_name = "OLD-ID")]
         old: String,
-        /// The node that comes: one that has joined
+        /// The replacement, which must already have joined
         #[arg(value_name = "NEW-ID")]
         new: String,
-        /// The old node never comes back: remove it at once and make its copies anew from the others
+        /// The old node will never return: remove it now and rebuild its copies from other nodes
         #[arg(long)]
         lost: bool,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// Move copies to where the failure domains and the capacities of the nodes want them.
+    /// Redistribute copies according to the nodes' failure domains and capacities.
     Rebalance {
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
-    /// See whether lost nodes are healed automatically; stop that for a while.
+    /// Show, pause or resume the automatic healing of lost nodes.
     #[command(subcommand)]
     Autopilot(AutopilotCommand),
-    /// Keep another number of copies of everything.
+    /// Change the number of copies of each shard.
     ReplicationFactor {
         /// Copies of each shard
         #[arg(value_name = "N")]
         factor: u8,
         #[command(flatten)]
-        how: Operation,
+        options: JobOptions,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum AutopilotCommand {
-    /// Say whether nodes are taken for lost, and why not.
+    /// Show whether the autopilot is active, or why it is not.
     Status(Remote),
-    /// Take no more nodes for lost, such as before work on the network; nodes that are lost already go on being healed.
+    /// Stop declaring nodes lost, for example before network maintenance. Healing that has started continues.
     Pause(Remote),
-    /// Go on.
+    /// Resume declaring unreachable nodes lost.
     Resume(Remote),
 }
 
-/// How an operation on the cluster is done.
+/// Options of a cluster operation.
 #[derive(Debug, Args)]
-pub struct Operation {
-    /// Only show what would be done: every move, why, how much, how safe
+pub struct JobOptions {
+    /// Show the plan without applying it: each move with its reason, size and live copies
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not wait until it is done. (On a terminal it is waited for; Ctrl-C leaves it running.)
+    /// Do not wait for the job. By default, a terminal shows its progress, and Ctrl-C leaves it running
     #[arg(long)]
     pub detach: bool,
     #[command(flatten)]
@@ -166,19 +166,19 @@ pub struct Operation {
 
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
-    /// List the jobs: those at work and the last ones that are over.
+    /// List active and recently finished jobs.
     List(Remote),
-    /// Follow a job until it is over. Exit code 1 if it failed or was given up.
-    Watch(OneJob),
-    /// Begin no more moves of a job; those under way end.
-    Pause(OneJob),
-    /// Go on with a job that was paused.
-    Resume(OneJob),
-    /// Give a job up, and undo what can be undone: a node that was to be emptied takes copies again.
-    Cancel(OneJob),
-    /// Bound how much each node copies from others, for all jobs together.
+    /// Show a job's progress until it ends. Exit code 1 if it failed or was cancelled.
+    Watch(JobArgs),
+    /// Pause a job. Moves in progress finish, and no new ones start.
+    Pause(JobArgs),
+    /// Resume a paused job.
+    Resume(JobArgs),
+    /// Cancel a job and undo it where possible: a draining node accepts copies again.
+    Cancel(JobArgs),
+    /// Limit the rate at which each node copies data, across all jobs.
     Throttle {
-        /// Bytes a second of blocks, such as 32MiB; `default` for what each node is configured with
+        /// Bytes per second, such as 32MiB, or `default` for each node's own limit
         #[arg(value_name = "RATE")]
         rate: String,
         #[command(flatten)]
@@ -186,10 +186,9 @@ pub enum JobsCommand {
     },
 }
 
-/// A job.
 #[derive(Debug, Args)]
-pub struct OneJob {
-    /// Its number, as `sarsen jobs list` shows it
+pub struct JobArgs {
+    /// Job id, as shown by `sarsen jobs list`
     #[arg(value_name = "ID")]
     pub id: u64,
     #[command(flatten)]
@@ -200,32 +199,32 @@ pub struct OneJob {
 pub enum NsCommand {
     /// List the namespaces and their settings.
     List(Remote),
-    /// Change settings; what is not named stays. Shows the difference.
+    /// Change the given settings, keep the others, and show the changes.
     Apply {
         /// The namespace
         #[arg(required_unless_present = "file")]
         name: Option<String>,
-        /// What shall be different, such as retention=30d or write_consistency=all
+        /// Settings to change, such as retention=30d or write_consistency=all
         #[arg(value_name = "SETTING=VALUE", requires = "name")]
         settings: Vec<String>,
         /// YAML file with settings by namespace
         #[arg(short, long, value_name = "FILE", conflicts_with = "name")]
         file: Option<PathBuf>,
-        /// Only show the difference
+        /// Show the changes without applying them
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask back before samples are hidden
+        /// Confirm a shorter retention, which hides samples
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Remove at once, from all nodes, what is past the retention. Otherwise that happens after `retention_grace`.
+    /// Delete expired samples from all nodes now, instead of after `retention_grace`.
     Purge {
-        /// Do not ask back
+        /// Confirm the deletion
         #[arg(long)]
         yes: bool,
-        /// The machines' clocks are right, whatever contradicts them
+        /// Trust the nodes' clocks, even if other evidence contradicts them
         #[arg(long)]
         trust_clock: bool,
         #[command(flatten)]
@@ -242,22 +241,22 @@ pub enum NsCommand {
 
 /// Times of a lookup or query: `now`, `now-1h30m`, RFC 3339, or Unix seconds.
 #[derive(Debug, Args)]
-pub struct Between {
-    /// Beginning: `now-1h`, RFC 3339, or Unix seconds
+pub struct TimeRangeArgs {
+    /// Start time: `now-1h`, RFC 3339, or Unix seconds
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub start: Option<String>,
-    /// End
+    /// End time, in the same formats
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub end: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum QueryCommand {
-    /// Evaluate an expression at one moment.
+    /// Evaluate an expression at a single time.
     Instant {
         /// PromQL
         expr: String,
-        /// The moment: `now-1h`, RFC 3339, or Unix seconds [default: now]
+        /// Evaluation time: `now-1h`, RFC 3339, or Unix seconds [default: now]
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         time: Option<String>,
         #[command(flatten)]
@@ -268,20 +267,20 @@ pub enum QueryCommand {
         /// PromQL
         expr: String,
         #[command(flatten)]
-        between: Between,
-        /// Distance of the points, such as 30s [default: the range in 250 points]
+        between: TimeRangeArgs,
+        /// Interval between points, such as 30s [default: about 250 points in the range]
         #[arg(long, value_name = "DURATION")]
         step: Option<String>,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Evaluate an expression, and print what each part of it cost.
+    /// Evaluate an expression and show the cost of each subexpression.
     Explain {
         /// PromQL
         expr: String,
         #[command(flatten)]
-        between: Between,
-        /// Distance of the points, such as 30s [default: the range in 250 points]
+        between: TimeRangeArgs,
+        /// Interval between points, such as 30s [default: about 250 points in the range]
         #[arg(long, value_name = "DURATION")]
         step: Option<String>,
         #[command(flatten)]
@@ -293,8 +292,8 @@ pub enum QueryCommand {
         #[arg(required = true)]
         selectors: Vec<String>,
         #[command(flatten)]
-        between: Between,
-        /// Most series to print
+        between: TimeRangeArgs,
+        /// Maximum number of series
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]
@@ -302,14 +301,14 @@ pub enum QueryCommand {
     },
     /// List label names, or the values of one label.
     Labels {
-        /// The label whose values are wanted
+        /// List the values of this label
         name: Option<String>,
-        /// Only of series that match
+        /// Consider only series that match this selector
         #[arg(long = "match", value_name = "SELECTOR")]
         selectors: Vec<String>,
         #[command(flatten)]
-        between: Between,
-        /// Most items to print
+        between: TimeRangeArgs,
+        /// Maximum number of names or values
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]

@@ -19,20 +19,20 @@ pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return print_json(&answer);
     }
-    let still = stands_still(&read(&answer)?);
+    let still = inactive_reasons(&read(&answer)?);
     if still.is_empty() {
         println!(
-            "on: a node that is away for longer than node_loss_grace is lost, and its copies are made elsewhere"
+            "on: a node that is down for longer than node_loss_grace is declared lost, and its copies are rebuilt on other nodes"
         );
         return Ok(());
     }
     let names = cluster::fetch_names(remote)?;
-    still.iter().for_each(|why| println!("{}", operation::shortened(why, &names)));
+    still.iter().for_each(|why| println!("{}", operation::shorten_ids(why, &names)));
     Ok(())
 }
 
 /// Returns the reasons why the autopilot will not declare nodes lost. Empty if it is active.
-pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
+pub fn inactive_reasons(autopilot: &api::Autopilot) -> Vec<String> {
     let mut reasons = Vec::new();
     let held = autopilot.held.as_ref();
     let paused = autopilot.paused;
@@ -42,7 +42,7 @@ pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
         ));
     } else if paused {
         reasons.push(
-            "paused: no node is taken for lost, however long it is away; `sarsen cluster autopilot resume` ends that"
+            "paused: no node is declared lost, however long it is down; resume with `sarsen cluster autopilot resume`"
                 .to_owned(),
         );
     }
@@ -50,7 +50,7 @@ pub fn stands_still(autopilot: &api::Autopilot) -> Vec<String> {
     if let Some(lease) = autopilot.lease.as_ref().filter(|_| held.is_none() || paused) {
         let api::Lease { holder, ttl_s } = lease;
         reasons.push(format!(
-            "stands by: {holder} holds the lease and heals this cluster; it ends {ttl_s} s after it is renewed for the last time"
+            "stands by: {holder} holds the lease and heals this cluster; the lease expires {ttl_s} s after its last renewal"
         ));
     }
     reasons
@@ -65,15 +65,15 @@ mod tests {
     fn it_says_why_it_does_nothing_and_nothing_when_it_would() {
         let lease = json!({ "holder": "operator", "ttl_s": 30 });
         let told = |paused: bool, lease: &Value, held: Option<&str>| {
-            stands_still(&read(&json!({ "paused": paused, "lease": lease, "held": held })).unwrap())
+            inactive_reasons(&read(&json!({ "paused": paused, "lease": lease, "held": held })).unwrap())
                 .join("\n")
         };
         assert_eq!(told(false, &Value::Null, None), "");
         // The default value, as read from a node of an older version.
-        assert_eq!(stands_still(&api::Autopilot::default()), [""; 0]);
+        assert_eq!(inactive_reasons(&api::Autopilot::default()), [""; 0]);
         insta::assert_snapshot!(told(true, &lease, None), @r"
-        paused: no node is taken for lost, however long it is away; `sarsen cluster autopilot resume` ends that
-        stands by: operator holds the lease and heals this cluster; it ends 30 s after it is renewed for the last time
+        paused: no node is declared lost, however long it is down; resume with `sarsen cluster autopilot resume`
+        stands by: operator holds the lease and heals this cluster; the lease expires 30 s after its last renewal
         ");
         insta::assert_snapshot!(told(false, &lease, Some("operator holds the lease")), @"a node has been away for longer than node_loss_grace, and its copies are not made elsewhere: operator holds the lease");
     }

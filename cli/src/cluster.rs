@@ -13,21 +13,23 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
         ClusterCommand::Nodes(remote) => nodes(&remote),
         ClusterCommand::Placement(remote) => placement(&remote),
         ClusterCommand::Shards { all, remote } => shards(&remote, all),
-        ClusterCommand::Add { node, how } => operation::run("add", about(node), &how),
-        ClusterCommand::Drain { node, how } => operation::run("drain", about(node), &how),
-        ClusterCommand::Heal { node, how } => operation::run("heal", about(node), &how),
-        ClusterCommand::Remove { node, lost, how } => {
-            operation::run("remove", OperationRequest { lost, ..about(node) }, &how)
+        ClusterCommand::Add { node, options } => operation::run("add", about(node), &options),
+        ClusterCommand::Drain { node, options } => operation::run("drain", about(node), &options),
+        ClusterCommand::Heal { node, options } => operation::run("heal", about(node), &options),
+        ClusterCommand::Remove { node, lost, options } => {
+            operation::run("remove", OperationRequest { lost, ..about(node) }, &options)
         }
-        ClusterCommand::Replace { old, new, lost, how } => {
+        ClusterCommand::Replace { old, new, lost, options } => {
             let request = OperationRequest { old: Some(old), new: Some(new), lost, ..Default::default() };
-            operation::run("replace", request, &how)
+            operation::run("replace", request, &options)
         }
-        ClusterCommand::Rebalance { how } => operation::run("rebalance", OperationRequest::default(), &how),
+        ClusterCommand::Rebalance { options } => {
+            operation::run("rebalance", OperationRequest::default(), &options)
+        }
         ClusterCommand::Autopilot(command) => autopilot::run(&command),
-        ClusterCommand::ReplicationFactor { factor, how } => {
+        ClusterCommand::ReplicationFactor { factor, options } => {
             let request = OperationRequest { factor: Some(factor), ..Default::default() };
-            operation::run("replication-factor", request, &how)
+            operation::run("replication-factor", request, &options)
         }
     }
 }
@@ -53,7 +55,7 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
 fn reasons(cluster: &ClusterStatus) -> Vec<(String, String)> {
     let names = short_names(cluster);
     let why = |node: &api::Member| {
-        Some((names[&node.id].clone(), operation::shortened(node.why.as_ref()?, &names)))
+        Some((names[&node.id].clone(), operation::shorten_ids(node.why.as_ref()?, &names)))
     };
     cluster.nodes.iter().filter_map(why).collect()
 }
@@ -76,10 +78,10 @@ fn work(cluster: &ClusterStatus) -> String {
         out.push('\n');
     }
     for why in &cluster.waits_for {
-        out.push_str(&format!("waits: {}\n", operation::shortened(why, &names)));
+        out.push_str(&format!("waits: {}\n", operation::shorten_ids(why, &names)));
     }
-    for why in autopilot::stands_still(&cluster.autopilot) {
-        out.push_str(&format!("autopilot: {}\n", operation::shortened(&why, &names)));
+    for why in autopilot::inactive_reasons(&cluster.autopilot) {
+        out.push_str(&format!("autopilot: {}\n", operation::shorten_ids(&why, &names)));
     }
     out
 }
@@ -89,26 +91,26 @@ pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
     if cluster.nodes.len() < 2 {
         return Vec::new();
     }
-    let several =
-        |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
     let repair = &cluster.repair;
     let due = repair.running + repair.waiting;
     let progress = match (due, repair.eta_ms) {
         (0, _) => "all copies were compared".to_string(),
-        (due, 0) => format!("{} due", several(due, "comparison", "comparisons")),
+        (due, 0) => format!("{} due", table::counted(due, "comparison", "comparisons")),
         (due, eta_ms) => format!(
             "{} due, done in about {}",
-            several(due, "comparison", "comparisons"),
+            table::counted(due, "comparison", "comparisons"),
             print_duration_ms(i64::try_from(eta_ms).unwrap_or(i64::MAX))
         ),
     };
     let differ = match repair.divergent_now {
         0 => "no window differs".to_string(),
-        count => format!("{} when last compared", several(count, "window differed", "windows differed")),
+        count => {
+            format!("{} when last compared", table::counted(count, "window differed", "windows differed"))
+        }
     };
     let fetched = format!(
         "{} fetched ({})",
-        several(repair.rows_fetched, "sample", "samples"),
+        table::counted(repair.rows_fetched, "sample", "samples"),
         table::bytes(repair.bytes_fetched)
     );
     let hints = &cluster.hints;
@@ -122,17 +124,17 @@ pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
             format!("{} for {name}", table::bytes(node.bytes))
         })
         .collect();
-    let waiting = if waiting.is_empty() { "none wait".to_string() } else { waiting.join(", ") };
+    let waiting = if waiting.is_empty() { "none pending".to_string() } else { waiting.join(", ") };
     let dropped = match hints.dropped {
         0 => String::new(),
-        count => format!("; {count} dropped, which repair brings"),
+        count => format!("; {count} dropped and left to repair"),
     };
     let shards: BTreeSet<u16> = cluster.damage.iter().map(|damage| damage.shard).collect();
     let damage = match shards.len() as u64 {
         0 => "none".to_string(),
         count => format!(
-            "in {}; reads use other copies until it is mended",
-            several(count, "shard of this node", "shards of this node")
+            "in {}; reads use other copies until it is repaired",
+            table::counted(count, "shard of this node", "shards of this node")
         ),
     };
     vec![
@@ -149,7 +151,7 @@ fn create(remote: &Remote) -> anyhow::Result<()> {
     }
     let made: api::Created = read(&made)?;
     println!(
-        "node {} has made cluster {}; the others that wait for one join it by themselves",
+        "node {} created cluster {}; other waiting nodes join it automatically",
         made.node,
         made.cluster.unwrap_or_default()
     );
@@ -307,7 +309,7 @@ mod tests {
             told(&json!({ "nodes": nodes, "repair": {}, "hints": {}, "damage": [] })),
             [
                 "repair: all copies were compared; no window differs; 0 samples fetched (0 B)",
-                "hints: none wait; 0 replayed",
+                "hints: none pending; 0 replayed",
                 "damage: none"
             ]
         );
@@ -321,8 +323,8 @@ mod tests {
             told(&busy),
             [
                 "repair: 3 comparisons due, done in about 1m30s; 1 window differed when last compared; 7 samples fetched (2.0 KiB)",
-                "hints: 1.5 KiB for fedcba98; 3 replayed; 2 dropped, which repair brings",
-                "damage: in 1 shard of this node; reads use other copies until it is mended"
+                "hints: 1.5 KiB for fedcba98; 3 replayed; 2 dropped and left to repair",
+                "damage: in 1 shard of this node; reads use other copies until it is repaired"
             ]
         );
     }

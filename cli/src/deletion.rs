@@ -1,6 +1,6 @@
 //! `sarsen delete`.
 
-use crate::args::{Between, Remote};
+use crate::args::{Remote, TimeRangeArgs};
 use crate::{Output, http, print_json, query, read};
 use anyhow::bail;
 use common::time;
@@ -10,7 +10,7 @@ const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 /// Counts the matching samples, and deletes them if the user confirmed it.
 pub fn run(
     selectors: &[String],
-    between: &Between,
+    between: &TimeRangeArgs,
     (dry_run, yes): (bool, bool),
     remote: &Remote,
 ) -> anyhow::Result<()> {
@@ -31,7 +31,7 @@ pub fn run(
         println!("{told}");
     }
     if !dry_run && !yes {
-        bail!("these samples would be deleted for good, from all nodes; confirm with --yes");
+        bail!("these samples would be permanently deleted from all nodes; confirm with --yes");
     }
     Ok(())
 }

@@ -74,16 +74,16 @@ fn exchange(
             && let Some(cause) = trust::explain_io(error)
         {
             return anyhow::anyhow!(
-                "no TLS connection to {base}: {cause}. SARSEN_CA_FILE names the node's authority, SARSEN_CERT_FILE and SARSEN_KEY_FILE a client certificate"
+                "no TLS connection to {base}: {cause}. Set SARSEN_CA_FILE to the node's CA, and SARSEN_CERT_FILE and SARSEN_KEY_FILE for a client certificate"
             );
         }
         match error {
             ureq::Error::Timeout(_) => anyhow::anyhow!(
-                "{base} did not answer within {} s: its process is frozen or has too much to do, or the network between is cut; --url names another node",
+                "{base} did not answer within {} s: the node is frozen, overloaded or unreachable; select another node with --url",
                 within.as_secs()
             ),
             error => anyhow::Error::new(error).context(format!(
-                "no answer from {base}; is a node running there? `sarsen server` starts one, --url names another"
+                "no answer from {base}; is a node running there? Start one with `sarsen server`, or select another with --url"
             )),
         }
     })?;
@@ -92,8 +92,9 @@ fn exchange(
         return Ok(Value::Null);
     }
     let text = response.body_mut().with_config().limit(1 << 32).read_to_string()?;
-    let mut body: Value = serde_json::from_str(&text)
-        .map_err(|_| anyhow::anyhow!("{base}{path} answered {status} without JSON; is it a Sarsen?"))?;
+    let mut body: Value = serde_json::from_str(&text).map_err(|_| {
+        anyhow::anyhow!("{base}{path} answered {status} without JSON; is this a Sarsen node?")
+    })?;
     for (key, label) in [("warnings", "warning"), ("infos", "info")] {
         for note in body[key].as_array().into_iter().flatten() {
             eprintln!("{label}: {}", escaped(note.as_str().unwrap_or_default()));

@@ -1,6 +1,6 @@
 //! `sarsen jobs …`: lists, watches and controls cluster jobs.
 
-use crate::args::{JobsCommand, OneJob, Remote};
+use crate::args::{JobArgs, JobsCommand, Remote};
 use crate::{Output, cluster, http, operation, print_json, read, table};
 use anyhow::{Context, bail};
 use api::{Job, JobState};
@@ -14,22 +14,20 @@ use std::time::Duration;
 
 const PATH: &str = "/api/v1/admin/jobs";
 /// Polling interval while watching a job.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Width of the progress bar, in characters.
-const BAR: usize = 30;
+const BAR_WIDTH: usize = 30;
 
 pub fn run(command: JobsCommand) -> anyhow::Result<()> {
     match command {
         JobsCommand::List(remote) => list(&remote),
-        JobsCommand::Watch(OneJob { id, remote }) => watch(id, &remote),
-        JobsCommand::Pause(job) => step(&job, "pause", "begins no more moves; those under way end"),
-        JobsCommand::Resume(job) => step(&job, "resume", "goes on"),
+        JobsCommand::Watch(JobArgs { id, remote }) => watch(id, &remote),
+        JobsCommand::Pause(job) => step(&job, "pause", "is paused; moves in progress will finish"),
+        JobsCommand::Resume(job) => step(&job, "resume", "is resumed"),
         JobsCommand::Throttle { rate, remote } => throttle(&rate, &remote),
-        JobsCommand::Cancel(job) => step(
-            &job,
-            "cancel",
-            "is given up; moves under way that are not wanted any more are given up, too",
-        ),
+        JobsCommand::Cancel(job) => {
+            step(&job, "cancel", "is cancelled, along with its moves that are no longer needed")
+        }
     }
 }
 
@@ -48,17 +46,17 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
     match (remote.output, bytes) {
         (Output::Json, _) => return print_json(&data),
         (Output::Table, Some(bytes)) => {
-            println!("each node takes at most {} a second from others for its copies", table::bytes(bytes));
+            println!("each node copies at most {} per second", table::bytes(bytes));
         }
         (Output::Table, None) => {
-            println!("each node takes as much from others for its copies as it is configured with");
+            println!("each node copies at its own configured rate");
         }
     }
     Ok(())
 }
 
 /// Returns the command that resumes watching job `id`.
-pub fn return_to(id: u64, remote: &Remote) -> String {
+pub fn watch_command(id: u64, remote: &Remote) -> String {
     match remote.url.as_str() {
         "http://127.0.0.1:7420" => format!("`sarsen jobs watch {id}`"),
         url => format!("`sarsen jobs watch {id} --url {url}`"),
@@ -72,7 +70,7 @@ fn list(remote: &Remote) -> anyhow::Result<()> {
     }
     let jobs: Vec<Job> = read(&jobs)?;
     if jobs.is_empty() {
-        println!("there was no job yet");
+        println!("no jobs");
         return Ok(());
     }
     let names = cluster::fetch_names(remote)?;
@@ -98,7 +96,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
         let created = i64::try_from(job.created_ms).unwrap_or(0);
         vec![
             job.id.to_string(),
-            operation::shortened(&job.what, names),
+            operation::shorten_ids(&job.what, names),
             job.phase.clone(),
             percent(job),
             format!("{copies} of {}", job.copies),
@@ -115,7 +113,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
     for job in jobs {
         for (why, words) in [(&job.waits_for, "waits"), (&job.error, "failed")] {
             if let Some(why) = why {
-                out.push_str(&format!("job {} {words}: {}\n", job.id, operation::shortened(why, names)));
+                out.push_str(&format!("job {} {words}: {}\n", job.id, operation::shorten_ids(why, names)));
             }
         }
     }
@@ -126,8 +124,8 @@ fn percent(job: &Job) -> String {
     job.percent.map_or("-".into(), |percent| format!("{} %", percent.floor()))
 }
 
-fn step(job: &OneJob, step: &str, means: &str) -> anyhow::Result<()> {
-    let OneJob { id, remote } = job;
+fn step(job: &JobArgs, step: &str, means: &str) -> anyhow::Result<()> {
+    let JobArgs { id, remote } = job;
     let data = http::send("POST", &remote.url, &format!("{PATH}/{id}/{step}"), &[], None)?;
     match remote.output {
         Output::Json => print_json(&data),
@@ -145,7 +143,7 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     let mut last = String::new();
     loop {
         let data = http::get(&remote.url, &format!("{PATH}/{id}"), &[]).with_context(|| {
-            format!("job {id} does not need this to go on; {} returns to it", return_to(id, remote))
+            format!("job {id} continues in the background; watch it with {}", watch_command(id, remote))
         })?;
         let job: Job = read(&data)?;
         let line = match remote.output {
@@ -174,19 +172,23 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
         let interrupted = runtime.block_on(async {
             tokio::select! {
                 _ = tokio::signal::ctrl_c() => true,
-                () = tokio::time::sleep(LOOK) => false,
+                () = tokio::time::sleep(POLL_INTERVAL) => false,
             }
         });
         if interrupted {
-            writeln!(out, "\njob {id} goes on; {} returns to it", return_to(id, remote))?;
+            writeln!(
+                out,
+                "\njob {id} continues in the background; watch it with {}",
+                watch_command(id, remote)
+            )?;
             return Ok(());
         }
     }
 }
 
 fn bar(percent: f64) -> String {
-    let full = (percent.clamp(0.0, 100.0) / 100.0 * BAR as f64) as usize;
-    format!("[{}{}]", "#".repeat(full), "-".repeat(BAR - full))
+    let full = (percent.clamp(0.0, 100.0) / 100.0 * BAR_WIDTH as f64) as usize;
+    format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH - full))
 }
 
 /// Formats a job's progress as one line.
@@ -252,8 +254,8 @@ mod tests {
         37 % waiting, 3 of 8 copies, 1.5 KiB of 4.0 KiB, 512 B/s, 1m5s left, 5 copies wait for node 0123456789abcdef, which is down
         - failed
         ");
-        assert_eq!(bar(0.0), format!("[{}]", "-".repeat(BAR)));
-        assert_eq!(bar(50.0), format!("[{}{}]", "#".repeat(BAR / 2), "-".repeat(BAR / 2)));
-        assert_eq!(bar(130.0), format!("[{}]", "#".repeat(BAR)));
+        assert_eq!(bar(0.0), format!("[{}]", "-".repeat(BAR_WIDTH)));
+        assert_eq!(bar(50.0), format!("[{}{}]", "#".repeat(BAR_WIDTH / 2), "-".repeat(BAR_WIDTH / 2)));
+        assert_eq!(bar(130.0), format!("[{}]", "#".repeat(BAR_WIDTH)));
     }
 }

@@ -36,12 +36,12 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
-/// How an answer is printed.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
-    /// Columns for people.
+    /// Aligned columns.
     Table,
-    /// The data as the API gives it.
+    /// The JSON that the API returns.
     Json,
 }
 
@@ -54,7 +54,7 @@ fn print_json(data: &Value) -> anyhow::Result<()> {
 /// JSON output should print the raw `data` instead, to preserve its strings and the fields added by newer nodes.
 fn read<T: serde::de::DeserializeOwned>(data: &Value) -> anyhow::Result<T> {
     T::deserialize(printable(data))
-        .map_err(|error| anyhow::anyhow!("the answer cannot be read: {error}; is it a Sarsen?"))
+        .map_err(|error| anyhow::anyhow!("cannot parse the response: {error}; is this a Sarsen node?"))
 }
 
 fn printable(value: &Value) -> Value {

@@ -65,7 +65,7 @@ fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     for scalar in yaml::scalars(&name, &yaml::read(file)?)? {
         let (namespace, setting) = scalar.key.split_once('.').with_context(|| {
             format!(
-                "{name}:{}: `{}` stands outside of a namespace; write `default:` above it",
+                "{name}:{}: `{}` is not inside a namespace; indent it under `default:`",
                 scalar.line, scalar.key
             )
         })?;
@@ -85,7 +85,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     let shorter = changes.iter().find(|change| change.removes);
     let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
-        bail!("{told}. Look at it with --dry-run, and confirm with --yes");
+        bail!("{told}. Preview with --dry-run, and confirm with --yes");
     }
     let done = if dry_run || changes.is_empty() { plan } else { post(false)? };
     if remote.output == Output::Json {
@@ -100,9 +100,9 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     println!(
         "{}",
         match (changes.is_empty(), dry_run) {
-            (true, _) => "nothing is different",
+            (true, _) => "no changes",
             (false, true) => "not applied (--dry-run)",
-            (false, false) => "applied; every node follows within seconds",
+            (false, false) => "applied; all nodes use the new settings within seconds",
         }
     );
     Ok(())
@@ -160,7 +160,7 @@ fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
     }
     match yes {
         true => println!("removed"),
-        false => bail!("these samples past the retention would be removed for good; confirm with --yes"),
+        false => bail!("these expired samples would be permanently deleted; confirm with --yes"),
     }
     Ok(())
 }
@@ -177,7 +177,7 @@ mod tests {
         let arguments = ["retention=30d", "write_consistency = all"].map(str::to_string);
         assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
         std::fs::write(&file, "retention: 30d\n").unwrap();
-        assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:1: `retention` stands outside"));
+        assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:1: `retention` is not inside"));
         assert!(from_arguments("default".into(), &[]).is_err());
         assert!(from_arguments("default".into(), &["retention".into()]).is_err());
     }

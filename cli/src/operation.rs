@@ -1,6 +1,6 @@
 //! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: starts or previews a job.
 
-use crate::args::Operation;
+use crate::args::JobOptions;
 use crate::cluster::fetch_names;
 use crate::{Output, http, jobs, print_json, read, table};
 use api::Estimate;
@@ -9,27 +9,27 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
 /// Starts `operation` and, on a terminal, watches its job unless detached. A dry run only prints the plan.
-pub fn run(operation: &str, mut body: api::OperationRequest, how: &Operation) -> anyhow::Result<()> {
-    let remote = &how.remote;
-    body.dry_run = how.dry_run;
+pub fn run(operation: &str, mut body: api::OperationRequest, options: &JobOptions) -> anyhow::Result<()> {
+    let remote = &options.remote;
+    body.dry_run = options.dry_run;
     body.by = Some(std::env::var("USER").unwrap_or_else(|_| "sarsen cluster".into()));
     let path = format!("/api/v1/admin/cluster/{operation}");
     let data = http::send("POST", &remote.url, &path, &[], Some(&json!(body)))?;
     if remote.output == Output::Json {
         return print_json(&data);
     }
-    if how.dry_run {
+    if options.dry_run {
         let names = fetch_names(remote)?;
         print!("{}", plan(&read::<api::PlanAnswer>(&data)?.plan, &names));
         return Ok(());
     }
     let Some(api::Job { id, what, .. }) = read::<api::JobAnswer>(&data)?.job else {
-        println!("it was done before, by a job that is not remembered any more");
+        println!("already done by an earlier job, which is no longer listed");
         return Ok(());
     };
     println!("job {id}: {what}");
-    if how.detach || !std::io::stdout().is_terminal() {
-        println!("it goes on by itself; {} follows it", jobs::return_to(id, remote));
+    if options.detach || !std::io::stdout().is_terminal() {
+        println!("the job continues in the background; watch it with {}", jobs::watch_command(id, remote));
         return Ok(());
     }
     jobs::watch(id, remote)
@@ -49,7 +49,7 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
             node(&step.to),
             Some(step.bytes).filter(|bytes| *bytes > 0).map_or("-".into(), table::bytes),
             step.live_copies.to_string(),
-            shortened(&step.why, names),
+            shorten_ids(&step.why, names),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
@@ -61,34 +61,35 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     }
     let expected = plan.expected_s.map(|s| table::seconds(s.max(1)));
     let time = match (plan.expected_by, expected) {
-        (Estimate::Measured, Some(time)) => format!("about {time}, at the pace of the copies under way"),
+        (Estimate::Measured, Some(time)) => format!("about {time}, at the current copy rate"),
         (Estimate::Limit, Some(time)) => format!(
-            "{time} or more: nothing was measured yet, and a node takes at most {} a second",
+            "{time} or more: no rate has been measured yet, and each node copies at most {} per second",
             table::bytes(plan.limit_bytes_per_second)
         ),
         (Estimate::NothingIsCopied, _) => "nothing is copied".to_owned(),
-        _ => "unknown: no node has said how much data it has".to_owned(),
+        _ => "unknown: no node has reported its data size".to_owned(),
     };
-    let several =
-        |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
     text.push('\n');
     let mut line = |key: &str, value: &str| text.push_str(&format!("{key:<14}{value}\n"));
     line(
         "copies",
-        &format!("{} of {} in all", several(plan.copies, "copy", "copies"), table::bytes(plan.bytes)),
+        &format!("{} of {} in all", table::counted(plan.copies, "copy", "copies"), table::bytes(plan.bytes)),
     );
     line("time", &time);
     line(
         "safety",
         &format!(
             "every shard keeps {} or more, as long as no node fails",
-            several(plan.fewest_live_copies as u64, "live copy", "live copies")
+            table::counted(plan.fewest_live_copies as u64, "live copy", "live copies")
         ),
     );
     if plan.other_moves > 0 {
         line(
             "besides",
-            &format!("{} made for other reasons", several(plan.other_moves as u64, "move is", "moves are")),
+            &format!(
+                "{} made for other reasons",
+                table::counted(plan.other_moves as u64, "move is", "moves are")
+            ),
         );
     }
     if let Some(shortfall) = &plan.shortfall {
@@ -96,14 +97,14 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     }
     if !plan.stranded_shards.is_empty() {
         let shards: Vec<String> = plan.stranded_shards.iter().map(ToString::to_string).collect();
-        line("but", &format!("shards {} have no live copy to make others from", shards.join(", ")));
+        line("but", &format!("shards {} have no live copy to rebuild from", shards.join(", ")));
     }
     text.push_str("nothing was changed (--dry-run)\n");
     text
 }
 
 /// Replaces the node ids in `text` with their short names.
-pub fn shortened(text: &str, names: &BTreeMap<String, String>) -> String {
+pub fn shorten_ids(text: &str, names: &BTreeMap<String, String>) -> String {
     names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
 }
 
@@ -135,11 +136,11 @@ mod tests {
             2     60  a1234567  -         -           3  the shard has 4 copies and needs 3
 
         copies        1 copy of 1.5 KiB in all
-        time          about 1m30s, at the pace of the copies under way
+        time          about 1m30s, at the current copy rate
         safety        every shard keeps 3 live copies or more, as long as no node fails
         besides       2 moves are made for other reasons
         but           replication factor 3 with 2 nodes to hold copies: add 1
-        but           shards 7, 8 have no live copy to make others from
+        but           shards 7, 8 have no live copy to rebuild from
         nothing was changed (--dry-run)
         ");
         let limited = json!({ "moves": [], "expected_s": 0, "expected_by": "limit", "copies": 4, "bytes": 5, "limit_bytes_per_second": 1 << 24 });
@@ -147,7 +148,7 @@ mod tests {
         nothing would move
 
         copies        4 copies of 5 B in all
-        time          1s or more: nothing was measured yet, and a node takes at most 16.0 MiB a second
+        time          1s or more: no rate has been measured yet, and each node copies at most 16.0 MiB per second
         safety        every shard keeps 0 live copies or more, as long as no node fails
         nothing was changed (--dry-run)
         ");

@@ -46,9 +46,8 @@ fn variable(name: &str) -> Option<String> {
 pub fn choose(name: &str) -> Result<()> {
     let home =
         variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".config")));
-    let dir = home
-        .context("profiles are in the home folder, and there is none; set XDG_CONFIG_HOME")?
-        .join("sarsen");
+    let dir =
+        home.context("cannot find profiles without a home directory; set XDG_CONFIG_HOME")?.join("sarsen");
     let path = dir.join("profiles.yaml");
     let mut all: BTreeMap<String, Profile> = yaml::parse(&path.display().to_string(), &yaml::read(&path)?)?;
     let Some(profile) = all.remove(name) else {

@@ -1,6 +1,6 @@
 //! `sarsen query …`
 
-use crate::args::{Between, QueryCommand, Remote};
+use crate::args::{QueryCommand, Remote, TimeRangeArgs};
 use crate::names::{escape_label_name, series_name};
 use crate::{Output, http, print_json, table};
 use anyhow::{Context, bail};
@@ -55,7 +55,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
 /// Builds the parameters of a range query. `start` computes the default start time from the end time.
 fn range_params(
     expr: String,
-    between: &Between,
+    between: &TimeRangeArgs,
     step: Option<&str>,
     now: i64,
     start: impl Fn(i64) -> i64,
@@ -100,7 +100,7 @@ fn parse_time_flag(flag: &str, text: Option<&str>, now: i64) -> anyhow::Result<O
 }
 
 /// Parses the optional start and end of `between` into Unix milliseconds.
-pub fn range(between: &Between, now: i64) -> anyhow::Result<(Option<i64>, Option<i64>)> {
+pub fn range(between: &TimeRangeArgs, now: i64) -> anyhow::Result<(Option<i64>, Option<i64>)> {
     let start = parse_time_flag("--start", between.start.as_deref(), now)?;
     Ok((start, parse_time_flag("--end", between.end.as_deref(), now)?))
 }
@@ -113,7 +113,7 @@ fn seconds(ms: i64) -> String {
 
 pub(crate) fn lookup(
     selectors: &[String],
-    between: &Between,
+    between: &TimeRangeArgs,
     limit: Option<u64>,
     now: i64,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {

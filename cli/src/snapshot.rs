@@ -12,16 +12,16 @@ const SNAPSHOT: &str = "/api/v1/admin/tsdb/snapshot";
 /// Asks a node to take a snapshot, and moves it to the directory `to` if given.
 pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     if let Some(to) = to.filter(|to| to.exists()) {
-        bail!("{} exists already; name a folder that does not", to.display());
+        bail!("{} already exists; give a new directory", to.display());
     }
     // Create the parent first: failing after the snapshot is taken would leave the snapshot behind.
     if let Some(parent) = to.and_then(Path::parent) {
         fs::create_dir_all(parent)
-            .with_context(|| format!("the folder {} cannot be made", parent.display()))?;
+            .with_context(|| format!("cannot create the directory {}", parent.display()))?;
     }
     let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?;
     if let Some(to) = to {
-        let from = taken["path"].as_str().context("the answer names no path; is it a Sarsen?")?;
+        let from = taken["path"].as_str().context("the response has no path; is this a Sarsen node?")?;
         move_dir(Path::new(from), to).with_context(|| format!("the snapshot stays in {from}"))?;
         taken["path"] = std::path::absolute(to)?.to_string_lossy().into();
     }
@@ -37,7 +37,7 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "the command line has no `Vfs`")]
 fn move_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     if !from.is_dir() {
-        bail!("that is on the machine of the node, not here: copy it from there, or run this command there");
+        bail!("the snapshot is on the node's machine; copy it from there, or run this command there");
     }
     match fs::rename(from, to) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {

@@ -60,6 +60,11 @@ pub fn bytes(n: u64) -> String {
     if unit == "B" { format!("{n} B") } else { format!("{value:.1} {unit}") }
 }
 
+/// Formats a count with the singular or plural of its noun.
+pub fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
 /// Formats a duration, such as `90` as `1m30s`.
 pub fn seconds(n: u64) -> String {
     common::time::print_duration_ms(i64::try_from(n.saturating_mul(1000)).unwrap_or(i64::MAX))

@@ -227,7 +227,7 @@ impl Setting for bool {
 
 impl Setting for NonZeroU32 {
     const FORM: &'static str = "N";
-    const EXPECTS: &'static str = "a whole number from 1 on";
+    const EXPECTS: &'static str = "a whole number of at least 1";
 
     fn parse(text: &str) -> Option<Self> {
         text.parse().ok()

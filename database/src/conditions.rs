@@ -30,11 +30,11 @@ macro_rules! conditions {
 }
 
 conditions! {
-    /// No writes are taken. Queries are answered.
+    /// The node rejects writes, and still answers queries.
     ReadOnly = "read_only",
     /// This machine's clock disagrees with other evidence.
     ClockDoubted = "clock_doubted",
-    /// The retention was made shorter a short time ago, and what that hides can still be brought back.
+    /// The retention was recently shortened, and the hidden samples can still be restored.
     RetentionShortened = "retention_shortened",
     /// Samples on this node's disk are damaged or missing.
     Damage = "damage",
@@ -42,13 +42,13 @@ conditions! {
     SeriesLimit = "series_limit",
     /// Background work panicked and has not succeeded since.
     WorkRestarted = "work_restarted",
-    /// The HTTP port is on a network and lets every client do everything.
+    /// The HTTP port is reachable from the network and has no authentication.
     Unauthenticated = "unauthenticated",
-    /// Some nodes demand credentials, and others serve every client.
+    /// Some nodes require credentials, and others do not.
     OpenNode = "open_node",
     /// Connections between nodes are not encrypted.
     Unencrypted = "unencrypted",
-    /// A certificate from a file ends soon, or has ended.
+    /// A certificate file expires soon or has expired.
     CertificateExpiring = "certificate_expiring",
     /// Files with certificates or credentials have changed, and cannot be used.
     CredentialsInvalid = "credentials_invalid",

@@ -24,7 +24,7 @@ const RETRY_AFTER_S: u32 = 5;
 
 impl Gate {
     /// Creates a gate with `size` units and the timeout `wait`. `key` is the configuration key of the size, and `full`
-    /// completes the error message "there was no room within 10 s: …".
+    /// completes the error message "timed out after 10 s in the queue: …".
     pub fn new(size: u64, wait: Duration, full: &'static str, key: &'static str) -> Gate {
         let size = size.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize) as u64);
         Gate {
@@ -53,7 +53,7 @@ impl Gate {
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 let Gate { full, key, size, .. } = *self;
                 let wait = self.wait.as_secs_f64();
-                let message = format!("there was no room within {wait} s: {full} (`{key}` is {size})");
+                let message = format!("timed out after {wait} s in the queue: {full} (`{key}` is {size})");
                 Err(Error::Overloaded { message, key, retry_after_s: RETRY_AFTER_S })
             }
         }

@@ -35,28 +35,32 @@ impl Metrics {
         registry.register("ingest_samples", "Samples stored, by type", self.samples.clone());
         registry.register(
             "ingest_rejected",
-            "Series, lines or histograms of writes that were refused for good, by reason",
+            "Permanently rejected series, lines or histograms, by reason",
             self.rejected.clone(),
         );
         registry.register(
             "ingest_rejected_samples",
-            "Samples and histograms of writes that were refused for good, by reason",
+            "Permanently rejected samples and histograms, by reason",
             self.rejected_samples.clone(),
         );
         registry.register("ingest_exemplars", "Exemplars stored", self.exemplars.clone());
         registry.register(
             "ingest_exemplars_dropped",
-            "Exemplars that were received and not kept",
+            "Exemplars received but not stored",
             self.exemplars_dropped.clone(),
         );
-        registry.register("query_samples_read", "Samples that queries read", self.query_samples.clone());
+        registry.register("query_samples_read", "Samples read by queries", self.query_samples.clone());
         registry.register_with_unit(
             "query_queue",
-            "Time that queries waited for their turn",
+            "Time that queries spent in the queue",
             Unit::Seconds,
             self.query_queue_seconds.clone(),
         );
-        registry.register("query_panics", "Queries stopped by a bug", self.query_panics.clone());
+        registry.register(
+            "query_panics",
+            "Queries that panicked because of a bug",
+            self.query_panics.clone(),
+        );
         // Initialize every label value to zero, so that `rate` sees the first increment.
         for kind in ["float", "histogram"] {
             drop(self.samples.get_or_create(&Kind { r#type: kind }));

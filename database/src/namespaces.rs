@@ -126,7 +126,7 @@ fn plan(
     for (name, settings) in wanted {
         let before = now.get(name).ok_or_else(|| {
             format!(
-                "there is no namespace `{name}`, and none can be made in this version: every series belongs to `{DEFAULT}`, \
+                "there is no namespace `{name}`, and this version cannot create one: every series belongs to `{DEFAULT}`, \
                  so another namespace would hold nothing"
             )
         })?;
@@ -161,7 +161,7 @@ fn plan(
 fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
     match name {
         DEFAULT => Some(format!(
-            "`{DEFAULT}` cannot be deleted: every series belongs to it; to let old samples go, give it a retention \
+            "`{DEFAULT}` cannot be deleted: every series belongs to it; to delete old samples, set a retention \
              (`sarsen ns apply {DEFAULT} retention=30d`)"
         )),
         _ if !now.contains_key(name) => {

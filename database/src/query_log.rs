@@ -50,7 +50,7 @@ impl QueryLog {
         let stop = Arc::new(Notify::new());
         let id = self.insert(record, stop.clone());
         let mut entry =
-            Entry { log: self, id, error: Some("the client went away".to_owned()), is_stopped: false };
+            Entry { log: self, id, error: Some("the client disconnected".to_owned()), is_stopped: false };
         let result = tokio::select! {
             result = evaluation => result,
             () = stop.notified() => {
@@ -158,7 +158,7 @@ mod tests {
         let api::Queries { running, slow, .. } = log.list();
         assert!(running.is_empty() && !log.stop(slow[0].id));
         let errors: Vec<_> = slow.into_iter().filter_map(|record| record.error).collect();
-        assert_eq!(errors, ["the client went away", "query was stopped by an administrator"]);
+        assert_eq!(errors, ["the client disconnected", "query was stopped by an administrator"]);
     }
 
     #[test]

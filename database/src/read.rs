@@ -95,7 +95,7 @@ impl Reader {
 
     /// Returns the whole database, unless the scope excludes some series.
     pub fn unrestricted(&self) -> Option<&Database> {
-        self.source.scope.is_everything().then_some(&self.database)
+        self.source.scope.is_everything().then_some(&*self.database)
     }
 
     /// Evaluates PromQL at one time.

@@ -52,7 +52,7 @@ impl Database {
                 tracing::info!(
                     was = text(&applied),
                     is = text(&now),
-                    "the namespace `default` has other settings"
+                    "the settings of the namespace `default` changed"
                 );
                 self.apply_to_engine(&now);
                 applied = now;

@@ -25,7 +25,7 @@ impl PanickedWork {
     pub fn message(&self) -> Option<String> {
         let name = *self.0.lock().first()?;
         Some(format!(
-            "a bug stopped the work \"{name}\", which has begun again; the log has the reason, please report it"
+            "the background task \"{name}\" panicked and was restarted; please report this bug with the log"
         ))
     }
 }
@@ -37,7 +37,7 @@ pub struct Workers {
     /// The maintenance, compaction and scrub threads. Dropping a sender stops its thread.
     background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 3],
     /// Tells a running compaction to stop at the next series.
-    is_ending: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 /// Nice value of the compaction thread, which gives it about a tenth of a contended core.
@@ -49,7 +49,7 @@ impl Workers {
         let committing = engine.clone();
         let commit = spawn("commit", move || {
             if let Err(error) = committing.commit_loop() {
-                tracing::error!(%error, "the write-ahead log failed: writes are refused, reads go on; restart on a healthy disk");
+                tracing::error!(%error, "the write-ahead log failed: writes are refused, reads continue; restart on a healthy disk");
             }
         });
         let db = database.clone();
@@ -61,8 +61,8 @@ impl Workers {
             }
             Ok(())
         });
-        let (compacting, is_ending) = (engine.clone(), Arc::new(AtomicBool::new(false)));
-        let ends = is_ending.clone();
+        let (compacting, is_stopping) = (engine.clone(), Arc::new(AtomicBool::new(false)));
+        let ends = is_stopping.clone();
         let compact = every(panicked, MAINTENANCE_INTERVAL, "compact", move || {
             // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
             let _ = rustix::process::setpriority_process(None, NICE);
@@ -79,12 +79,12 @@ impl Workers {
             let budget = storage::pace(scrubbing.clock().now(), period_ms, &before);
             if budget > 0 && scrubbing.scrub_step(budget)?.damaged > before.damaged {
                 tracing::error!(
-                    "damaged blocks were found on the disk; `sarsen status` names them, and what other copies have is fetched"
+                    "damaged blocks were found on the disk; `sarsen status` lists them, and repair fetches the data from other replicas"
                 );
             }
             Ok(())
         });
-        Workers { engine: engine.clone(), commit, background: [maintain, compact, scrub], is_ending }
+        Workers { engine: engine.clone(), commit, background: [maintain, compact, scrub], is_stopping }
     }
 
     /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.
@@ -92,7 +92,7 @@ impl Workers {
         if flush {
             flush_for_stop(&self.engine);
         }
-        self.is_ending.store(true, Relaxed);
+        self.is_stopping.store(true, Relaxed);
         for (thread, keep) in self.background {
             drop(keep);
             let _ = thread.join();
@@ -106,7 +106,7 @@ impl Workers {
 /// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
 pub(crate) fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
     let error = engine.flush_all().err()?;
-    tracing::warn!(%error, "what is in memory could not be written to blocks; the next start replays the log");
+    tracing::warn!(%error, "cannot flush samples from memory to blocks; the next start replays the write-ahead log");
     Some(error)
 }
 
@@ -128,7 +128,7 @@ fn every(
                 tracing::error!(
                     work = name,
                     seconds,
-                    "a bug stopped background work; it begins again after a pause"
+                    "a background task panicked; restarting it after a delay"
                 );
                 panicked.0.lock().insert(name);
                 continue;
@@ -137,7 +137,7 @@ fn every(
             panicked.0.lock().remove(name);
             let failure = outcome.err().map(|error| error.to_string());
             if let Some(error) = failure.as_ref().filter(|_| failure != before) {
-                tracing::error!(%error, work = name, "background work failed and is tried again");
+                tracing::error!(%error, work = name, "a background task failed and will be retried");
             }
             before = failure;
         }
@@ -146,7 +146,7 @@ fn every(
 }
 
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::thread::JoinHandle<()> {
-    std::thread::Builder::new().name(name.to_string()).spawn(work).expect("no thread can be started")
+    std::thread::Builder::new().name(name.to_string()).spawn(work).expect("cannot spawn a thread")
 }
 
 #[cfg(test)]

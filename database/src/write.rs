@@ -19,7 +19,7 @@ impl Database {
             return Ok(());
         }
         let (rate, key) = (self.settings().series_created_rate_max, "limits.series_created_rate_max");
-        let message = format!("more than {rate} new series a second (`{key}`)");
+        let message = format!("more than {rate} new series per second (`{key}`)");
         Err(Error::Overloaded { message, key, retry_after_s: 1 })
     }
 

@@ -71,8 +71,8 @@ impl Phase {
             }
             Phase::Waiting { why } => why.clone(),
             Phase::DiskFailed { why } => format!("the disk failed: {why}"),
-            Phase::Ready => "reads and writes are taken".to_string(),
-            Phase::Drained => "drained: this node is about to be stopped, ask another one".to_string(),
+            Phase::Ready => "accepting reads and writes".to_string(),
+            Phase::Drained => "drained: this node is about to stop; use another node".to_string(),
             Phase::Stopping => "shutting down".to_string(),
         }
     }
@@ -129,19 +129,19 @@ impl App {
             queries: Gate::new(
                 limits.query_concurrency_max.or(|| (2 * cpus()).max(4)),
                 limits.query_queue_timeout,
-                "all places for queries are taken",
+                "too many concurrent queries",
                 "limits.query_concurrency_max",
             ),
             writes: Gate::new(
                 writers,
                 limits.write_queue_timeout,
-                "all places for writes are taken",
+                "too many concurrent writes",
                 "limits.write_concurrency_max",
             ),
             bodies: Gate::new(
                 bodies,
                 limits.write_queue_timeout,
-                "the bodies of writes under way fill their memory, in steps of 64 KiB",
+                "the memory for write bodies is exhausted, counted in units of 64 KiB",
                 "limits.write_bytes_in_flight_max",
             ),
             query_log: Default::default(),

@@ -3,7 +3,7 @@
 use crate::config::Flags;
 use clap::{Args, Parser, Subcommand};
 use cli::Output;
-use cli::args::Between;
+use cli::args::TimeRangeArgs;
 use std::path::PathBuf;
 
 /// A durable database for Prometheus metrics.
@@ -12,24 +12,24 @@ use std::path::PathBuf;
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
-    /// Take address and credentials from this entry of ~/.config/sarsen/profiles.yaml
+    /// Use the URL and credentials of this profile in ~/.config/sarsen/profiles.yaml
     #[arg(long, global = true, env = "SARSEN_PROFILE", value_name = "NAME", display_order = 900)]
     pub profile: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a node. Without any flag: data in ./sarsen-data, API on 127.0.0.1:7420, a cluster of its own.
+    /// Run a node. By default it forms its own cluster, stores data in ./sarsen-data and listens on 127.0.0.1:7420.
     Server(Box<ServerArgs>),
     #[command(flatten)]
     Client(cli::args::Command),
-    /// Look into stored data.
+    /// Inspect stored data.
     #[command(subcommand)]
     Tsdb(TsdbCommand),
-    /// Check files without using them.
+    /// Validate configuration files.
     #[command(subcommand)]
     Check(CheckCommand),
-    /// Make man pages and shell completions.
+    /// Generate man pages and shell completions.
     #[command(subcommand)]
     Generate(GenerateCommand),
 }
@@ -43,7 +43,7 @@ pub enum GenerateCommand {
     },
     /// Write a man page for each command.
     Man {
-        /// A folder, such as /usr/local/share/man/man1
+        /// Output directory, such as /usr/local/share/man/man1
         dir: PathBuf,
     },
 }
@@ -53,11 +53,11 @@ pub enum GenerateCommand {
 #[command(after_help = format!(
     "Every other setting, with its default:\n{}\n\
      Every flag is also a key of the YAML file (http_listen) and an environment variable (SARSEN_HTTP_LISTEN).\n\
-     Flags win over the environment, the environment over the file. `--print-config` shows what is in force, and \
+     Flags override the environment, which overrides the file. `--print-config` shows the effective values, and \
      docs/reference/configuration.md explains each.\n\n\
-     Exit codes: 0 told to stop, 2 usage, 10 wiped (an empty directory at a known address), 11 foreign (another's directory), \
-     12 stale (an old copy), 13 copied (in use twice), 14 removed (from the cluster, for ever), 15 token (not the cluster's), \
-     16 disk (failed or read-only), 1 other. The last line on standard error is the reason and the way out.",
+     Exit codes: 0 stopped by a signal, 2 usage, 10 wiped (an empty directory at a known address), 11 foreign (another cluster's or node's directory), \
+     12 stale (an old copy), 13 copied (in use twice), 14 removed (permanently, from the cluster), 15 token (wrong join token), \
+     16 disk (failed or read-only), 1 other. The last line on standard error gives the cause and the fix.",
     crate::config::others()
 ))]
 pub struct ServerArgs {
@@ -66,7 +66,7 @@ pub struct ServerArgs {
     /// YAML file with settings
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Print the configuration in force as YAML and exit
+    /// Print the effective configuration as YAML and exit
     #[arg(long)]
     pub print_config: bool,
 }
@@ -80,32 +80,32 @@ impl ServerArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum TsdbCommand {
-    /// Print samples, one a line: series, value, timestamp in milliseconds.
+    /// Print samples, one per line: series, value, timestamp in milliseconds.
     Dump {
         #[command(flatten)]
         data: Offline,
-        /// Only series that match
+        /// Print only series that match this selector
         #[arg(long = "match", value_name = "SELECTOR")]
         selector: Option<String>,
         #[command(flatten)]
-        between: Between,
+        between: TimeRangeArgs,
     },
-    /// Show what the series are made of: largest metrics, labels, pairs. With --url of a running node.
+    /// Show the metrics, labels and label pairs with the highest cardinality, of a running node (--url) or a data directory.
     Analyze {
-        /// Folder of a node that does not run
+        /// Data directory of a stopped node
         #[arg(long, value_name = "DIR", conflicts_with = "url")]
         data_dir: Option<PathBuf>,
         /// Address of a running node [env: SARSEN_URL]
         #[arg(long, value_name = "URL")]
         url: Option<String>,
-        /// Lines of each list
+        /// Number of rows in each list
         #[arg(long, default_value_t = 10)]
         limit: usize,
-        /// How to print the answer
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
-    /// Read everything and compare all checksums. Exit code 1 if something is damaged.
+    /// Verify all checksums. Exit code 1 if any data is damaged.
     Verify {
         #[command(flatten)]
         data: Offline,
@@ -115,7 +115,7 @@ pub enum TsdbCommand {
 /// A data directory that no node has open.
 #[derive(Debug, Args)]
 pub struct Offline {
-    /// Folder of a node that does not run
+    /// Data directory of a stopped node
     #[arg(long, value_name = "DIR", default_value = "./sarsen-data", env = "SARSEN_DATA_DIR")]
     pub data_dir: PathBuf,
 }

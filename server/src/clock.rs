@@ -20,7 +20,7 @@ pub fn machine(future_max: Duration) -> Clock {
 /// Returns a message that says what contradicts the clock, the consequence and the fix.
 pub fn message(doubt: Doubt) -> String {
     format!(
-        "{doubt}: until one of them is set right, no sample is refused, hidden or removed because of its age; check the clock (`timedatectl`, NTP)"
+        "{doubt}: until this is corrected, no sample is refused, hidden or removed because of its age; check the clock (`timedatectl`, NTP)"
     )
 }
 
@@ -32,7 +32,7 @@ pub async fn watch(clock: Clock) {
         match (doubted, doubt) {
             (before, now) if before == now.map(Doubt::word) => {}
             (_, Some(doubt)) => tracing::warn!("{}", message(doubt)),
-            (_, None) => tracing::info!("nothing contradicts this machine's clock any more"),
+            (_, None) => tracing::info!("this machine's clock is no longer in doubt"),
         }
         doubted = doubt.map(Doubt::word);
         tokio::time::sleep(INTERVAL).await;

@@ -58,10 +58,10 @@ fn panicked(info: &PanicHookInfo<'_>) {
     let place = info.location().map(ToString::to_string).unwrap_or_default();
     let what = info.payload_as_str().unwrap_or("(no message)");
     let trace = std::backtrace::Backtrace::force_capture();
-    tracing::error!(%place, what, backtrace = %trace, "a bug: something that must not happen did");
+    tracing::error!(%place, what, backtrace = %trace, "a bug: a thread panicked");
     if let Some(work) = storage::critical::work() {
-        stderr::say(&format!(
-            "error: a bug stopped {work} half way ({what}, at {place}), so the process ends: its next start goes on from the log, which has everything acknowledged"
+        stderr::print_line(&format!(
+            "error: a bug stopped {work} half way ({what}, at {place}), so the process ends: the next start recovers all acknowledged writes from the write-ahead log"
         ));
         std::process::abort();
     }

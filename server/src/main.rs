@@ -9,7 +9,7 @@ use server::args::{CheckCommand, Cli, Command, ServerArgs};
 use server::config::{self, Config, Sources};
 use server::security::Loaded;
 use server::security::web::Web;
-use server::{exit, generate, log, node, stderr, surroundings, tsdb};
+use server::{environment, exit, generate, log, node, stderr, tsdb};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         Err(error) => return fail(&error, exit::USAGE),
     };
     if !matches!(&command, Command::Server(args) if !args.print_config) {
-        end_with_the_reader();
+        exit_on_closed_pipe();
     }
     let outcome = match command {
         Command::Server(args) => return serve(&args),
@@ -62,7 +62,7 @@ fn parse() -> anyhow::Result<Command> {
 }
 
 /// Installs a panic hook that exits with code 0 when `println!` panics on a closed pipe, as with `| head`.
-fn end_with_the_reader() {
+fn exit_on_closed_pipe() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if panic.payload_as_str().is_some_and(|text| text.starts_with("failed printing to stdout")) {
@@ -80,15 +80,15 @@ fn fail(error: &anyhow::Error, code: u8) -> ExitCode {
     if error.chain().any(closed) {
         return ExitCode::SUCCESS;
     }
-    stderr::say(&format!("error: {error:#}"));
+    stderr::print_line(&format!("error: {error:#}"));
     ExitCode::from(code)
 }
 
 fn serve(args: &ServerArgs) -> ExitCode {
-    let environment: Vec<(String, String)> = std::env::vars_os()
+    let variables: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let sources = Sources { file: args.config.clone(), environment, flags: args.flags() };
+    let sources = Sources { file: args.config.clone(), environment: variables, flags: args.flags() };
     let config = match Config::load(&sources) {
         Ok(config) => config,
         Err(error) => return fail(&error.into(), exit::USAGE),
@@ -103,9 +103,9 @@ fn serve(args: &ServerArgs) -> ExitCode {
     };
     log::init(config.log_format, config.log_level);
     for (name, meant) in config::suspicious_variables(&sources.environment) {
-        tracing::warn!(name, meant, "an environment variable that means nothing; a spelling mistake?");
+        tracing::warn!(name, meant, "ignoring an unknown environment variable; is it misspelled?");
     }
-    surroundings::raise_files_max();
+    environment::raise_files_max();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // Keep idle threads alive. If the operating system refuses new threads, tasks then wait for an existing thread.
     let runtime = match runtime.enable_all().thread_keep_alive(Duration::MAX).build() {
@@ -119,9 +119,9 @@ fn serve(args: &ServerArgs) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let reason = exit::reason(&error);
-            tracing::error!(%reason, code = exit::code(reason), "the node ends");
+            tracing::error!(%reason, code = exit::code(reason), "the node is exiting");
             // Make this the last line of output, which Kubernetes shows as the container's termination reason.
-            stderr::conclude(&format!("error: {error:#}"));
+            stderr::print_last_line(&format!("error: {error:#}"));
             ExitCode::from(exit::code(reason))
         }
     }
@@ -136,7 +136,7 @@ fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
 fn check_web_config(file: &std::path::Path) -> anyhow::Result<()> {
     let web = Web::read(file, &mut Files::default())?;
     for warning in &web.warnings {
-        stderr::say(&format!("warning: {warning}"));
+        stderr::print_line(&format!("warning: {warning}"));
     }
     let clients = if web.is_open() { "without" } else { "with" };
     println!("{} is valid: {}, {clients} authentication", file.display(), web.scheme());

@@ -55,7 +55,7 @@ impl LiveConfig {
 
     /// Records the sources that [`LiveConfig::reload`] reads. Panics if called twice.
     pub fn read_from(&self, sources: Sources) {
-        assert!(self.sources.set(sources).is_ok(), "BUG: a configuration of two sources");
+        assert!(self.sources.set(sources).is_ok(), "BUG: the configuration's sources are set twice");
     }
 
     /// Reads the sources again and applies the reloadable settings.
@@ -125,18 +125,15 @@ pub fn run(config: &LiveConfig, security: &Security) -> anyhow::Result<Reloaded>
     let read = Loaded::read(config).and_then(|credentials| Ok((credentials, config.reload()?)));
     let (credentials, reloaded) = read.inspect_err(|error| {
         config.last_load.write().0 = false;
-        tracing::error!(
-            error = format!("{error:#}"),
-            "the configuration was read again and has a mistake: nothing is changed"
-        );
+        tracing::error!(error = format!("{error:#}"), "configuration reload failed; nothing was changed");
     })?;
     *config.last_load.write() = (true, crate::time::now());
     security.apply(credentials);
     log::set_level(config.log_level);
-    tracing::info!(changed = reloaded.changed.join(", "), "the configuration was read again");
+    tracing::info!(changed = reloaded.changed.join(", "), "configuration reload succeeded");
     if !reloaded.restart.is_empty() {
         let keys = reloaded.restart.join(", ");
-        tracing::warn!(keys, "these settings have changed, too, and are in force after a restart");
+        tracing::warn!(keys, "these changed settings take effect only after a restart");
     }
     Ok(reloaded)
 }

@@ -11,12 +11,12 @@ use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum bytes per write (`PIPE_BUF`). A pipe that polls as writable accepts this much without blocking.
-const PIECE: usize = 4096;
+const WRITE_BYTES_MAX: usize = 4096;
 
 /// Timeout for standard error to become writable. After a failure, later lines do not wait until a write succeeds.
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const WRITE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
-static LINES: Mutex<Lines> = Mutex::new(Lines { is_torn: false, is_stuck: false, is_over: false });
+static LINES: Mutex<Lines> = Mutex::new(Lines { is_torn: false, is_stuck: false, is_closed: false });
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the number of lines dropped since startup.
@@ -25,7 +25,7 @@ pub fn dropped() -> u64 {
 }
 
 /// Writes `text` and a newline, without log formatting.
-pub fn say(text: &str) {
+pub fn print_line(text: &str) {
     let line = line(text);
     if !LINES.lock().put(&mut io::stderr(), &line) {
         DROPPED.fetch_add(1, Ordering::Relaxed);
@@ -33,10 +33,10 @@ pub fn say(text: &str) {
 }
 
 /// Writes the final line before exit. Anything that other threads log afterwards is discarded.
-pub fn conclude(text: &str) {
+pub fn print_last_line(text: &str) {
     let mut lines = LINES.lock();
     lines.put(&mut io::stderr(), &line(text));
-    lines.is_over = true;
+    lines.is_closed = true;
 }
 
 fn line(text: &str) -> Vec<u8> {
@@ -49,7 +49,7 @@ pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        say(String::from_utf8_lossy(line).trim_end_matches('\n'));
+        print_line(String::from_utf8_lossy(line).trim_end_matches('\n'));
         Ok(line.len())
     }
 
@@ -63,14 +63,14 @@ struct Lines {
     is_torn: bool,
     /// Whether the previous line could not be written completely.
     is_stuck: bool,
-    /// Whether [`conclude`] has written the final line.
-    is_over: bool,
+    /// Whether [`print_last_line`] has written the final line.
+    is_closed: bool,
 }
 
 impl Lines {
     /// Writes `line`. Returns true if it was written completely, or was discarded because the final line is written.
     fn put(&mut self, to: &mut (impl Write + AsFd), line: &[u8]) -> bool {
-        if self.is_over {
+        if self.is_closed {
             return true;
         }
         let whole = (!self.is_torn || self.write(to, b"\n") == 1) && {
@@ -85,8 +85,8 @@ impl Lines {
     /// Writes as much of `bytes` as possible, and returns the number of bytes written.
     fn write(&mut self, to: &mut (impl Write + AsFd), bytes: &[u8]) -> usize {
         let mut at = 0;
-        while at < bytes.len() && self.takes(&*to) {
-            match to.write(&bytes[at..bytes.len().min(at + PIECE)]) {
+        while at < bytes.len() && self.is_writable(&*to) {
+            match to.write(&bytes[at..bytes.len().min(at + WRITE_BYTES_MAX)]) {
                 Ok(0) => break,
                 Ok(written) => at += written,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -96,10 +96,10 @@ impl Lines {
         at
     }
 
-    fn takes(&self, to: &impl AsFd) -> bool {
-        let patience = if self.is_stuck { Timespec { tv_sec: 0, tv_nsec: 0 } } else { PATIENCE };
+    fn is_writable(&self, to: &impl AsFd) -> bool {
+        let timeout = if self.is_stuck { Timespec { tv_sec: 0, tv_nsec: 0 } } else { WRITE_TIMEOUT };
         // A broken descriptor or a failed poll counts as ready; the write then reports the error.
-        poll(&mut [PollFd::new(to, PollFlags::OUT)], Some(&patience)) != Ok(0)
+        poll(&mut [PollFd::new(to, PollFlags::OUT)], Some(&timeout)) != Ok(0)
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn a_pipe_that_nobody_empties_holds_nobody_up_and_goes_on_with_a_new_line() {
         let (mut reader, mut writer) = io::pipe().unwrap();
-        let mut lines = Lines { is_torn: false, is_stuck: false, is_over: false };
+        let mut lines = Lines { is_torn: false, is_stuck: false, is_closed: false };
         let written = (0..1000).take_while(|_| lines.put(&mut writer, LINE)).count();
         assert!((1..1000).contains(&written), "{written}");
         assert!(!lines.put(&mut writer, b"lost\n"));
@@ -122,7 +122,7 @@ mod tests {
         reader.read_exact(&mut seen).unwrap();
         assert!(lines.put(&mut writer, b"found\n"));
         // Nothing is written after the final line.
-        lines.is_over = true;
+        lines.is_closed = true;
         assert!(lines.put(&mut writer, b"late\n"));
         drop(writer);
         let mut rest = String::new();
@@ -134,7 +134,7 @@ mod tests {
     fn a_pipe_whose_reader_has_ended_and_a_full_disk_take_nothing() {
         let (reader, mut writer) = io::pipe().unwrap();
         drop(reader);
-        let mut lines = Lines { is_torn: false, is_stuck: false, is_over: false };
+        let mut lines = Lines { is_torn: false, is_stuck: false, is_closed: false };
         assert!(!lines.put(&mut writer, b"lost\n"));
         let mut full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
         assert!(!lines.put(&mut full, b"lost\n"));

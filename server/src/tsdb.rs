@@ -36,7 +36,7 @@ pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
 fn open(dir: &Path) -> anyhow::Result<Arc<storage::Engine>> {
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     if !vfs.exists(&dir.join("identity"))? {
-        bail!("{} is not a data directory of Sarsen; name one with --data-dir", dir.display());
+        bail!("{} is not a Sarsen data directory; select one with --data-dir", dir.display());
     }
     let config = Config { data_dir: dir.to_path_buf(), ..Config::default() };
     let options = node::storage_options(&config, &Namespace::default(), &*vfs)?;
@@ -113,7 +113,7 @@ mod tests {
     fn the_command_line_prints_a_series_as_a_dump_does() {
         let odd: String = ('\0'..='\u{a1}').collect();
         for name in ["", "up", "a:b", "1a", "a.b"] {
-            for labels in [&[][..], &[("job", "x"), ("A", ""), ("a:b", &odd), ("é", "\u{2028}")]] {
+            for labels in [&[][..], &[("job", "x"), ("A", ""), ("a:b", odd.as_str()), ("é", "\u{2028}")]] {
                 let pairs = || labels.iter().copied().chain([("__name__", name)]);
                 let printed = model::Labels::from_pairs(pairs()).unwrap().to_string();
                 assert_eq!(cli::names::series_name(&pairs().collect()), printed);

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// Substrings that identify a panic message from a node or from Rust's default panic hook.
-const PANICS: [&str; 2] = ["a bug: something that must not happen did", " panicked at "];
+const PANICS: [&str; 2] = ["a bug: a thread panicked", " panicked at "];
 
 /// An open log. It stays readable after its directory is removed, as when a test wipes a disk.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ const HOLDER_CHARS_MAX: usize = 60;
 fn lease_command(LeaseRequest { holder, ttl_s }: LeaseRequest) -> Result<Command, Error> {
     if holder.is_empty() || holder.chars().count() > HOLDER_CHARS_MAX || holder.contains(char::is_control) {
         return Err(Error::Invalid(format!(
-            "the holder of a lease has a name of 1 to {HOLDER_CHARS_MAX} printable characters"
+            "the name of a lease holder must have 1 to {HOLDER_CHARS_MAX} printable characters"
         )));
     }
     Ok(Command::HoldLease { holder, ttl_ms: ttl_s.saturating_mul(1000) })

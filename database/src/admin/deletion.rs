@@ -54,7 +54,9 @@ fn narrow(scope: &Scope, selectors: &[Vec<Matcher>]) -> Result<Vec<Vec<Matcher>>
     scope.check_namespace()?;
     let (selectors, max) = (scope.narrow(selectors)?, Deletion::MATCHERS_MAX);
     if selectors.iter().map(Vec::len).sum::<usize>() > max {
-        return Err(Error::Invalid(format!("one deletion has at most {max} matchers; send several")));
+        return Err(Error::Invalid(format!(
+            "a deletion may have at most {max} matchers; split it into several requests"
+        )));
     }
     Ok(selectors)
 }

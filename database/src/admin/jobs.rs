@@ -61,8 +61,7 @@ impl Database {
     /// Limits the rate at which each node copies shards.
     pub async fn throttle(&self, command_id: Option<&[u8]>, throttle: &Throttle) -> Result<(), Error> {
         if throttle.bytes_per_second == Some(0) {
-            let text =
-                "0 bytes a second would be no copies ever; pause the jobs instead (`sarsen jobs pause ID`)";
+            let text = "a rate of 0 would stop all copying; pause the jobs instead (`sarsen jobs pause ID`)";
             return Err(Error::Invalid(text.to_owned()));
         }
         let bytes_per_second = throttle.bytes_per_second.unwrap_or(0);
@@ -92,7 +91,11 @@ impl Database {
             "pause" => Step::Pause,
             "resume" => Step::Resume,
             "cancel" => Step::Cancel,
-            _ => return Err(Error::NotFound(format!("a job cannot {step:?}; it can pause, resume, cancel"))),
+            _ => {
+                return Err(Error::NotFound(format!(
+                    "unknown job action {step:?}; expected pause, resume or cancel"
+                )));
+            }
         };
         self.cluster.catch_up().await?;
         let (id, revision) = find_job(&self.cluster.view(), id).map(|(id, job)| (id, job.revision))?;
@@ -142,7 +145,7 @@ fn example(operation: &str) -> &'static str {
 fn kind(view: &View, operation: &str, request: &OperationRequest) -> Result<Operation, Error> {
     let node = |given: &Option<String>| match given {
         Some(given) => find(view, given),
-        None => Err(Error::Invalid(format!("name the node: the body is {}", example(operation)))),
+        None => Err(Error::Invalid(format!("no node given; expected a body such as {}", example(operation)))),
     };
     let kind = match operation {
         "add" => Operation::Add(node(&request.node)?),
@@ -152,14 +155,14 @@ fn kind(view: &View, operation: &str, request: &OperationRequest) -> Result<Oper
         "replace" => Operation::Replace { old: node(&request.old)?, new: node(&request.new)? },
         "rebalance" => Operation::Rebalance,
         "replication-factor" => {
-            let to = request
-                .factor
-                .ok_or_else(|| Error::Invalid(format!("the body is {}", example(operation))))?;
+            let to = request.factor.ok_or_else(|| {
+                Error::Invalid(format!("no factor given; expected a body such as {}", example(operation)))
+            })?;
             Operation::ReplicationFactor { from: view.replication_factor, to }
         }
         _ => {
             return Err(Error::NotFound(format!(
-                "there is no operation {operation:?}; there are add, drain, heal, remove, replace, rebalance and replication-factor"
+                "unknown operation {operation:?}; expected add, drain, heal, remove, replace, rebalance or replication-factor"
             )));
         }
     };
@@ -219,11 +222,11 @@ fn check_is_down(view: &View, kind: &Operation) -> Result<(), Error> {
     let Some(node) = kind.leaving() else { return Ok(()) };
     match view.nodes.get(&node) {
         Some(peer) if peer.health == Health::Suspect => Err(Error::Conflict(format!(
-            "node {node} ({}) has not answered for a few seconds only; ask again when `sarsen status` says that it is down",
+            "node {node} ({}) has been unreachable for only a few seconds; retry when `sarsen status` shows it as down",
             peer.address
         ))),
         Some(peer) if peer.health == Health::Up => Err(Error::Conflict(format!(
-            "node {node} ({}) answers, and only one that does not is lost: drain it, or remove or replace it without `lost`, so \
+            "node {node} ({}) answers, so it cannot be declared lost: drain it, or remove or replace it without `lost`, so \
                  that its copies are taken over first; or stop the node first",
             peer.address
         ))),

@@ -22,7 +22,7 @@ impl Database {
         }
         if let Some(doubt) = clock.doubt() {
             return Err(Error::Conflict(format!(
-                "{doubt}, so what is past the retention is not certain; set the clock right, or say that it is with `--trust-clock`"
+                "{doubt}, so it is uncertain which samples have expired; correct the clock, or confirm it with `--trust-clock`"
             )));
         }
         let amount = self
@@ -30,7 +30,7 @@ impl Database {
             .await?;
         if !dry_run {
             let Amount { samples, bytes, .. } = amount;
-            tracing::info!(samples, bytes, "what was past the retention was removed on request");
+            tracing::info!(samples, bytes, "purged expired samples on request");
         }
         Ok(describe(amount))
     }

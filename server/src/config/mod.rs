@@ -166,13 +166,13 @@ macro_rules! settings {
 }
 
 settings! {
-    /// Everything that can be set.
+    /// The node's configuration.
     Config {
-        /// Folder of all data. It is made if missing; one process at a time may use it.
+        /// Directory for all data. It is created if missing, and only one process may use it at a time.
         data_dir: PathBuf = "./sarsen-data",
         /// Address of the HTTP API. Reachable only from this machine by default; set `web_config_file` before you change that.
         http_listen: Listen = "127.0.0.1:7420",
-        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes of the file need no restart. See [security](../security.md).
+        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes to the file need no restart. See [security](../security.md).
         web_config_file: FilePath = "none",
         /// Web pages whose scripts may use the API from a browser: `none`, origins separated by commas such as
         /// `https://grafana.example`, or `*` for all. Grafana's server needs no entry.
@@ -196,15 +196,15 @@ settings! {
         /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; a power cut can lose 200 ms).
         /// `auto`: follow the namespace `default`, initially `fsync`. Applies only to a single node.
         durability: Auto<Durability> = "auto",
-        /// Address on which other nodes of the cluster reach this one. Nodes on one machine need different ones.
+        /// Listen address for traffic between nodes. Nodes on one machine need different addresses.
         cluster_listen: Listen = "127.0.0.1:7421",
         /// The address that other nodes use, if it differs (containers, NAT, `0.0.0.0`). `auto`: the same as `cluster_listen`.
         cluster_advertise: Auto<Listen> = "auto",
         /// Nodes of the cluster to join, by their `cluster_listen`, separated by commas; one that answers is enough. `none`: an empty
         /// data directory becomes a cluster of its own. A node that is a member already does not join again.
         join: Peers = "none",
-        /// Whether a node that lost its part of the control plane (`cluster/raft` in the data directory), and nothing else, may join
-        /// again as a new member. `no` keeps a half restored directory out.
+        /// Whether a node that lost only its Raft state (`cluster/raft` in the data directory) may join
+        /// again as a new member. `no` guards against a partly restored directory.
         rejoin: bool = "no",
         /// Starts a copy of a data directory in a separate cluster with this name. Give all copies the same name and new addresses.
         /// Start one without `join`, and let the others join it.
@@ -216,22 +216,22 @@ settings! {
         join_token_previous: Option<Secret> = "none",
         /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](../security.md#nodes-without-tls).
         cluster_tls: ClusterTls = "auto",
-        /// Authorities, in PEM, whose certificates admit a node.
+        /// CA certificates, in PEM, that verify the certificates of other nodes.
         cluster_tls_ca_file: FilePath = "none",
-        /// This node's certificate chain, in PEM. `none`: certificates follow from the join token.
+        /// This node's certificate chain, in PEM. `none`: certificates are derived from the join token.
         cluster_tls_cert_file: FilePath = "none",
-        /// The key of that certificate, in PEM.
+        /// The private key for `cluster_tls_cert_file`, in PEM.
         cluster_tls_key_file: FilePath = "none",
-        /// A DNS name that the certificates of all nodes have, and no others of `cluster_tls_ca_file`.
+        /// A DNS name that must be in every node's certificate, and in no other certificate issued by `cluster_tls_ca_file`.
         cluster_tls_name: ServerName<'static> = "node.sarsen.internal",
         /// Whether the join token still admits a node when `cluster_tls_cert_file` is set.
         cluster_tls_trust_token: bool = "no",
         /// This node's failure domains, widest first, such as `eu/zone-a/rack-3`. Copies of a shard go to different domains where
         /// possible.
         zone: Zone = "none",
-        /// This node's share of the data in proportion to the others', in any unit common to all.
+        /// Relative weight that determines this node's share of the data. All nodes must use the same unit.
         capacity: NonZeroU32 = "100",
-        /// Whether this node joins without taking copies, until `sarsen cluster add` or `sarsen cluster replace` names it.
+        /// Whether this node joins without receiving shard copies, until `sarsen cluster add` or `sarsen cluster replace` names it.
         standby: bool = "no",
         /// How long a node may be silent before its copies are rebuilt on others. They move back when it returns. The leader's value
         /// applies.
@@ -241,115 +241,114 @@ settings! {
         /// Copies of each shard that a new cluster keeps, each on another node. With fewer nodes there are fewer copies, and the
         /// status says so.
         replication_factor: NonZeroU8 = "3",
-        /// How often the copies of a shard are compared with each other. What is older than two days is compared once a day.
+        /// Interval between comparisons of a shard's copies. Data older than two days is compared once a day.
         repair_interval: Duration = "10m",
-        /// Within this time every byte on the disk is read and its checksum compared.
+        /// Period within which the checksums of all blocks on disk are verified.
         scrub_period: Duration = "7d",
         /// How long missed writes are kept for an absent node. Repair fetches older ones.
         hints_expire: Duration = "3h",
-        /// Form of the log lines on standard error: `logfmt` or `json`.
+        /// Format of the log lines on standard error: `logfmt` or `json`.
         log_format: LogFormat = "logfmt",
-        /// Least severe log lines: `error`, `warn`, `info`, `debug` or `trace`.
+        /// Minimum severity that is logged: `error`, `warn`, `info`, `debug` or `trace`.
         log_level: LogLevel = "info",
         /// How often the server stores its own metrics under `job="sarsen"`. `0` turns it off.
         self_scrape_interval: Duration = "15s",
-        /// How long requests under way may take to finish after SIGTERM.
+        /// Time that in-flight requests may take to finish after SIGTERM.
         shutdown_timeout: Duration = "30s",
-        /// Whether SIGTERM writes what is in memory to blocks, as `/drain` does. The next start then has little to replay.
+        /// Whether SIGTERM flushes samples from memory to blocks, as `/drain` does. The next start then has little to replay.
         shutdown_flush: bool = "no",
         group
-        /// What one client may cost.
         limits: Limits,
     }
 }
 
 settings! {
-    /// What one client may cost. Over a limit the answer names the limit, its value and the key that sets it.
+    /// Resource limits. An error names the exceeded limit, its value and its key.
     Limits {
-        /// Open connections. When there are more, the oldest closes after its request.
+        /// Maximum number of open connections. At the limit, the oldest closes after its current request.
         connections_max: u64 = "10000",
         /// How long a new connection may take to send its first bytes.
         header_timeout: Duration = "10s",
-        /// How long a connection may be silent between requests, or take to complete the head of one.
+        /// How long a connection may be idle between requests, or take to send a request's headers.
         idle_timeout: Duration = "60s",
-        /// Slowest sending of a body, averaged over the request after 10 s of grace, in bytes a second.
+        /// Minimum average upload rate of a request body after the first 10 s, in bytes per second.
         body_rate_min: Bytes = "1KiB",
-        /// Slowest reading of an answer, averaged over it after 10 s of grace, in bytes a second. Bytes in network buffers do not count.
+        /// Minimum average rate at which a client reads a response after the first 10 s, in bytes per second. Bytes in network buffers do not count.
         response_rate_min: Bytes = "16KiB",
 
-        /// Compressed size of one write.
+        /// Maximum compressed size of one write.
         write_body_bytes_max: Bytes = "16MiB",
-        /// Decompressed size of one write. Checked against the declared size before any memory is taken.
+        /// Maximum decompressed size of one write. The declared size is checked before memory is allocated.
         write_decoded_bytes_max: Bytes = "32MiB",
-        /// How many times larger than its compressed form a write may be.
+        /// Maximum ratio of a write's decompressed size to its compressed size.
         write_decoded_ratio_max: u64 = "100",
-        /// Memory for the decoded columns of one write.
+        /// Maximum memory for the decoded samples of one write.
         write_batch_bytes_max: Bytes = "128MiB",
-        /// Bodies of all writes being received together. `auto`: 16 MiB for each of 4 times the CPUs, at most an eighth of the
+        /// Maximum total size of the write bodies being received. `auto`: 16 MiB for each of 4 times the CPUs, at most an eighth of the
         /// memory.
         write_bytes_in_flight_max: Auto<Bytes> = "auto",
-        /// Writes being decoded and appended at one time. `auto`: 4 times the CPUs.
+        /// Maximum number of writes decoded and appended concurrently. `auto`: 4 times the CPUs.
         write_concurrency_max: Auto<u64> = "auto",
-        /// How long a write waits for its turn before the answer is 503 with `Retry-After`.
+        /// How long a write may wait in the queue before it fails with 503 and `Retry-After`.
         write_queue_timeout: Duration = "10s",
-        /// How long a write waits for its fsync before the answer is 503.
+        /// How long a write may wait for its fsync before it fails with 503.
         write_timeout: Duration = "30s",
-        /// Length of one line of an import. The number of lines is unlimited.
+        /// Maximum length of one line of an import. The number of lines is unlimited.
         import_line_bytes_max: Bytes = "10MiB",
-        /// Labels of one series.
+        /// Maximum number of labels per series.
         labels_per_series_max: u64 = "64",
-        /// Length of a label's name.
+        /// Maximum length of a label name.
         label_name_bytes_max: Bytes = "1KiB",
-        /// Length of a label's value.
+        /// Maximum length of a label value.
         label_value_bytes_max: Bytes = "4KiB",
-        /// Length of help, unit or family name in metadata; longer ones are cut.
+        /// Maximum length of a help text, unit or family name in metadata. Longer ones are truncated.
         metadata_bytes_max: Bytes = "1KiB",
-        /// How far in the future a sample may lie.
+        /// How far in the future a sample's timestamp may be.
         future_max: Duration = "10m",
-        /// Active series of this node. `auto`: what fits into half of the memory, at 2 KiB each.
+        /// Maximum number of active series on this node. `auto`: as many as fit into half of the memory, at 2 KiB each.
         series_max: Auto<u64> = "auto",
-        /// Exemplars that this node keeps in memory, and at most a hundredth of that per series. The oldest are dropped first. `0` keeps none.
+        /// Maximum number of exemplars in this node's memory. One series may have a hundredth of them. The oldest are dropped first. `0` keeps none.
         exemplars_max: u64 = "100000",
-        /// New series a second, averaged over the burst below. Above it, writes get 503 with `Retry-After`.
+        /// Maximum sustained number of new series per second. Above it, writes get 503 with `Retry-After`.
         series_created_rate_max: u64 = "50000",
-        /// New series that may come at once.
+        /// Maximum burst of new series beyond `limits.series_created_rate_max`.
         series_created_burst_max: u64 = "2000000",
-        /// Size of the write-ahead log from which memory is flushed to blocks. A restart reads all of it.
+        /// Size of the write-ahead log at which samples are flushed from memory to blocks. A restart replays the whole log.
         wal_bytes_max: Bytes = "4GiB",
         /// Cache for data read from blocks; a quarter of it holds results of lookups and selectors. `auto`: a thirty-second of the
         /// memory, at least 16 MiB.
         block_cache_bytes_max: Auto<Bytes> = "auto",
-        /// Free space on the disk below which the node takes no more writes. `auto`: 2 % of the disk, at least 2 GiB,
+        /// Free disk space below which the node rejects writes. `auto`: 2 % of the disk, at least 2 GiB,
         /// at most 20 GiB.
         disk_free_min: Auto<Bytes> = "auto",
         /// Disk space for writes that other nodes missed. Above it, the oldest are dropped and left to repair.
         hint_bytes_max: Bytes = "1GiB",
 
-        /// Longest evaluation of a query; a request may ask for less with `timeout`.
+        /// Timeout for a query. A request may set a shorter one with `timeout`.
         query_timeout: Duration = "60s",
-        /// Queries evaluated at one time. `auto`: 2 times the CPUs, at least 4.
+        /// Maximum number of concurrent queries. `auto`: 2 times the CPUs, at least 4.
         query_concurrency_max: Auto<u64> = "auto",
-        /// How long a query waits for its turn before the answer is 503.
+        /// How long a query may wait in the queue before it fails with 503.
         query_queue_timeout: Duration = "10s",
-        /// Samples one query may hold in memory. Never more than fit into a quarter of it, at 16 bytes each.
+        /// Maximum number of samples that one query holds in memory. Capped at a quarter of the memory, at 16 bytes each.
         query_samples_max: u64 = "50000000",
-        /// Series one selector may fetch.
+        /// Maximum number of series that one selector may match.
         query_series_max: u64 = "500000",
-        /// Memory for the data that one query fetches from other nodes.
+        /// Maximum memory for the data that one query fetches from other nodes.
         query_fetch_bytes_max: Bytes = "256MiB",
-        /// Points of each series of a range query.
+        /// Maximum number of points per series in a range query.
         query_steps_max: u64 = "11000",
-        /// Inner steps of a subquery.
+        /// Maximum number of steps in a subquery.
         query_subquery_steps_max: u64 = "100000",
-        /// Length of a query's text. Dashboards write out lists of thousands of names.
+        /// Maximum length of a query. Dashboard variables can expand to thousands of names.
         query_text_bytes_max: Bytes = "1MiB",
-        /// Size of a form with the parameters of a query. A URL takes 1 MiB.
+        /// Maximum size of a form body with query parameters. A URL is limited to 1 MiB.
         query_form_bytes_max: Bytes = "16MiB",
-        /// Size of one answer, before compression.
+        /// Maximum size of one response, before compression.
         query_response_bytes_max: Bytes = "512MiB",
-        /// Names or values that `labels` and `label/…/values` give.
+        /// Maximum number of names or values that `labels` and `label/…/values` return.
         lookup_names_max: u64 = "100000",
-        /// Series that `series` gives.
+        /// Maximum number of series that `series` returns.
         lookup_series_max: u64 = "30000",
     }
 }

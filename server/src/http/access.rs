@@ -49,12 +49,14 @@ fn refusal(denial: Denial, role: Role) -> Response {
     let unauthorized = |text: &str| ApiError::new(Kind::Unauthorized, text).by(Rejected("unauthorized"));
     let forbidden = |text: &str| ApiError::new(Kind::Forbidden, text).by(Rejected("forbidden"));
     let error = match denial {
-        Denial::Plain => ApiError::bad_data("this port speaks TLS; use https://").by(Rejected("plain_http")),
+        Denial::Plain => {
+            ApiError::bad_data("this port requires TLS; use https://").by(Rejected("plain_http"))
+        }
         Denial::Certificate => forbidden("this needs a client certificate that `tls_server_config` allows"),
         Denial::Anonymous => unauthorized(&format!("this needs credentials with the role `{role}`")),
         Denial::Wrong => unauthorized("the user, the password or the token is wrong"),
         Denial::Role => forbidden(&format!("these credentials lack the role `{role}`")),
-        Denial::Crowded => ApiError::busy("too many wrong credentials came from this address", 5)
+        Denial::TooManyFailures => ApiError::busy("too many wrong credentials came from this address", 5)
             .by(Rejected("failed_logins")),
         Denial::Rate => {
             ApiError::busy("more requests than `rate_limit` allows", 1).by(Rejected("rate_limit"))

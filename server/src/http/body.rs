@@ -49,7 +49,9 @@ impl Incoming {
             let frame = match tokio::time::timeout_at(deadline, frame).await {
                 Err(_) => return Err(too_slow(self.rate_min)),
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(e))) => return Err(ApiError::busy(format!("the body broke off: {e}"), 1)),
+                Ok(Some(Err(e))) => {
+                    return Err(ApiError::busy(format!("the request body was interrupted: {e}"), 1));
+                }
                 Ok(Some(Ok(frame))) => frame,
             };
             if let Ok(data) = frame.into_data() {
@@ -102,7 +104,8 @@ pub async fn receive(
 
 /// Returns a retryable 503 error. Senders drop data on a 4xx, which a network problem must not cause.
 fn too_slow(rate_min: u64) -> ApiError {
-    let text = format!("the body came slower than {rate_min} bytes a second (`limits.body_rate_min`)");
+    let text =
+        format!("the request body arrived slower than {rate_min} bytes per second (`limits.body_rate_min`)");
     ApiError::busy(text, 1).by(Rejected::by("limits.body_rate_min"))
 }
 

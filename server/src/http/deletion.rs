@@ -64,7 +64,7 @@ pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Resul
     if db.clean_tombstones().await? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    accepted("the samples are removed, but the selectors stay in cluster/raft until every node has applied the deletion; start or remove the nodes that are away".to_owned())
+    accepted("the samples are removed, but the selectors stay in cluster/raft until every node has applied the deletion; start or remove the nodes that are down".to_owned())
 }
 
 /// Returns 202 with a warning, for a request that has taken effect but is not complete.

@@ -102,8 +102,8 @@ impl Read {
 
     /// Responds with a stream of any length. The timeout applies to each piece.
     pub async fn stream(self, gzip: Option<gzip::Stream>, pieces: impl Pieces) -> Result<Response, ApiError> {
-        let needed = self.request.extensions.get::<Client>().map(Client::needed);
-        pieces::respond(self.db, self.scope, needed, gzip, pieces).await
+        let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
+        pieces::respond(self.db, self.scope, guard, gzip, pieces).await
     }
 
     /// Runs `work` with [`Database::query`].
@@ -113,7 +113,7 @@ impl Read {
         work: impl FnOnce(&Context, &Params) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let Read { request, params, app, db, scope, now } = self;
-        let _needed = request.extensions.get::<Client>().map(Client::needed);
+        let _guard = request.extensions.get::<Client>().map(Client::abort_on_disconnect);
         db.query(scope, record, move |reader| {
             work(&Context { app: &app, reader, request: &request, now }, &params)
         })

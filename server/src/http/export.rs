@@ -45,7 +45,10 @@ impl Pieces for Lines {
         while json.0.len() < PIECE_BYTES {
             let Some(labels) = self.export.next(reader, &mut self.samples)? else {
                 if let histograms @ 1.. = self.histograms_skipped {
-                    tracing::warn!(histograms, "an export has no native histograms: its format has none");
+                    tracing::warn!(
+                        histograms,
+                        "an export skipped native histograms, which its format cannot represent"
+                    );
                 }
                 return Ok((json.0, true));
             };
@@ -63,7 +66,7 @@ impl Lines {
             return Err(ApiError::bad_data("no match[] parameter provided"));
         }
         if let Some(format) = params.get("format") {
-            let text = format!("{format:?} is not written here; without `format` the answer is JSON lines");
+            let text = format!("{format:?} is not supported; omit `format` to get JSON lines");
             return Err(ApiError::parameter("format", text));
         }
         let rows =

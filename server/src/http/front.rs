@@ -50,7 +50,7 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     if let Cow::Owned(path) = clean(request.uri().path(), app.config.http_path_prefix.text()) {
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         // Cannot fail: the URI was valid, and `clean` only removes slashes and the prefix.
-        *request.uri_mut() = format!("{path}{query}").parse().expect("BUG: a path that is none");
+        *request.uri_mut() = format!("{path}{query}").parse().expect("BUG: invalid path");
     }
     let cors = Cors::of(request.headers(), &app.config.http_cors_origins);
     let path = request.uri().path();
@@ -59,13 +59,13 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         // Prometheus supports HEAD only for the health probes. Elsewhere it would run a query and discard the result.
         Method::HEAD if !path.starts_with("/-/") => StatusCode::METHOD_NOT_ALLOWED.into_response(),
         Method::GET if path == "/drain" && is_browser(request.headers()) => {
-            let text = "a browser must POST /drain: it names no origin for a GET, which any page can cause with an image";
+            let text = "a browser must POST /drain, because any web page can trigger a GET without revealing its origin";
             ApiError::new(Kind::Forbidden, text).into_response()
         }
         _ => match &cors {
             Cors::Foreign(origin) if writes(path) => {
                 let text = format!(
-                    "a page of {origin:?} may not write here; list its origin in `http_cors_origins` to allow it"
+                    "a web page from {origin:?} may not write to this node; list its origin in `http_cors_origins` to allow it"
                 );
                 let forbidden = Some(StatusCode::FORBIDDEN);
                 ApiError { status: forbidden, ..ApiError::bad_data(text) }.into_response()

@@ -8,7 +8,7 @@
 
 use super::error::ApiError;
 use super::gzip;
-use super::socket::Needed;
+use super::socket::DisconnectGuard;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use database::{Database, Error, Reader, Scope};
@@ -37,21 +37,21 @@ pub trait Pieces: Send + 'static {
 pub async fn respond<P: Pieces>(
     db: Arc<Database>,
     scope: Scope,
-    needed: Option<Needed>,
+    guard: Option<DisconnectGuard>,
     mut gzip: Option<gzip::Stream>,
     pieces: P,
 ) -> Result<Response, ApiError> {
     // `None` marks the end. A channel that closes without it has lost its producer, as happens when the node stops.
     let (sender, made) = mpsc::channel::<Result<Option<Vec<u8>>, ApiError>>(1);
     tokio::spawn(async move {
-        let _needed = needed;
+        let _guard = guard;
         let (mut left, mut held) = (Some(pieces), Vec::new());
         while let Some(mut pieces) = left.take() {
             let next = db.query_piece(scope.clone(), move |reader| Ok((pieces.next(reader)?, pieces)));
             let ((mut bytes, is_last), rest) = match next.await.map_err(ApiError::from) {
                 Ok(next) => next,
                 Err(error) => {
-                    tracing::warn!("{} broke off: {}", P::NAME, error.message);
+                    tracing::warn!("{} was aborted: {}", P::NAME, error.message);
                     return sender.send(Err(error)).await;
                 }
             };

@@ -59,7 +59,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
         let (name, value) = match name.strip_suffix("@base64") {
             Some(name) => (
                 name.to_owned(),
-                from_base64(&value).ok_or_else(|| refused(format!("{value:?} is not base64 as in URLs")))?,
+                from_base64(&value).ok_or_else(|| refused(format!("{value:?} is not URL-safe base64")))?,
             ),
             None => (name, value),
         };
@@ -67,7 +67,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
             return Err(refused(format!("improper label name {name:?} in the path")));
         }
         if labels.iter().any(|(other, _)| *other == name) {
-            return Err(refused(format!("label {name:?} is twice in the path")));
+            return Err(refused(format!("label {name:?} appears twice in the path")));
         }
         labels.push((name, value));
     }
@@ -115,7 +115,7 @@ mod tests {
             ("/metrics/job@base64/=", "job name is required"),
             ("/metrics/job/a/__name__/b", "improper label name"),
             ("/metrics/job/a/job/b", "twice"),
-            ("/metrics/job@base64/%", "not base64"),
+            ("/metrics/job@base64/%", "not URL-safe base64"),
             ("/metrics/job/%ff", "not UTF-8"),
         ] {
             let text = labels(path).unwrap_err();

@@ -75,7 +75,7 @@ fn scan(reader: &Reader, query: &Query) -> Scan {
 
 fn log_warnings(scan: &Scan) {
     for warning in scan.warnings() {
-        tracing::warn!("remote read has no place for this warning: {warning}");
+        tracing::warn!("remote read cannot return this warning to the client: {warning}");
     }
 }
 

@@ -95,7 +95,7 @@ impl Search {
         };
         let threshold = count("fuzz_threshold")?.unwrap_or(0);
         if threshold > 100 {
-            return Err(ApiError::parameter("fuzz_threshold", "it goes from 0 to 100"));
+            return Err(ApiError::parameter("fuzz_threshold", "it must be between 0 and 100"));
         }
         if params.all("search[]").count() > TERMS_MAX {
             return Err(ApiError::parameter(

@@ -7,9 +7,9 @@ use super::linger::{Lingering, Unread};
 use super::socket::{Client, Socket};
 use super::target::{Framing, Targets};
 use crate::config::Config;
+use crate::environment;
 use crate::security::Security;
 use crate::security::https::Caller;
-use crate::surroundings;
 use axum::Router;
 use axum::body::HttpBody;
 use axum::http::{Request, Version};
@@ -31,7 +31,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 /// Time to wait for a free connection slot before asking another connection to close.
-const CROWDED: Duration = Duration::from_millis(100);
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options of the accept loop.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ impl Options {
     pub fn of(config: &Config) -> Options {
         Options {
             security: Arc::default(),
-            connections_max: surroundings::connections_max(config),
+            connections_max: environment::connections_max(config),
             header_timeout: config.limits.header_timeout,
             idle_timeout: config.limits.idle_timeout,
             response_rate_min: config.limits.response_rate_min.0,
@@ -72,16 +72,16 @@ pub async fn serve(
     options: Options,
     stop: impl Future<Output = ()>,
 ) -> usize {
-    let places_max = options.connections_max.clamp(1, 1 << 20) as u32;
-    let places = Places { free: Arc::new(Semaphore::new(places_max as usize)), crowded: Arc::default() };
+    let slots_max = options.connections_max.clamp(1, 1 << 20) as u32;
+    let slots = SlotPool { free: Arc::new(Semaphore::new(slots_max as usize)), evict: Arc::default() };
     let mut builder = Builder::new();
     // Half-close: a client that has shut down its write half still gets its response. See [`super::socket`].
     builder.timer(TokioTimer::new()).header_read_timeout(options.idle_timeout).half_close(true);
     let (stopping, stopped) = watch::channel(false);
     let mut stop = std::pin::pin!(stop);
     loop {
-        let next = async { (places.take().await, listener.accept().await) };
-        let (place, accepted) = tokio::select! {
+        let next = async { (slots.acquire().await, listener.accept().await) };
+        let (slot, accepted) = tokio::select! {
             next = next => next,
             () = &mut stop => break,
         };
@@ -98,13 +98,13 @@ pub async fn serve(
         let _ = stream.set_nodelay(true);
         let router = TowerToHyperService::new(router.clone());
         let (builder, options) = (builder.clone(), options.clone());
-        let (mut stopped, crowded) = (stopped.clone(), places.crowded.clone());
+        let (mut stopped, evict) = (stopped.clone(), slots.evict.clone());
         tokio::spawn(async move {
-            let _place = place;
+            let _slot = slot;
             let mut leave = std::pin::pin!(async {
                 tokio::select! {
                     _ = stopped.wait_for(|stopped| *stopped) => {}
-                    () = crowded.notified() => {}
+                    () = evict.notified() => {}
                 }
             });
             let (unread, client, framing) = (Unread::default(), Client::default(), Framing::default());
@@ -151,9 +151,9 @@ pub async fn serve(
     }
     drop(listener);
     stopping.send_replace(true);
-    match timeout(options.shutdown_timeout, places.free.acquire_many(places_max)).await {
+    match timeout(options.shutdown_timeout, slots.free.acquire_many(slots_max)).await {
         Ok(_) => 0,
-        Err(_) => places_max as usize - places.free.available_permits(),
+        Err(_) => slots_max as usize - slots.free.available_permits(),
     }
 }
 
@@ -178,21 +178,21 @@ async fn open(
 }
 
 /// Connection slots.
-struct Places {
+struct SlotPool {
     free: Arc<Semaphore>,
     /// Tells the oldest connection to close. `Notify` wakes waiters in FIFO order.
-    crowded: Arc<Notify>,
+    evict: Arc<Notify>,
 }
 
-impl Places {
-    async fn take(&self) -> OwnedSemaphorePermit {
+impl SlotPool {
+    async fn acquire(&self) -> OwnedSemaphorePermit {
         loop {
-            if let Ok(place) = self.free.clone().try_acquire_owned() {
-                return place;
+            if let Ok(slot) = self.free.clone().try_acquire_owned() {
+                return slot;
             }
-            self.crowded.notify_one();
-            if let Ok(place) = timeout(CROWDED, self.free.clone().acquire_owned()).await {
-                return place.expect("BUG: never closed");
+            self.evict.notify_one();
+            if let Ok(slot) = timeout(EVICTION_INTERVAL, self.free.clone().acquire_owned()).await {
+                return slot.expect("BUG: never closed");
             }
         }
     }

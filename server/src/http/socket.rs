@@ -31,16 +31,16 @@ pub struct Client(Arc<Flags>);
 #[derive(Debug, Default)]
 struct Flags {
     /// Whether a client half-close aborts the current request.
-    is_needed: AtomicBool,
+    aborts_on_disconnect: AtomicBool,
     /// Whether the end of the connection marks the end of the current response.
     is_close_delimited: AtomicBool,
 }
 
 impl Client {
     /// Returns a guard. While it exists, the request is aborted if the client shuts down its write half.
-    pub fn needed(&self) -> Needed {
-        self.0.is_needed.store(true, Ordering::Relaxed);
-        Needed(self.clone())
+    pub fn abort_on_disconnect(&self) -> DisconnectGuard {
+        self.0.aborts_on_disconnect.store(true, Ordering::Relaxed);
+        DisconnectGuard(self.clone())
     }
 
     /// Makes the connection end with a reset, unless it is shut down after the response has been written completely.
@@ -49,19 +49,19 @@ impl Client {
     }
 }
 
-/// Guard returned by [`Client::needed`].
+/// Guard returned by [`Client::abort_on_disconnect`].
 #[derive(Debug)]
-pub struct Needed(Client);
+pub struct DisconnectGuard(Client);
 
-impl Drop for Needed {
+impl Drop for DisconnectGuard {
     fn drop(&mut self) {
-        self.0.0.is_needed.store(false, Ordering::Relaxed);
+        self.0.0.aborts_on_disconnect.store(false, Ordering::Relaxed);
     }
 }
 
 /// Progress of a response whose write has blocked on a full socket buffer.
 #[derive(Debug)]
-struct Held {
+struct BlockedWrite {
     since: Instant,
     /// Bytes written since the first blocked write.
     bytes: u64,
@@ -74,7 +74,7 @@ pub struct Socket {
     stream: TcpStream,
     client: Client,
     rate_min: u64,
-    held: Option<Held>,
+    held: Option<BlockedWrite>,
     /// Whether closing the socket sends a reset.
     resets: bool,
 }
@@ -99,7 +99,7 @@ impl Socket {
             (Poll::Ready(Ok(bytes)), Some(held)) => held.bytes += *bytes as u64,
             (Poll::Pending, held) => {
                 let since = Instant::now();
-                let held = held.get_or_insert_with(|| Held {
+                let held = held.get_or_insert_with(|| BlockedWrite {
                     since,
                     bytes: 0,
                     deadline: Box::pin(tokio::time::sleep(GRACE)),
@@ -118,7 +118,7 @@ impl Socket {
 
 /// Returns whether the peeked bytes show that the client is closing: EOF or the header of a TLS alert. TLS 1.3 hides
 /// the record type, so an alert is recognized by its record length, which corresponds to a two-byte payload.
-fn is_goodbye(next: &[u8]) -> bool {
+fn is_closing(next: &[u8]) -> bool {
     matches!(next, [] | [21, 3, 3, ..] | [23, 3, 3, 0, 19])
 }
 
@@ -157,10 +157,10 @@ impl AsyncWrite for Socket {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.held = None;
-        if self.client.0.is_needed.load(Ordering::Relaxed) {
+        if self.client.0.aborts_on_disconnect.load(Ordering::Relaxed) {
             let mut next = [0; 5];
             if let Poll::Ready(count) = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut next))?
-                && is_goodbye(&next[..count])
+                && is_closing(&next[..count])
             {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }

@@ -273,10 +273,10 @@ fn summary(app: &App) -> String {
          Grafana as a data source of the type Prometheus.\n\n{now}\n\
          /api/v1/query?query=up   the HTTP API of Prometheus\n\
          /api/v1/write            remote write, 1.0 and 2.0\n\
-         /api/v1/status/node      how this node is doing\n\
-         /api/v1/status/cluster   how the cluster is doing\n\
+         /api/v1/status/node      status of this node\n\
+         /api/v1/status/cluster   status of the cluster\n\
          /metrics                 its own metrics\n\
-         /-/ready                 whether requests are to be sent here\n"
+         /-/ready                 whether this node is ready for requests\n"
     )
 }
 

@@ -176,7 +176,7 @@ fn respond(reply: Reply) -> Response {
         headers.insert("X-Content-Type-Options", HeaderValue::from_static("nosniff"));
     }
     for (name, value) in reply.headers {
-        headers.insert(name, HeaderValue::from_str(&value).expect("BUG: a header value that is none"));
+        headers.insert(name, HeaderValue::from_str(&value).expect("BUG: invalid header value"));
     }
     response
 }

@@ -59,19 +59,19 @@ impl Metrics {
         registry.register("http_requests", "Requests by route and status", metrics.requests.clone());
         registry.register_with_unit(
             "http_request_duration",
-            "Time from the head of a request to the head of its answer",
+            "Time from receiving a request's headers to sending the response's headers",
             Unit::Seconds,
             metrics.request_seconds.clone(),
         );
         registry.register(
             "requests_rejected",
-            "Requests turned away as a whole, by route and by the limit or the state of the node that was the reason",
+            "Requests rejected as a whole, by route and by the limit or node state that caused it",
             metrics.requests_rejected.clone(),
         );
         database.metrics.register(&mut registry);
         registry.register(
             "self_scrape_failures",
-            "Times that the node's own metrics could not be stored",
+            "Failed attempts to store the node's own metrics",
             metrics.self_scrape_failures.clone(),
         );
         Metrics { registry, ..metrics }

@@ -24,7 +24,7 @@ pub use open::{Open, open, storage_options};
 use crate::app::App;
 use crate::config::{Config, Listen, Sources};
 use crate::http::serve;
-use crate::{clock, http, reload, security, surroundings, systemd};
+use crate::{clock, environment, http, reload, security, systemd};
 use anyhow::Context;
 use database::{Database, Workers};
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     app.security.apply(credentials);
     tokio::spawn(security::watch(app.security.clone(), app.config.clone()));
     reload::on_sighup(app.config.clone(), app.security.clone())?;
-    surroundings::log(&app.config);
+    environment::log(&app.config);
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(serve::serve(
         listener,
@@ -55,7 +55,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         opened = open(&app, address) => opened?,
         () = signals.next() => {
             // Exiting is safe: nothing has been acknowledged yet, and the WAL being replayed is still on disk.
-            tracing::info!("stopped before the data was open");
+            tracing::info!("stopped before the database was open");
             return Ok(());
         }
     };
@@ -81,7 +81,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     };
     app.stop();
     systemd::notify(&[systemd::Stopping, systemd::Status("stopping")]);
-    tracing::info!("stopping: requests under way finish");
+    tracing::info!("stopping: waiting for in-flight requests");
     if failure.is_none() {
         cluster.leave().await;
     }
@@ -89,12 +89,15 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let cut = tokio::select! {
         cut = serving => cut.unwrap_or(0),
         () = signals.next() => {
-            tracing::warn!("stopped at once by a second signal; what was acknowledged is durable");
+            tracing::warn!("stopped immediately by a second signal; acknowledged writes are durable");
             std::process::exit(1);
         }
     };
     if cut > 0 {
-        tracing::warn!(connections = cut, "requests did not finish within `shutdown_timeout` and were cut");
+        tracing::warn!(
+            connections = cut,
+            "requests did not finish within `shutdown_timeout` and were aborted"
+        );
     }
     for task in [tasks, self_scrape] {
         let _ = task.await;
@@ -102,7 +105,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     cluster.stop().await;
     let flush = app.config.shutdown_flush && failure.is_none();
     let closing = tokio::task::spawn_blocking(move || workers.stop(flush));
-    let closed = closing.await.context("closing the data was stopped by a bug")?.context("closing the data");
+    let closed = closing
+        .await
+        .context("a bug caused a panic while closing the database")?
+        .context("closing the database");
     match failure {
         // Report the original failure, because an error while closing may only be a consequence of it.
         Some(stop) => Err(stop.into()),

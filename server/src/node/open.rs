@@ -26,7 +26,7 @@ use tokio::time::Instant;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
-const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
+const SHARDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A started node: a cluster member with an open engine.
 pub struct Open {
@@ -44,13 +44,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let config = &app.config;
     let dir = &config.data_dir;
     vfs.create_dir_all(dir).with_context(|| {
-        format!("the data directory {} cannot be made; choose another with --data-dir", dir.display())
+        format!("the data directory {} cannot be created; choose another with --data-dir", dir.display())
     })?;
     let existing = storage::identity::peek(&*vfs, dir)?;
     let token = token::choose(config, existing.is_some(), random)?;
     let mut options = cluster_options(app, address, token.secret())?;
     let http_address = options.http_address.clone();
-    let is_new = !token::is_kept(dir, token.secret());
+    let is_new = !token::is_saved(dir, token.secret());
     options.token_is_new = is_new && token::path(dir).exists();
     let reported = Arc::new(OnceLock::new());
     options.report = report(reported.clone());
@@ -60,12 +60,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: id.disk,
         shards: id.shards,
     });
-    let starting = cluster::runtime::start(options, vfs.clone(), existing).await.map_err(explained)?;
+    let starting =
+        cluster::runtime::start(options, vfs.clone(), existing).await.map_err(add_listen_advice)?;
     let handle = starting.handle();
     app.identified(handle.clone());
-    let boot = starting.joined().await.map_err(explained)?;
+    let boot = starting.joined().await.map_err(add_listen_advice)?;
     if is_new {
-        keep_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
+        save_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
     }
     let directory = boot.directory();
     let identity = storage::Identity {
@@ -79,36 +80,36 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &view))
     };
     let engine = tokio::select! {
-        opened = opening => opened.context("opening the data was stopped by a bug")??,
+        opened = opening => opened.context("a bug caused a panic while opening the database")??,
         stop = boot.failed() => return Err(stop.into()),
     };
     if reported.set(Arc::downgrade(&engine)).is_err() {
         unreachable!("BUG: the data is opened once");
     }
-    let cluster = boot.serve(engine.clone()).await.map_err(explained)?;
-    await_share(app, &cluster).await;
+    let cluster = boot.serve(engine.clone()).await.map_err(add_listen_advice)?;
+    await_shards(app, &cluster).await;
     Ok(Open { cluster, engine, token, http_address })
 }
 
 /// Saves a new token in the data directory. A node that has just created or joined a cluster has the right token and
 /// saves it at once. A restarting member may have been given a wrong token, so it replaces the saved token only after
 /// a peer has accepted it.
-fn keep_token(
+fn save_token(
     dir: &Path,
     token: &Secret,
     node: &cluster::node::Handle,
-    comes_back: bool,
+    is_restart: bool,
 ) -> anyhow::Result<()> {
-    if !comes_back {
-        return token::keep(dir, token);
+    if !is_restart {
+        return token::save(dir, token);
     }
     let (dir, token, node) = (dir.to_owned(), token.clone(), node.clone());
     tokio::spawn(async move {
         node.accepted().await;
-        if let Err(error) = token::keep(&dir, &token) {
+        if let Err(error) = token::save(&dir, &token) {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "the join token has to be given at the next start, too"
+                "cannot save the join token; give it again at the next start"
             );
         }
     });
@@ -117,11 +118,11 @@ fn keep_token(
 
 /// Waits until this node is assigned shards, the cluster has data, or the timeout expires. Serving earlier could let
 /// the cluster's first write fix a placement that excludes this node. A standby node gets no shards and does not wait.
-async fn await_share(app: &App, cluster: &cluster::node::Node) {
+async fn await_shards(app: &App, cluster: &cluster::node::Node) {
     if app.config.standby {
         return;
     }
-    let deadline = Instant::now() + SHARE_TIMEOUT;
+    let deadline = Instant::now() + SHARDS_TIMEOUT;
     let waits = || {
         let view = cluster.view();
         !view.has_data && view.held_by(view.me).is_empty()
@@ -146,7 +147,7 @@ fn report(engine: Arc<OnceLock<Weak<storage::Engine>>>) -> Arc<dyn Fn() -> NodeR
     })
 }
 
-fn explained(error: cluster::node::Error) -> anyhow::Error {
+fn add_listen_advice(error: cluster::node::Error) -> anyhow::Error {
     match &error {
         cluster::node::Error::Listen { .. } => anyhow::anyhow!(
             "{error}. Each of several nodes on one machine needs its own --cluster-listen, --http-listen and --data-dir"
@@ -172,13 +173,13 @@ fn cluster_options(
     let host = reached.rsplit_once(':').map_or("", |(host, _)| host);
     if is_unspecified(host) {
         bail!(
-            "other nodes cannot reach {reached}: say with --cluster-advertise HOST:PORT which address of this machine they are to use"
+            "other nodes cannot reach {reached}: set --cluster-advertise HOST:PORT to a reachable address of this machine"
         );
     }
     options.http_address = http_address(address, host);
     options.join = config.join.0.clone();
     options.token = Some(token.reveal().to_string());
-    options.tls = app.security.between_nodes(config, token, &app.clock);
+    options.tls = app.security.peer_tls(config, token, &app.clock);
     options.zone = config.zone.0.clone();
     options.capacity = config.capacity.get();
     options.standby = config.standby;
@@ -199,13 +200,13 @@ fn cluster_options(
     options.fork = config.fork.as_ref().map(|name| name.0.clone());
     let security = app.security.clone();
     options.is_open = Arc::new(move || security.web().is_open());
-    let (app, told) = (app.clone(), Mutex::new(String::new()));
+    let (app, last_step) = (app.clone(), Mutex::new(String::new()));
     options.progress = Arc::new(move |step| {
-        let mut told = told.lock();
-        if *told != step {
+        let mut last_step = last_step.lock();
+        if *last_step != step {
             tracing::info!(step, "starting");
             app.progress(&step, 0, 0);
-            *told = step;
+            *last_step = step;
         }
     });
     Ok(options)

@@ -29,32 +29,32 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
     if config.retention_bytes.0 > 0 && view.nodes.len() > 1 {
         tracing::warn!(
-            "`retention_bytes` does not count in a cluster of several nodes; set a retention with `sarsen ns apply`"
+            "`retention_bytes` has no effect in a cluster of several nodes; set a retention with `sarsen ns apply`"
         );
     }
     let now = view.namespace();
     let Some(wanted) = configured(config, &now) else { return };
     let differ = |setting| (namespaces::get(&wanted, setting), namespaces::get(&now, setting));
-    let told: Vec<String> = namespaces::SETTINGS
+    let differences: Vec<String> = namespaces::SETTINGS
         .into_iter()
         .filter(|setting| differ(setting).0 != differ(setting).1)
         .map(|setting| {
             format!("{setting}: {} here, {} in the namespace", differ(setting).0, differ(setting).1)
         })
         .collect();
-    let told = told.join("; ");
+    let differences = differences.join("; ");
     if view.nodes.len() > 1 {
         tracing::warn!(
-            told,
-            "the configuration differs from the namespace `default`, which counts; change it with `sarsen ns apply`"
+            differences,
+            "the configuration differs from the namespace `default`, which takes precedence; change it with `sarsen ns apply`"
         );
         return;
     }
     let command = Command::ApplyNamespace { name: DEFAULT.to_string(), namespace: wanted };
     match cluster.propose(command).await {
-        Ok(_) => tracing::info!(told, "the configuration was applied to the namespace `default`"),
+        Ok(_) => tracing::info!(differences, "the configuration was applied to the namespace `default`"),
         Err(error) => {
-            tracing::warn!(%error, told, "the configuration could not be applied to the namespace `default`")
+            tracing::warn!(%error, differences, "the configuration could not be applied to the namespace `default`")
         }
     }
 }

@@ -24,15 +24,15 @@ pub enum Token {
     /// From the configuration.
     Given(Secret),
     /// From the data directory.
-    Kept(Secret),
+    Saved(Secret),
     /// Newly generated.
-    Drawn(Secret),
+    Generated(Secret),
 }
 
 impl Token {
     pub fn secret(&self) -> &Secret {
         match self {
-            Token::Given(secret) | Token::Kept(secret) | Token::Drawn(secret) => secret,
+            Token::Given(secret) | Token::Saved(secret) | Token::Generated(secret) => secret,
         }
     }
 
@@ -41,10 +41,10 @@ impl Token {
     pub fn argument(&self, dir: &Path) -> String {
         match self {
             // A configured token is saved to the file too, and another shell would not have this one's variables.
-            Token::Given(_) | Token::Kept(_) => {
+            Token::Given(_) | Token::Saved(_) => {
                 format!("\"$(cat {})\"", shell_word(&path(dir).to_string_lossy()))
             }
-            Token::Drawn(secret) => secret.reveal().to_string(),
+            Token::Generated(secret) => secret.reveal().to_string(),
         }
     }
 }
@@ -56,9 +56,9 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
     }
     let path = path(&config.data_dir);
     match fs::read_to_string(&path) {
-        Ok(text) => Secret::parse(text.trim_end()).map(Token::Kept).with_context(|| {
+        Ok(text) => Secret::parse(text.trim_end()).map(Token::Saved).with_context(|| {
             format!(
-                "{} holds no token; put the cluster's there or give it with --join-token, another node has it in its data directory",
+                "{} holds no token; copy it from another node's data directory, or give it with --join-token",
                 path.display()
             )
         }),
@@ -73,21 +73,22 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
         ),
         Err(_) => {
             if member {
-                tracing::info!(file = %path.display(), "there was no join token; a new one was drawn");
+                tracing::info!(file = %path.display(), "no join token was found; generated a new one");
             }
-            let drawn = Secret::parse(&cluster::transport::Token::draw(random())).context("BUG: a drawn token is none")?;
-            Ok(Token::Drawn(drawn))
+            let drawn = Secret::parse(&cluster::transport::Token::draw(random()))
+                .context("BUG: invalid generated token")?;
+            Ok(Token::Generated(drawn))
         }
     }
 }
 
 /// Returns whether the token file in `dir` contains `token`.
-pub fn is_kept(dir: &Path, token: &Secret) -> bool {
+pub fn is_saved(dir: &Path, token: &Secret) -> bool {
     fs::read_to_string(path(dir)).is_ok_and(|text| text.trim_end() == token.reveal())
 }
 
 /// Saves the token for the next start, and for the user to add more nodes with. A crash leaves the old or the new token.
-pub fn keep(dir: &Path, token: &Secret) -> anyhow::Result<()> {
+pub fn save(dir: &Path, token: &Secret) -> anyhow::Result<()> {
     let path = path(dir);
     let temporary = path.with_extension("tmp");
     let write = || {
@@ -100,7 +101,7 @@ pub fn keep(dir: &Path, token: &Secret) -> anyhow::Result<()> {
         RealVfs.rename(&temporary, &path)?;
         anyhow::Ok(RealVfs.sync_dir(dir)?)
     };
-    write().with_context(|| format!("keeping the join token in {}", path.display()))
+    write().with_context(|| format!("saving the join token in {}", path.display()))
 }
 
 #[cfg(test)]
@@ -114,9 +115,9 @@ mod tests {
         let mut config = Config { data_dir: dir.path().to_path_buf(), ..Config::default() };
         let drawn = choose(&config, false, || 7).unwrap();
         assert_eq!(drawn.argument(dir.path()), format!("tls-{:032x}", 7));
-        keep(dir.path(), drawn.secret()).unwrap();
+        save(dir.path(), drawn.secret()).unwrap();
         let kept = choose(&config, true, || 8).unwrap();
-        assert_eq!(kept, Token::Kept(drawn.secret().clone()));
+        assert_eq!(kept, Token::Saved(drawn.secret().clone()));
         assert!(
             kept.argument(dir.path()).contains("join-token") && !kept.argument(dir.path()).contains("0007")
         );
@@ -126,7 +127,7 @@ mod tests {
         let given = choose(&config, true, || 8).unwrap();
         assert_eq!(given.secret().reveal(), "another-token");
         assert_eq!(given.argument(dir.path()), kept.argument(dir.path()));
-        keep(dir.path(), given.secret()).unwrap();
+        save(dir.path(), given.secret()).unwrap();
         config.join_token = Auto::Auto;
         assert_eq!(choose(&config, true, || 8).unwrap().secret(), given.secret());
     }
@@ -135,11 +136,11 @@ mod tests {
     fn a_kept_token_is_replaced_and_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let [old, new] = ["old", "new"].map(|text| Secret::parse(text).unwrap());
-        keep(dir.path(), &old).unwrap();
+        save(dir.path(), &old).unwrap();
         // A second name for the file shows whether it is modified in place.
         fs::hard_link(path(dir.path()), dir.path().join("link")).unwrap();
-        keep(dir.path(), &new).unwrap();
-        assert!(is_kept(dir.path(), &new));
+        save(dir.path(), &new).unwrap();
+        assert!(is_saved(dir.path(), &new));
         assert_eq!(fs::read_to_string(dir.path().join("link")).unwrap(), "old\n");
     }
 

@@ -27,7 +27,7 @@ const KNOWN_MAX: usize = 16_384;
 pub(super) enum Failure {
     Wrong,
     /// The credentials were not checked, because the wait in the queue timed out.
-    Crowded,
+    TooManyFailures,
 }
 
 /// Accounts with their result cache and throttling state. Rebuilt whenever the accounts change.
@@ -68,7 +68,7 @@ impl Logins {
 
     async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Roles>, Failure> {
         let queue = &self.queues[self.spread.hash_one(key.0) as usize % QUEUES];
-        let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::Crowded)?;
+        let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::TooManyFailures)?;
         if let Some(known) = self.known.get(&key) {
             return Ok(known);
         }
@@ -81,7 +81,7 @@ impl Logins {
             let _core = core;
             accounts.verify(&header)
         });
-        let roles = verifying.await.map_err(|_| Failure::Crowded)?;
+        let roles = verifying.await.map_err(|_| Failure::TooManyFailures)?;
         match roles {
             Some(_) => *next = Instant::now(),
             None => tracing::warn!(from = %key.0, "a client sent wrong credentials"),

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use web::Web;
 
 /// Polling interval for the files.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two warnings about failed TLS handshakes with the same cause.
 const HANDSHAKE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ pub struct Security {
     loaded: RwLock<Loaded>,
     peers: OnceLock<Option<Arc<Tls>>>,
     /// The error that keeps the current files from being applied, if any. Only the log shows it.
-    mistake: Mutex<Option<String>>,
+    load_error: Mutex<Option<String>>,
     /// Time of the last warning about a failed TLS handshake, by cause.
     handshake_warnings: Mutex<BTreeMap<&'static str, Instant>>,
 }
@@ -73,7 +73,7 @@ impl Security {
     }
 
     /// Returns the TLS state for peer connections, created on first use. [`Security::apply`] keeps it up to date.
-    pub fn between_nodes(&self, config: &Config, token: &Secret, clock: &model::Clock) -> Option<Arc<Tls>> {
+    pub fn peer_tls(&self, config: &Config, token: &Secret, clock: &model::Clock) -> Option<Arc<Tls>> {
         let loaded = self.loaded.read();
         self.peers.get_or_init(|| peers::tls(config, token, clock, loaded.provided.clone())).clone()
     }
@@ -116,7 +116,7 @@ impl Security {
         let in_clear = self.peers.get().and_then(Option::as_ref).map_or(0, |tls| tls.peers_in_clear().len());
         let clear = if config.cluster_tls == ClusterTls::Off && !config.cluster_listen.is_loopback() {
             Some(
-                "samples and the join token travel in clear between nodes, since `cluster_tls` is off"
+                "samples and the join token travel unencrypted between nodes, since `cluster_tls` is off"
                     .to_owned(),
             )
         } else {
@@ -127,8 +127,8 @@ impl Security {
             })
         };
         // Clients without credentials can read conditions, so the sentence is fixed.
-        let mistake = self.mistake.lock().is_some().then(|| {
-        "changed certificates or credentials cannot be used, and the earlier ones stay in force; the node's log has the cause"
+        let load_error = self.load_error.lock().is_some().then(|| {
+        "changed certificates or credentials cannot be used, and the previous ones remain in use; the node's log has the cause"
             .to_owned()
     });
         let all = [
@@ -138,23 +138,23 @@ impl Security {
                 Condition::CertificateExpiring,
                 self.expiry().and_then(|expiry| expiry.warning(crate::time::now().0 / 1000)),
             ),
-            (Condition::CredentialsInvalid, mistake),
+            (Condition::CredentialsInvalid, load_error),
         ];
         all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
     }
 
     /// Applies changed files once two consecutive polls read the same content, because a partly written file may lack
     /// users or roles. Refuses a change that would turn off a protection.
-    fn follow(&self, config: &Config, last_look: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn apply_changed_files(&self, config: &Config, last_digest: &mut Vec<u8>) -> anyhow::Result<()> {
         let next = Loaded::read(config)?;
-        let is_settled = std::mem::replace(last_look, next.digest.clone()) == next.digest;
+        let is_settled = std::mem::replace(last_digest, next.digest.clone()) == next.digest;
         if is_settled && next.digest != self.loaded.read().digest {
             ensure!(
                 !next.web.turns_off(&self.web()),
                 "`web_config_file` has lost its TLS, its demand for client certificates, its `client_allowed_sans`, its `user_roles` or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
             );
             self.apply(next);
-            tracing::info!("certificates or credentials have changed, and are in force");
+            tracing::info!("reloaded changed certificates or credentials");
         }
         Ok(())
     }
@@ -163,28 +163,28 @@ impl Security {
 /// Polls the files for changes, and logs each security condition when it appears or its message changes.
 pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
     let has_files = config.web_config_file.0.is_some() || config.cluster_tls_ca_file.0.is_some();
-    let (mut last_look, mut logged) = (Vec::new(), Conditions::new());
+    let (mut last_digest, mut logged) = (Vec::new(), Conditions::new());
     loop {
         let now = security.conditions(&config);
         for (condition, text) in now.iter().filter(|(condition, text)| logged.get(condition) != Some(text)) {
             tracing::warn!(condition = condition.word(), "{text}");
         }
         logged = now;
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if has_files {
             let (security, config) = (security.clone(), config.clone());
-            let look = tokio::task::spawn_blocking(move || {
-                let followed = security.follow(&config, &mut last_look);
-                let mistake = followed.err().map(|error| format!("{error:#}"));
-                if let Some(error) = &mistake
-                    && *security.mistake.lock() != mistake
+            let poll = tokio::task::spawn_blocking(move || {
+                let followed = security.apply_changed_files(&config, &mut last_digest);
+                let load_error = followed.err().map(|error| format!("{error:#}"));
+                if let Some(error) = &load_error
+                    && *security.load_error.lock() != load_error
                 {
                     tracing::warn!(error, "changed certificates or credentials cannot be used");
                 }
-                *security.mistake.lock() = mistake;
-                last_look
+                *security.load_error.lock() = load_error;
+                last_digest
             });
-            last_look = look.await.unwrap_or_default();
+            last_digest = poll.await.unwrap_or_default();
         }
     }
 }

@@ -36,7 +36,7 @@ pub fn provided(config: &Config, files: &mut Files) -> Result<Provided> {
         .transpose()?;
     ensure!(
         own.is_none() || roots.is_some(),
-        "`cluster_tls_cert_file` needs `cluster_tls_ca_file`, to verify other nodes by"
+        "`cluster_tls_cert_file` needs `cluster_tls_ca_file` to verify other nodes"
     );
     ensure!(
         roots.is_none() || config.cluster_tls != ClusterTls::Off,
@@ -66,7 +66,7 @@ pub fn tls(config: &Config, token: &Secret, clock: &model::Clock, provided: Prov
             "the join token is short enough to be guessed; docs/security.md says how to change it"
         );
     }
-    let convert = |secret: &Secret| Token::new(secret.reveal()).expect("BUG: a secret that is no token");
+    let convert = |secret: &Secret| Token::new(secret.reveal()).expect("BUG: invalid join token");
     let previous = config.join_token_previous.as_ref().map(convert);
     let credentials = Credentials::new(&convert(token), previous.as_ref(), clock.clone());
     credentials.provide(provided);

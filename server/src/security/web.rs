@@ -93,7 +93,7 @@ pub enum Denial {
     /// The credentials lack the required role.
     Role,
     /// Too many failed logins came from the client's address.
-    Crowded,
+    TooManyFailures,
     /// The request exceeds `rate_limit`.
     Rate,
 }
@@ -160,7 +160,7 @@ impl Authentication {
             Ok(roles) if roles.allow(role) => Ok(()),
             Ok(_) => Err(Denial::Role),
             Err(Failure::Wrong) => Err(Denial::Wrong),
-            Err(Failure::Crowded) => Err(Denial::Crowded),
+            Err(Failure::TooManyFailures) => Err(Denial::TooManyFailures),
         }
     }
 }

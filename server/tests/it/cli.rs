@@ -121,7 +121,7 @@ fn mistakes_are_named_and_have_their_exit_codes() {
     let error = failure(&["server", "--retention", "15m"], 2);
     assert!(error.contains("--retention") && error.contains("15d"), "{error}");
     let error = failure(&["tsdb", "verify", "--data-dir", "/proc"], 1);
-    assert!(error.contains("is not a data directory"), "{error}");
+    assert!(error.contains("is not a Sarsen data directory"), "{error}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl Case {
 
     /// Replaces the web configuration, and waits until the node has applied it by itself.
     fn change(&self, config: &str) {
-        let applied = || self.node.process.output().matches("and are in force").count();
+        let applied = || self.node.process.output().matches("reloaded changed certificates").count();
         let before = applied();
         save(self.path("web.yml").into(), config);
         until(config, BOUND, || if applied() > before { Ok(()) } else { Err(self.node.process.output()) });
@@ -249,7 +249,7 @@ fn a_list_that_loses_its_last_entry_admits_no_client() {
             // Not even a confirmed reload opens the port.
             save(case.path("web.yml").into(), &config);
             case.node.process.signal(libc::SIGHUP);
-            case.await_log("the configuration was read again");
+            case.await_log("configuration reload");
         }
         assert!(!case.admits(&reader) && !case.admits(&other), "{emptied}");
     }
@@ -265,7 +265,7 @@ fn a_typo_shows_its_line_in_the_log_and_its_secret_nowhere() {
     case.await_log("web.yml:5");
     let admin = case.bearer("for-admin");
     case.node.process.signal(libc::SIGHUP);
-    case.await_log("nothing is changed");
+    case.await_log("nothing was changed");
     let checked = case.run(&["check", "web-config", &file], "ca.crt", None).unwrap_err();
     assert!(checked.contains("web.yml:5"), "{checked}");
     let answers =
@@ -316,7 +316,7 @@ fn version_1_and_self_signed_client_certificates_are_accepted_if_the_ca_file_vou
 
     save(case.path("web.yml").into(), &format!("{TLS}  client_auth_type: RequireAnyClientCert\n"));
     case.node.process.signal(libc::SIGHUP);
-    case.await_log("the configuration was read again");
+    case.await_log("configuration reload");
     assert!(case.admits(&Authority::new("any").issue_v1("old", 1)));
 }
 

@@ -35,7 +35,7 @@ fn refused(node: &Member, arguments: &[&str]) -> String {
 /// Asserts that a command which declares a running node lost is refused.
 fn is_not_lost(at: &Member, arguments: &[&str]) {
     let why = refused(at, arguments);
-    assert!(why.contains("answers, and only one that does not is lost"), "{why}");
+    assert!(why.contains("answers, so it cannot be declared lost"), "{why}");
 }
 
 /// Returns the entry for `address` in the cluster status of the node `at`.

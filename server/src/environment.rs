@@ -47,16 +47,16 @@ pub fn log(config: &Config) {
         tracing::warn!(
             files_max,
             connections,
-            "fewer connections are taken than `limits.connections_max` allows, since few files may be open; raise that limit (ulimit -n, LimitNOFILE)"
+            "the open file limit allows fewer connections than `limits.connections_max`; raise that limit (ulimit -n, LimitNOFILE)"
         );
     }
-    if let Some(why) = forgets(&config.data_dir) {
-        tracing::warn!(data_dir = %config.data_dir.display(), "{why}; docs/operate/disks.md says which file systems are fit");
+    if let Some(why) = volatility_warning(&config.data_dir) {
+        tracing::warn!(data_dir = %config.data_dir.display(), "{why}; docs/operate/disks.md lists suitable file systems");
     }
 }
 
 /// Returns a warning if `dir` is on a file system that does not persist data.
-fn forgets(dir: &Path) -> Option<&'static str> {
+fn volatility_warning(dir: &Path) -> Option<&'static str> {
     // The directory may not exist yet, so check its nearest existing ancestor.
     let dir = std::path::absolute(dir).ok()?;
     let found = dir.ancestors().find_map(|dir| rustix::fs::statfs(dir).ok())?;
@@ -88,8 +88,8 @@ mod tests {
     #[test]
     fn a_folder_in_memory_is_one_that_forgets_also_before_it_is_made() {
         // Linux mounts a tmpfs here for POSIX shared memory.
-        let why = forgets(Path::new("/dev/shm/not/made/yet"));
+        let why = volatility_warning(Path::new("/dev/shm/not/made/yet"));
         assert!(why.is_some_and(|why| why.contains("tmpfs")), "{why:?}");
-        assert_eq!(forgets(Path::new("/proc")), None);
+        assert_eq!(volatility_warning(Path::new("/proc")), None);
     }
 }
