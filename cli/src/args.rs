@@ -75,29 +75,11 @@ pub enum ClusterCommand {
         remote: Remote,
     },
     /// Move a share of the shard copies to a node.
-    Add {
-        /// Node id, or a unique prefix of it
-        #[arg(value_name = "ID")]
-        node: String,
-        #[command(flatten)]
-        options: JobOptions,
-    },
+    Add(NodeJob),
     /// Move all copies off a node. It stays a member, and `add` fills it again.
-    Drain {
-        /// Node id, or a unique prefix of it
-        #[arg(value_name = "ID")]
-        node: String,
-        #[command(flatten)]
-        options: JobOptions,
-    },
+    Drain(NodeJob),
     /// Declare an unreachable node lost and rebuild its copies on other nodes now. It may return later.
-    Heal {
-        /// Node id, or a unique prefix of it
-        #[arg(value_name = "ID")]
-        node: String,
-        #[command(flatten)]
-        options: JobOptions,
-    },
+    Heal(NodeJob),
     /// Drain a node and then remove it permanently.
     Remove {
         /// Node id, or a unique prefix of it
@@ -149,6 +131,15 @@ pub enum AutopilotCommand {
     Pause(Remote),
     /// Resume declaring unreachable nodes lost.
     Resume(Remote),
+}
+
+#[derive(Debug, Args)]
+pub struct NodeJob {
+    /// Node id, or a unique prefix of it
+    #[arg(value_name = "ID")]
+    pub node: String,
+    #[command(flatten)]
+    pub options: JobOptions,
 }
 
 /// Options of a cluster operation.
@@ -250,6 +241,19 @@ pub struct TimeRangeArgs {
     pub end: Option<String>,
 }
 
+#[derive(Debug, Args)]
+pub struct RangeQuery {
+    /// PromQL
+    pub expr: String,
+    #[command(flatten)]
+    pub between: TimeRangeArgs,
+    /// Interval between points, such as 30s [default: about 250 points in the range]
+    #[arg(long, value_name = "DURATION")]
+    pub step: Option<String>,
+    #[command(flatten)]
+    pub remote: Remote,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum QueryCommand {
     /// Evaluate an expression at a single time.
@@ -263,29 +267,9 @@ pub enum QueryCommand {
         remote: Remote,
     },
     /// Evaluate an expression over a range [default: the last hour].
-    Range {
-        /// PromQL
-        expr: String,
-        #[command(flatten)]
-        between: TimeRangeArgs,
-        /// Interval between points, such as 30s [default: about 250 points in the range]
-        #[arg(long, value_name = "DURATION")]
-        step: Option<String>,
-        #[command(flatten)]
-        remote: Remote,
-    },
+    Range(RangeQuery),
     /// Evaluate an expression and show the cost of each subexpression.
-    Explain {
-        /// PromQL
-        expr: String,
-        #[command(flatten)]
-        between: TimeRangeArgs,
-        /// Interval between points, such as 30s [default: about 250 points in the range]
-        #[arg(long, value_name = "DURATION")]
-        step: Option<String>,
-        #[command(flatten)]
-        remote: Remote,
-    },
+    Explain(RangeQuery),
     /// List the series that match selectors.
     Series {
         /// Selectors, such as 'up{job="node"}'

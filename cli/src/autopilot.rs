@@ -6,7 +6,6 @@ use serde_json::json;
 
 const PATH: &str = "/api/v1/admin/cluster/autopilot";
 
-/// Runs the subcommand and prints the resulting autopilot state.
 pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
     let pause = |remote: &Remote, paused: bool| {
         http::send("POST", &remote.url, PATH, &[], Some(&json!(api::PauseRequest { paused })))

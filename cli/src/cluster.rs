@@ -1,6 +1,6 @@
 //! `sarsen cluster …`: shows nodes and shard placement, and starts cluster operations.
 
-use crate::args::{ClusterCommand, Remote};
+use crate::args::{ClusterCommand, NodeJob, Remote};
 use crate::{Output, autopilot, http, jobs, operation, print_json, read, table};
 use api::{ClusterStatus, OperationRequest};
 use common::time::print_duration_ms;
@@ -13,9 +13,9 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
         ClusterCommand::Nodes(remote) => nodes(&remote),
         ClusterCommand::Placement(remote) => placement(&remote),
         ClusterCommand::Shards { all, remote } => shards(&remote, all),
-        ClusterCommand::Add { node, options } => operation::run("add", about(node), &options),
-        ClusterCommand::Drain { node, options } => operation::run("drain", about(node), &options),
-        ClusterCommand::Heal { node, options } => operation::run("heal", about(node), &options),
+        ClusterCommand::Add(NodeJob { node, options }) => operation::run("add", about(node), &options),
+        ClusterCommand::Drain(NodeJob { node, options }) => operation::run("drain", about(node), &options),
+        ClusterCommand::Heal(NodeJob { node, options }) => operation::run("heal", about(node), &options),
         ClusterCommand::Remove { node, lost, options } => {
             operation::run("remove", OperationRequest { lost, ..about(node) }, &options)
         }
@@ -265,12 +265,10 @@ pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
     ids.iter().map(ToString::to_string).zip(cut(length).into_iter().map(str::to_string)).collect()
 }
 
-/// Fetches the cluster status.
 pub fn fetch(remote: &Remote) -> anyhow::Result<ClusterStatus> {
     read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?)
 }
 
-/// Fetches the cluster status and returns the nodes' [`short_names`].
 pub fn fetch_names(remote: &Remote) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(short_names(&fetch(remote)?))
 }

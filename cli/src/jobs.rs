@@ -13,7 +13,6 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 const PATH: &str = "/api/v1/admin/jobs";
-/// Polling interval while watching a job.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Width of the progress bar, in characters.
 const BAR_WIDTH: usize = 30;
@@ -191,7 +190,6 @@ fn bar(percent: f64) -> String {
     format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH - full))
 }
 
-/// Formats a job's progress as one line.
 fn progress(job: &Job) -> String {
     let mut parts = vec![format!("{} {}", percent(job), job.phase)];
     if let Some(left) = job.copies_left {

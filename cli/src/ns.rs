@@ -97,14 +97,11 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     if let Some(told) = told {
         println!("{told}");
     }
-    println!(
-        "{}",
-        match (changes.is_empty(), dry_run) {
-            (true, _) => "no changes",
-            (false, true) => "not applied (--dry-run)",
-            (false, false) => "applied; all nodes use the new settings within seconds",
-        }
-    );
+    match (changes.is_empty(), dry_run) {
+        (true, _) => println!("no changes"),
+        (false, true) => println!("not applied (--dry-run)"),
+        (false, false) => println!("applied; all nodes use the new settings within seconds"),
+    }
     Ok(())
 }
 

@@ -35,7 +35,6 @@ pub fn run(operation: &str, mut body: api::OperationRequest, options: &JobOption
     jobs::watch(id, remote)
 }
 
-/// Formats a plan as a table of moves followed by a summary.
 fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     let node = |id: &Option<String>| match id {
         Some(id) => names.get(id).unwrap_or(id).clone(),

@@ -14,7 +14,6 @@ use std::env;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-/// Default URL of a node.
 const URL: &str = "http://127.0.0.1:7420";
 
 /// The profile used by this process.
@@ -89,19 +88,17 @@ impl Profile {
     /// Returns the value of the `Authorization` header, if there are credentials.
     pub(crate) fn authorization(&self) -> Result<Option<String>> {
         let token = self.secret("bearer_token_file", &self.bearer_token, &self.bearer_token_file)?;
-        Ok(
-            match (token, &self.username, self.secret("password_file", &self.password, &self.password_file)?)
-            {
-                (None, None, None) => None,
-                (Some(token), None, None) => Some(format!("Bearer {}", token.trim())),
-                (None, Some(name), Some(password)) => {
-                    Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
-                }
-                _ => bail!(
-                    "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
-                ),
-            },
-        )
+        let password = self.secret("password_file", &self.password, &self.password_file)?;
+        Ok(match (token, &self.username, password) {
+            (None, None, None) => None,
+            (Some(token), None, None) => Some(format!("Bearer {}", token.trim())),
+            (None, Some(name), Some(password)) => {
+                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
+            }
+            _ => bail!(
+                "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
+            ),
+        })
     }
 
     /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.

@@ -1,6 +1,6 @@
 //! `sarsen query …`
 
-use crate::args::{QueryCommand, Remote, TimeRangeArgs};
+use crate::args::{QueryCommand, RangeQuery, Remote, TimeRangeArgs};
 use crate::names::{escape_label_name, series_name};
 use crate::{Output, http, print_json, table};
 use anyhow::{Context, bail};
@@ -18,13 +18,13 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
             let params = [("query", expr), ("time", seconds(at))];
             print_result(&http::get(&remote.url, "/api/v1/query", &params)?, remote.output)
         }
-        QueryCommand::Range { expr, between, step, remote } => {
+        QueryCommand::Range(query) => {
             let hour_ago = |end: i64| end.saturating_sub(3_600_000);
-            let params = range_params(expr, &between, step.as_deref(), now, hour_ago)?;
-            print_result(&http::get(&remote.url, "/api/v1/query_range", &params)?, remote.output)
+            let params = range_params(&query, now, hour_ago)?;
+            print_result(&http::get(&query.remote.url, "/api/v1/query_range", &params)?, query.remote.output)
         }
-        QueryCommand::Explain { expr, between, step, remote } => {
-            let mut params = range_params(expr, &between, step.as_deref(), now, |end| end)?;
+        QueryCommand::Explain(query) => {
+            let (mut params, remote) = (range_params(&query, now, |end| end)?, &query.remote);
             params.push(("explain", "1".into()));
             let data = http::get(&remote.url, "/api/v1/query_range", &params)?;
             let part = &data["explain"];
@@ -54,9 +54,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
 
 /// Builds the parameters of a range query. `start` computes the default start time from the end time.
 fn range_params(
-    expr: String,
-    between: &TimeRangeArgs,
-    step: Option<&str>,
+    RangeQuery { expr, between, step, .. }: &RangeQuery,
     now: i64,
     start: impl Fn(i64) -> i64,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {
@@ -70,7 +68,7 @@ fn range_params(
         None => (end.saturating_sub(start) / POINTS).max(1000).div_euclid(1000) * 1000,
     };
     Ok(vec![
-        ("query", expr),
+        ("query", expr.clone()),
         ("start", seconds(start)),
         ("end", seconds(end)),
         ("step", (step as f64 / 1000.0).to_string()),

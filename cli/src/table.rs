@@ -14,7 +14,6 @@ const WIDTH_MAX: usize = 1000;
 /// Stands in for a cell longer than [`WIDTH_MAX`] during layout. Escaped text cannot contain it.
 const PLACEHOLDER: &str = "\0";
 
-/// Prints a table to standard output.
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     io::stdout().lock().write_all(render(header, rows).as_bytes())
 }

@@ -3,7 +3,6 @@
 use crate::{Output, http, print_json, profile, table};
 use serde_json::Value;
 
-/// Fetches the cardinality statistics of a running node.
 pub fn fetch_cardinality(url: Option<&str>, limit: usize) -> anyhow::Result<Value> {
     http::get(url.unwrap_or(profile::url()), "/api/v1/status/tsdb", &[("limit", limit.to_string())])
 }

@@ -16,7 +16,6 @@ use std::sync::Arc;
 /// lifetime, because short-lived certificates are renewed with a third remaining.
 const WARNING_S: i64 = 14 * 86_400;
 
-/// PEM text and its source.
 pub struct Pem {
     /// The file or configuration key that the text came from, for error messages.
     pub origin: String,

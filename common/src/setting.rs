@@ -1,7 +1,6 @@
 //! The text syntax of settings' values, such as `16MiB`, `1h30m` and `auto`.
 
 use rustls::pki_types::ServerName;
-use std::fmt;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;
 
@@ -71,12 +70,6 @@ impl Setting for Bytes {
     }
 }
 
-impl fmt::Display for Bytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.print())
-    }
-}
-
 impl Setting for Duration {
     const FORM: &'static str = "DURATION";
     const EXPECTS: &'static str = "a duration such as 500ms, 30s, 1h30m or 15d";
@@ -91,7 +84,6 @@ impl Setting for Duration {
     }
 }
 
-/// Retention period of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
     /// Until the user deletes it.

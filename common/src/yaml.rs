@@ -68,7 +68,6 @@ pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     or_default(from).map(Some)
 }
 
-/// Parses YAML and returns all its scalar entries.
 pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
     let mut out = Vec::new();
     match parse(name, text)? {

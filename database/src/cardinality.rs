@@ -9,7 +9,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Maximum number of metrics per series lookup.
 const GROUP_METRICS_MAX: usize = 256;
 /// Approximate memory of a map entry, excluding the text of its key.
 const ENTRY_BYTES: usize = 64;

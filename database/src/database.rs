@@ -16,7 +16,6 @@ pub struct Database {
     pub(crate) cluster: Arc<Node>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) resources: Arc<Resources>,
-    /// Whether the series creation rate currently exceeds its limit.
     pub(crate) is_creating_too_fast: AtomicBool,
     pub(crate) latencies: WriteLatencies,
     pub(crate) shortening: Shortening,

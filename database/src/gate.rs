@@ -64,7 +64,6 @@ impl Gate {
         self.size - self.permits.available_permits() as u64
     }
 
-    /// Returns the number of waiting requests.
     pub fn waiting(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
     }

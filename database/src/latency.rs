@@ -32,7 +32,6 @@ impl Default for WriteLatencies {
 }
 
 impl WriteLatencies {
-    /// Records the latency of a finished write.
     pub fn record(&self, took: Duration) {
         self.0[bucket(took)].fetch_add(1, Ordering::Relaxed);
     }

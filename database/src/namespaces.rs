@@ -22,7 +22,6 @@ pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
 impl Database {
-    /// Returns the settings of the default namespace.
     pub fn default_namespace(&self) -> Namespace {
         self.cluster.view().namespace()
     }
@@ -75,7 +74,6 @@ pub(crate) fn retention_ms(namespace: &Namespace) -> Option<i64> {
     i64::try_from(namespace.retention_ms).ok().filter(|&ms| ms > 0)
 }
 
-/// Returns the engine's retention and durability for a namespace.
 pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durability) {
     let interval = storage::Durability::Interval(Duration::from_millis(200));
     (retention_ms(namespace), if namespace.fsync { storage::Durability::Fsync } else { interval })

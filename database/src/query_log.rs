@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 /// Duration from which a query counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
-/// Maximum number of slow queries to keep.
 const SLOW_COUNT_MAX: usize = 100;
 
 pub struct QueryLog(Mutex<State>);
@@ -77,7 +76,6 @@ impl QueryLog {
         self.0.lock().running.get(&id).map(|running| running.stop.notify_one()).is_some()
     }
 
-    /// Returns a snapshot of the running and slow queries.
     pub fn list(&self) -> api::Queries {
         let state = self.0.lock();
         let running = state.running.values().map(|running| QueryRecord {

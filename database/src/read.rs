@@ -98,12 +98,10 @@ impl Reader {
         self.source.scope.is_everything().then_some(&*self.database)
     }
 
-    /// Evaluates PromQL at one time.
     pub fn instant(&self, text: &str, at: Timestamp, params: Params) -> Result<Answer, Error> {
         self.evaluate(params, |engine, params| engine.instant(&self.source, text, at, params))
     }
 
-    /// Evaluates PromQL at every step of `range`.
     pub fn range(&self, text: &str, range: TimeRange, step_ms: i64, params: Params) -> Result<Answer, Error> {
         self.evaluate(params, |engine, params| {
             engine.range(&self.source, text, range.min, range.max, step_ms, params)

@@ -45,7 +45,6 @@ impl Scan {
         self.next_from(&reader.source, &reader.cancel, samples)
     }
 
-    /// Returns the warnings about missing data.
     pub fn warnings(&self) -> &[String] {
         self.set.as_ref().map_or(&[], |set| set.warnings())
     }

@@ -30,7 +30,6 @@ impl PanickedWork {
     }
 }
 
-/// Handles to the background threads.
 pub struct Workers {
     engine: Arc<storage::Engine>,
     commit: std::thread::JoinHandle<()>,

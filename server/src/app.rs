@@ -18,14 +18,11 @@ use tokio::time::Instant;
 /// Memory per sample held by a query: a timestamp and a value.
 pub const SAMPLE_BYTES: u64 = 16;
 
-/// Lifecycle phase of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The HTTP listener is up, but the database is not open yet.
     Starting {
-        /// Description of the current startup step.
         step: String,
-        /// Bytes processed so far in this step.
         done_bytes: u64,
         /// Total bytes of this step, or 0 if unknown.
         total_bytes: u64,
@@ -35,11 +32,9 @@ pub enum Phase {
         /// Result of the attempts to reach the join addresses.
         why: String,
     },
-    /// The node serves reads and writes.
     Ready,
     /// The node serves only reads. Writes resume only after a restart on a healthy disk.
     DiskFailed {
-        /// The disk error.
         why: String,
     },
     /// The process is about to stop. It still serves requests, but reports that it is not ready.
@@ -88,19 +83,16 @@ impl Phase {
     }
 }
 
-/// State shared by all request handlers.
 pub struct App {
     /// The current configuration, which a reload may replace.
     pub config: Arc<LiveConfig>,
     pub security: Arc<Security>,
     pub clock: model::Clock,
     pub resources: Arc<Resources>,
-    /// Pool of reusable body buffers and batches.
     pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
     /// Cache of the series that senders repeat.
     pub seen: Seen,
     pub metrics: Metrics,
-    /// Start time on the monotonic clock.
     pub started: Instant,
     /// Start time in Unix milliseconds.
     pub started_at: i64,
@@ -113,7 +105,6 @@ pub struct App {
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 
 impl App {
-    /// Creates the state of a node in the `Starting` phase.
     pub fn new(config: Config) -> App {
         let config = Arc::new(LiveConfig::new(config));
         let (limits, live) = (&config.limits, config.clone());
@@ -230,7 +221,6 @@ impl App {
         *self.phase.write() = Phase::Stopping;
     }
 
-    /// Returns the database if it is open.
     pub fn opened(&self) -> Option<&Arc<Database>> {
         self.database.get()
     }
@@ -260,7 +250,6 @@ fn count(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }
 
-/// Builds the database's settings from the configuration.
 fn settings(config: &Config) -> Settings {
     let (limits, size) = (&config.limits, |bytes: Bytes| count(bytes.0));
     Settings {

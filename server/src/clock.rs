@@ -1,11 +1,11 @@
 //! Creates the node's clock, and warns when other evidence contradicts it.
 
 use crate::time;
+use cluster::placement::NodeId;
 use model::clock::{Clock, Doubt, Standing};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Interval between clock checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the node's clock, initially unconfirmed. `future_max` is how far in the future a sample may be. Clocks
@@ -39,22 +39,17 @@ pub async fn watch(clock: Clock) {
     }
 }
 
-/// Converts the clock's state to the API type.
 pub fn describe(machine: &Clock) -> api::Clock {
     let (standing, doubt) = match machine.standing() {
         Standing::Confirmed => ("confirmed", None),
         Standing::Unconfirmed => ("unconfirmed", None),
         Standing::Doubted(doubt) => ("doubted", Some(message(doubt))),
     };
-    let nodes = machine
-        .nodes()
-        .into_iter()
-        .map(|(node, ahead_ms)| (cluster::placement::NodeId(node).to_string(), ahead_ms))
-        .collect();
+    let nodes = machine.nodes().into_iter().map(|(node, ahead_ms)| (NodeId(node).to_string(), ahead_ms));
     api::Clock {
         now: time::print_rfc3339(machine.now()),
         standing: standing.to_owned(),
         doubt,
-        nodes_ahead_ms: nodes,
+        nodes_ahead_ms: nodes.collect(),
     }
 }

@@ -18,7 +18,6 @@ pub fn raise_files_max() {
     }
 }
 
-/// Returns the soft limit on open files.
 fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

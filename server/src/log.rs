@@ -37,7 +37,6 @@ pub fn init(format: LogFormat, level: LogLevel) {
     std::panic::set_hook(Box::new(panicked));
 }
 
-/// Changes the minimum level that is logged.
 pub fn set_level(level: LogLevel) {
     if let Some(handle) = FILTER.get() {
         handle.reload(filter(level)).expect("BUG: logging ends with the process");

@@ -6,7 +6,6 @@ use api::LeaseRequest;
 use cluster::node::Status;
 use cluster::state::Command;
 
-/// Maximum length of a lease holder's name, in characters.
 const HOLDER_CHARS_MAX: usize = 60;
 
 fn lease_command(LeaseRequest { holder, ttl_s }: LeaseRequest) -> Result<Command, Error> {

@@ -245,8 +245,8 @@ fn find_job<'a>(view: &'a View, id: &str) -> Result<(u64, &'a Job), Error> {
 
 /// Returns the active jobs and the most recent finished jobs, for the cluster status.
 pub fn recent(status: &Status) -> Vec<api::Job> {
-    let over = status.view.jobs.values().filter(|job| !job.is_active()).count();
-    let mut skip = over.saturating_sub(FINISHED_SHOWN_MAX);
+    let finished = status.view.jobs.values().filter(|job| !job.is_active()).count();
+    let mut skip = finished.saturating_sub(FINISHED_SHOWN_MAX);
     let shown = status.view.jobs.iter().filter(|(_, job)| {
         let hidden = !job.is_active() && skip > 0;
         skip -= usize::from(hidden);
@@ -269,7 +269,6 @@ fn known(number: u64) -> Option<u64> {
     (number > 0).then_some(number)
 }
 
-/// Converts a job and its progress to the API type.
 fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
     let active = job.is_active();
     let progress = outlook.of(id).filter(|_| active);
@@ -280,10 +279,7 @@ fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
         (Stage::Running, _) => "waiting",
         (stage, _) => stage.word(),
     };
-    let (copies_left, bytes_left) = match progress {
-        Some(progress) => (Some(progress.copies), Some(progress.bytes)),
-        None => (None, None),
-    };
+    let (copies_left, bytes_left) = progress.map(|progress| (progress.copies, progress.bytes)).unzip();
     let percent = match (&job.stage, progress) {
         (Stage::Done, _) => Some(100.0),
         (_, progress) => progress.map(|progress| f64::from(progress.permille) / 10.0),
@@ -320,21 +316,16 @@ fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
 /// Converts an operation's preview to the API type, and estimates its duration.
 fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Preview) -> api::Plan {
     let node = |node: Option<NodeId>| node.map(|node| node.to_string());
-    let moves = preview
-        .moves
-        .iter()
-        .zip(1..)
-        .map(|(step, order)| api::PlannedMove {
-            order,
-            shard: step.shard.0,
-            from: node(step.from),
-            to: node(step.to),
-            why: step.reason.to_string(),
-            bytes: step.bytes,
-            step: step.step as u64 + 1,
-            live_copies: step.live,
-        })
-        .collect();
+    let moves = preview.moves.iter().zip(1..).map(|(step, order)| api::PlannedMove {
+        order,
+        shard: step.shard.0,
+        from: node(step.from),
+        to: node(step.to),
+        why: step.reason.to_string(),
+        bytes: step.bytes,
+        step: step.step as u64 + 1,
+        live_copies: step.live,
+    });
     let measured = status.outlook.bytes_per_s;
     let (expected_s, expected_by) = match preview.bytes {
         0 if preview.copies == 0 => (Some(0), api::Estimate::NothingIsCopied),
@@ -343,12 +334,11 @@ fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Pre
         _ if limit > 0 => (Some(preview.bytes_to_one.div_ceil(limit)), api::Estimate::Limit),
         _ => (None, api::Estimate::Unknown),
     };
-    let stranded: Vec<u16> = preview.stranded.iter().map(|shard| shard.0).collect();
     api::Plan {
         kind: kind.word().to_owned(),
         what: kind.to_string(),
         epoch: Some(epoch),
-        moves,
+        moves: moves.collect(),
         copies: preview.copies,
         bytes: preview.bytes,
         fewest_live_copies: preview.fewest_live,
@@ -356,7 +346,7 @@ fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Pre
         expected_by,
         limit_bytes_per_second: limit,
         other_moves: preview.others,
-        stranded_shards: stranded,
+        stranded_shards: preview.stranded.iter().map(|shard| shard.0).collect(),
         shortfall: preview.shortfall.clone(),
     }
 }

@@ -10,12 +10,10 @@ use model::Shard;
 use std::collections::BTreeMap;
 
 impl Database {
-    /// Returns the state of the nodes, replicas and control plane.
     pub fn cluster_status(&self) -> api::ClusterStatus {
         cluster(&self.cluster.status(), &self.view())
     }
 
-    /// Returns the nodes that hold each shard.
     pub fn placement(&self) -> api::Placement {
         placement(&self.cluster.view())
     }

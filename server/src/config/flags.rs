@@ -30,7 +30,7 @@ pub struct Flags(pub Vec<(&'static str, String)>);
 
 impl clap::Args for Flags {
     fn augment_args(command: Command) -> Command {
-        let flag = |line: super::Line| {
+        let flag = |line: super::Entry| {
             let (first, _) = line.doc.trim().split_once(". ").unwrap_or((line.doc.trim(), ""));
             let flag = Arg::new(line.key)
                 .long(line.flag)
@@ -54,7 +54,7 @@ impl clap::Args for Flags {
 
 impl clap::FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Flags, clap::Error> {
-        let given = |line: super::Line| Some((line.key, matches.get_one::<String>(line.key)?.clone()));
+        let given = |line: super::Entry| Some((line.key, matches.get_one::<String>(line.key)?.clone()));
         Ok(Flags(entries().filter_map(given).collect()))
     }
 

@@ -27,11 +27,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{place}: {}", unknown(key))]
-    UnknownKey {
-        /// The file and line, or the environment.
-        place: String,
-        key: String,
-    },
+    UnknownKey { place: String, key: String },
     #[error("{place}: `{key}` {what}")]
     BadValue {
         /// File and line, the flag, or the variable.
@@ -46,7 +42,7 @@ pub enum Error {
 
 /// Describes an unknown key. It is quoted only if it cannot contain a value.
 fn unknown(key: &str) -> String {
-    let is_below = |line: &Line| key.strip_prefix(line.key).is_some_and(|rest| rest.starts_with('.'));
+    let is_below = |line: &Entry| key.strip_prefix(line.key).is_some_and(|rest| rest.starts_with('.'));
     if let Some(line) = entries().find(is_below) {
         return format!("`{}` takes a single value", line.key);
     }
@@ -74,27 +70,16 @@ const UNIT_NEEDED_BELOW: [(&str, u64); 10] = [
     ("limits.write_decoded_bytes_max", 100),
 ];
 
-/// Metadata that `settings!` generates for one setting, without its group prefix.
-struct Entry {
-    name: &'static str,
-    doc: &'static str,
-    default: &'static str,
-    form: &'static str,
-    secret: bool,
-}
-
 /// Metadata of one setting in the settings table.
 #[derive(Clone, Copy, Debug)]
-pub struct Line {
+pub struct Entry {
     /// The full key, such as `limits.query_timeout`.
     pub key: &'static str,
     /// The group prefix including its dot, or empty for a top-level setting.
     pub group: &'static str,
     /// The flag name without leading dashes, such as `limits-query-timeout`.
     pub flag: &'static str,
-    /// The help text.
     pub doc: &'static str,
-    /// The default value as text.
     pub default: &'static str,
     /// The value placeholder in the help text, such as `DURATION`.
     pub form: &'static str,
@@ -104,7 +89,7 @@ pub struct Line {
     pub secret: bool,
 }
 
-impl Line {
+impl Entry {
     /// Returns the key without its group prefix.
     pub fn name(&self) -> &'static str {
         &self.key[self.group.len()..]
@@ -133,8 +118,9 @@ macro_rules! settings {
         }
 
         impl $struct {
+            /// The settings, without their group and flag.
             const ENTRIES: &[Entry] = &[
-                $(Entry { name: stringify!($name), doc: concat!($($doc),+), default: $default, form: <$type as Setting>::FORM, secret: <$type as Setting>::SECRET },)+
+                $(Entry { key: stringify!($name), group: "", flag: "", is_switch: false, doc: concat!($($doc),+), default: $default, form: <$type as Setting>::FORM, secret: <$type as Setting>::SECRET },)+
             ];
 
             /// Parses and assigns a value. Returns `None` for an unknown key, and `Some(Err(expects))` for an invalid
@@ -354,15 +340,14 @@ settings! {
 }
 
 /// Returns all settings in declaration order.
-pub fn entries() -> impl Iterator<Item = Line> {
-    static TABLE: LazyLock<Vec<Line>> = LazyLock::new(|| {
+pub fn entries() -> impl Iterator<Item = Entry> {
+    static TABLE: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         let line = |group: &'static str| {
-            move |entry: &Entry| {
+            move |line: &Entry| {
                 // Leaking is fine: the table is built once and lives as long as the process.
-                let key: &str = format!("{group}{}", entry.name).leak();
+                let key: &str = format!("{group}{}", line.key).leak();
                 let flag: &str = key.replace(['_', '.'], "-").leak();
-                let &Entry { doc, default, form, secret, .. } = entry;
-                Line { key, group, flag, doc, default, form, is_switch: form == bool::FORM, secret }
+                Entry { key, group, flag, is_switch: line.form == bool::FORM, ..*line }
             }
         };
         let node = Config::ENTRIES.iter().map(line(""));
@@ -396,7 +381,7 @@ impl Config {
         if let Some(path) = file {
             config.apply_file(&path)?;
         }
-        for Line { key, .. } in entries() {
+        for Entry { key, .. } in entries() {
             let name = variable(key);
             if let Some(value) = variable_of(&name) {
                 config.apply(&format!("environment variable {name}"), key, value, false)?;
@@ -574,9 +559,9 @@ mod tests {
 
     #[test]
     fn a_duration_that_has_lost_its_unit_is_refused() {
-        let durations: Vec<Line> = entries().filter(|line| line.form == Duration::FORM).collect();
+        let durations: Vec<Entry> = entries().filter(|line| line.form == Duration::FORM).collect();
         assert!(durations.iter().any(|line| line.key == "retention"));
-        for Line { key, .. } in durations {
+        for Entry { key, .. } in durations {
             assert!(Config::default().apply("here", key, "30", false).is_err(), "{key}");
         }
     }

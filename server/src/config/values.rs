@@ -44,7 +44,6 @@ impl Setting for Origins {
     }
 }
 
-/// A name that the user chooses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name(pub String);
 
@@ -64,7 +63,6 @@ impl Setting for Name {
     }
 }
 
-/// An optional file path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath(pub Option<std::path::PathBuf>);
 
@@ -176,7 +174,6 @@ impl Setting for Secret {
     }
 }
 
-/// A path prefix for the HTTP API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathPrefix(String);
 
@@ -202,7 +199,6 @@ impl Setting for PathPrefix {
     }
 }
 
-/// A node's failure domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(pub Domain);
 
@@ -233,21 +229,17 @@ words! {
 }
 
 words! {
-    /// Format of log lines.
     LogFormat {
         /// `ts=… level=info msg="…" key=value`
         Logfmt = "logfmt",
-        /// One JSON object per line.
         Json = "json",
     } "`logfmt` or `json`"
 }
 
 words! {
-    /// Minimum severity that is logged.
     LogLevel {
         /// Failures that need an operator's attention.
         Error = "error",
-        /// Possible problems.
         Warn = "warn",
         /// Startup, shutdown and background work.
         Info = "info",

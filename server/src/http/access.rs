@@ -10,12 +10,10 @@ use axum::http::{HeaderValue, Method, Request, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-/// The access rule of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Open to all clients, even without TLS, because load balancer and Kubernetes probes have no credentials.
     Probe,
-    /// Requires the given role.
     Only(Role),
     /// `GET` requires the `read` role; other methods require `admin`.
     Setting,

@@ -8,7 +8,7 @@ use api::{LeaseRequest, OperationRequest, PauseRequest, PurgeRequest, Throttle};
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use database::{Error, namespaces};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -136,4 +136,41 @@ pub async fn snapshot(app: Shared, Typed(request): Typed<SnapshotRequest>) -> Re
     let parent = std::path::absolute(app.config.data_dir.join("snapshots"))
         .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
     Ok(answer(&app.database()?.snapshot(&parent, !request.skip_head).await?))
+}
+
+/// `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.
+///
+/// Safe to retry: a 409 carries the node and cluster ids in `data`, and means the node has already created or joined it.
+pub async fn create_cluster(app: Shared, _: NoParams) -> Reply {
+    let node = app.node().ok_or_else(|| ApiError::busy(app.phase().reason(), 1))?;
+    let result = node.create().await.map_err(ApiError::from);
+    let facts = node.facts();
+    let ids =
+        api::Created { cluster: facts.cluster.map(|id| format!("{id:032x}")), node: facts.node.to_string() };
+    match result {
+        Err(error) if error.kind == Kind::Conflict => {
+            let (kind, _) = error.kind.wire();
+            let body = serde_json::json!({ "status": "error", "errorType": kind, "error": error.message, "data": ids });
+            Ok((error.status(), axum::Json(body)).into_response())
+        }
+        result => result.map(|()| answer(&ids)),
+    }
+}
+
+/// `POST /-/reload`. The response lists the settings that changed and those that need a restart.
+pub async fn reload(app: Shared, _: NoParams) -> Response {
+    match crate::reload::run(&app.config, &app.security) {
+        Ok(reloaded) => {
+            let mut text = String::new();
+            for (keys, what) in [(reloaded.changed, "changed"), (reloaded.restart, "after a restart")] {
+                if !keys.is_empty() {
+                    text.push_str(&format!("{what}: {}\n", keys.join(", ")));
+                }
+            }
+            text.into_response()
+        }
+        // Same wording as Prometheus.
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error:#}\n"))
+            .into_response(),
+    }
 }

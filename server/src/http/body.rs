@@ -14,7 +14,6 @@ use tokio::time::Instant;
 /// Grace period before the minimum upload rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Limits for receiving one body.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds<'a> {
     pub bytes_max: u64,

@@ -5,7 +5,6 @@ use super::error::ApiError;
 use super::json::{self, Notes};
 use super::params::Params;
 
-/// Number of items per list if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 20;
 
 /// Reports on the hour before `time`, compared with the same hour one day earlier.

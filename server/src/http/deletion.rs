@@ -78,11 +78,6 @@ fn accepted(warning: String) -> Result<Response, ApiError> {
 }
 
 fn refuse_unless_allowed(app: &App) -> Result<(), ApiError> {
-    match app.config.http_delete_series {
-        true => Ok(()),
-        false => Err(ApiError::new(
-            Kind::Unavailable,
-            "admin APIs disabled: series cannot be deleted on this node unless it is started with --http-delete-series yes",
-        )),
-    }
+    let text = "admin APIs disabled: series cannot be deleted on this node unless it is started with --http-delete-series yes";
+    if app.config.http_delete_series { Ok(()) } else { Err(ApiError::new(Kind::Unavailable, text)) }
 }

@@ -18,7 +18,6 @@ use std::time::Duration;
 /// A read endpoint's handler. Runs on a blocking thread and returns the complete response body.
 pub type Handler = fn(&Context, &Params) -> Result<Vec<u8>, ApiError>;
 
-/// Per-request state passed to a [`Handler`].
 pub struct Context<'a> {
     pub app: &'a App,
     pub reader: &'a Reader,
@@ -46,7 +45,6 @@ impl Context<'_> {
     }
 }
 
-/// A request that reads series.
 pub struct Read {
     pub request: Parts,
     pub params: Params,

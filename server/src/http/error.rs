@@ -43,7 +43,6 @@ impl Kind {
     }
 }
 
-/// An error response of the HTTP API.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
@@ -51,7 +50,6 @@ pub struct ApiError {
     /// Overrides the default status of `kind`, for example with 413.
     pub status: Option<StatusCode>,
     pub message: String,
-    /// Value of the `Retry-After` header, in seconds.
     pub retry_after_s: Option<u32>,
     /// Reason label for the rejection metric, if a limit or the node's state caused the error.
     pub rejected: Option<Rejected>,
@@ -60,7 +58,6 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// Creates an error with the default status of `kind`.
     pub fn new(kind: Kind, message: impl Into<String>) -> ApiError {
         ApiError {
             kind,
@@ -72,7 +69,6 @@ impl ApiError {
         }
     }
 
-    /// Creates a 400 error.
     pub fn bad_data(message: impl Into<String>) -> ApiError {
         ApiError::new(Kind::BadData, message)
     }

@@ -1,6 +1,6 @@
 //! `/api/v1/features`: the supported features, by category.
 
-use super::json::data;
+use super::json::answer;
 use crate::app::App;
 use axum::extract::State;
 use axum::response::Response;
@@ -8,11 +8,9 @@ use query::FUNCTIONS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The operators and aggregations of PromQL.
 const OPERATORS: &str = "+ - * / % ^ atan2 == != < <= > >= </ >/ =~ !~ @ and or unless \
     avg bottomk count count_values group limit_ratio limitk max min quantile stddev stdvar sum topk";
 
-/// The keywords and other features of PromQL.
 const PROMQL: &str = "anchored at_modifier bool by duration_expr fill fill_left fill_right group_left group_right \
     ignoring native_histograms negative_offset offset on per_query_lookback_delta per_step_stats smoothed subqueries \
     without";
@@ -48,7 +46,5 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
         "scrape": {"scraping": false},
         "tsdb": {"exemplar_storage": true, "exemplars": true, "native_histograms": true, "out_of_order": true},
     });
-    data(|json| {
-        json.raw(&features.to_string());
-    })
+    answer(&features)
 }

@@ -15,7 +15,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Content type of the text exposition format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 struct Newest {

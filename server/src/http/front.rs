@@ -103,7 +103,6 @@ enum Cors {
     Own,
     /// An allowed origin. Holds the value for `Access-Control-Allow-Origin`.
     Allowed(HeaderValue),
-    /// An origin that is not allowed.
     Foreign(HeaderValue),
 }
 

@@ -28,7 +28,7 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
         ready,
         state: api::Phase::from_word(phase.word()),
         reason: phase.reason_with(&conditions),
-        conditions: list_conditions(&conditions),
+        conditions: list_conditions(conditions),
         progress: start_progress(&phase),
     };
     (status, json_line(&readiness)).into_response()

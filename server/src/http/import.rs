@@ -31,7 +31,6 @@ pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> 
     import_exposition(&app, request, Vec::new(), None).await
 }
 
-/// Returns the parameters of [`import_exposition`].
 pub(super) fn exposition_params() -> Vec<&'static str> {
     [&["timestamp", "timestamp_unit"][..], &write::PARAMS].concat()
 }
@@ -92,7 +91,6 @@ async fn run(upload: Result<Upload<'_>, Failure>, headers: &HeaderMap, body: Bod
     }
 }
 
-/// An import in progress.
 struct Upload<'a> {
     app: &'a App,
     writer: RequestWriter<'a>,

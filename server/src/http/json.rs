@@ -298,6 +298,13 @@ pub fn data(write: impl FnOnce(&mut Json)) -> Response {
     body.map(super::json_response).into_response()
 }
 
+/// Returns a success response whose `data` is the JSON in `text`.
+pub fn raw_data(text: &str) -> Response {
+    data(|json| {
+        json.raw(text);
+    })
+}
+
 /// Returns a success response with `value` as its `data`.
 pub fn answer(value: &impl serde::Serialize) -> Response {
     data(|json| {

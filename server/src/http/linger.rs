@@ -12,7 +12,6 @@ use axum::http::header::{CONNECTION, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

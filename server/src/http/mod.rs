@@ -10,11 +10,9 @@ pub mod access;
 mod admin;
 pub mod body;
 mod cardinality;
-mod create;
 mod deletion;
 mod endpoint;
 pub mod error;
-mod explain;
 mod export;
 mod features;
 mod federate;
@@ -33,7 +31,6 @@ mod push;
 mod queries;
 mod query;
 mod read;
-mod reload;
 mod rules;
 mod scope;
 mod scraping;
@@ -151,12 +148,12 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
         ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
-        ("/api/v1/admin/cluster/create", post(create::create)),
+        ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
         ("/api/v1/admin/cluster/throttle", post(admin::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(admin::start_operation)),
         ("/api/v1/admin/jobs/{id}/{step}", post(admin::change_job)),
         ("/drain", get(drain).post(drain)),
-        ("/-/reload", post(reload::reload).put(reload::reload)),
+        ("/-/reload", post(admin::reload).put(admin::reload)),
     ];
     let groups = [
         (Access::Probe, probes),
@@ -178,7 +175,6 @@ impl App {
     }
 }
 
-/// Builds the router with all routes and middleware.
 pub fn router(app: Arc<App>) -> Router {
     let routes = routes().into_iter().fold(Router::new(), |router, (path, access, methods)| {
         let guarded = move |State(app): State<Arc<App>>, request, next| async move {
@@ -221,7 +217,6 @@ async fn count(app: &App, path: &'static str, answer: impl Future<Output = Respo
     response
 }
 
-/// Wraps serialized JSON in a response.
 fn json_response(body: Vec<u8>) -> Response {
     ([(axum::http::header::CONTENT_TYPE, JSON)], body).into_response()
 }

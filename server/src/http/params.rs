@@ -36,7 +36,6 @@ impl Params {
         self.all(name).next().filter(|value| !value.is_empty())
     }
 
-    /// Returns all values of `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(given, _)| stem(given) == stem(name)).map(|(_, value)| value.as_str())
     }
@@ -112,7 +111,6 @@ impl Params {
         })
     }
 
-    /// Parses a required duration into milliseconds.
     pub fn required_span(&self, name: &str) -> Result<i64, ApiError> {
         self.span(name)?.ok_or_else(|| cannot_parse(name, "", "duration"))
     }

@@ -17,13 +17,11 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Target size of a piece.
 pub const PIECE_BYTES: usize = 1 << 20;
 
 /// Number of bytes held back from each piece. Two, because a JSON line is still valid without its line break.
 const HELD_BYTES: usize = 2;
 
-/// A producer of response pieces.
 pub trait Pieces: Send + 'static {
     /// Description of the response, for log messages.
     const NAME: &str;

@@ -3,7 +3,6 @@
 use super::Rejected;
 use super::endpoint::Context;
 use super::error::ApiError;
-use super::explain;
 use super::json::{self, Json, Notes};
 use super::params::Params;
 use super::tree;
@@ -150,11 +149,23 @@ fn respond(
             stats(json, context.reader.queued.as_secs_f64(), seconds, &answer);
         }
         if let Some(part) = &answer.explained {
-            json.raw(",\"explain\":").value(&explain::describe(part));
+            json.raw(",\"explain\":").value(&explain(part));
         }
         json.raw("}");
         Ok(())
     })
+}
+
+/// Converts a query's execution profile to its API form.
+fn explain(part: &query::PlanNode) -> api::ExplainedPart {
+    api::ExplainedPart {
+        expr: part.text.clone(),
+        seconds: part.time.as_secs_f64(),
+        series: part.series,
+        samples: part.samples,
+        bytes: part.bytes,
+        parts: part.parts.iter().map(explain).collect(),
+    }
 }
 
 /// Truncates `value` to `limit` series. Returns whether any were removed.

@@ -109,7 +109,6 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
     Ok(results.finish())
 }
 
-/// State of a streamed remote read response.
 #[derive(Default)]
 struct Stream {
     queries: Vec<Query>,

@@ -1,21 +1,12 @@
 //! Rule and alert endpoints. Sarsen evaluates no rules, so the lists are empty, but parameters are still validated.
 
 use super::error::ApiError;
-use super::json::data;
+use super::json::raw_data;
 use super::params::Params;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 
 /// `/api/v1/rules`
-pub async fn rules(params: Params) -> Response {
-    match check(&params) {
-        Ok(()) => data(|json| {
-            json.raw("{\"groups\":[]}");
-        }),
-        Err(error) => error.into_response(),
-    }
-}
-
-fn check(params: &Params) -> Result<(), ApiError> {
+pub async fn rules(params: Params) -> Result<Response, ApiError> {
     if let Some(kind) =
         params.get("type").map(str::to_lowercase).filter(|kind| kind != "alert" && kind != "record")
     {
@@ -36,20 +27,16 @@ fn check(params: &Params) -> Result<(), ApiError> {
             let text = format_args!("invalid group_next_token '{token}'. were rule groups changed?");
             Err(ApiError::parameter("group_next_token", text))
         }
-        (_, None) => Ok(()),
+        (_, None) => Ok(raw_data("{\"groups\":[]}")),
     }
 }
 
 /// `/api/v1/alerts`
 pub async fn alerts() -> Response {
-    data(|json| {
-        json.raw("{\"alerts\":[]}");
-    })
+    raw_data("{\"alerts\":[]}")
 }
 
 /// `/api/v1/alertmanagers`
 pub async fn alertmanagers() -> Response {
-    data(|json| {
-        json.raw("{\"activeAlertmanagers\":[],\"droppedAlertmanagers\":[]}");
-    })
+    raw_data("{\"activeAlertmanagers\":[],\"droppedAlertmanagers\":[]}")
 }

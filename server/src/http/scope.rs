@@ -21,7 +21,6 @@ const REFUSED_HEADERS: [&str; 3] = ["x-prom-label-policy", "m3-restrict-by-tags-
 /// Headers that name a tenant in Mimir, Thanos and VictoriaMetrics.
 const TENANT_HEADERS: [&str; 4] = ["x-scope-orgid", "thanos-tenant", "accountid", "projectid"];
 
-/// Returns the tenant header of a request, if it has one.
 pub fn tenant_header(headers: &HeaderMap) -> Option<&str> {
     headers.keys().map(|name| name.as_str()).find(|name| TENANT_HEADERS.contains(name))
 }

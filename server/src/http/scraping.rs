@@ -1,34 +1,23 @@
 //! Prometheus's scrape status endpoints. Sarsen has no targets, so they return empty lists in the usual format.
 
 use super::error::ApiError;
-use super::json::data;
+use super::json::raw_data;
 use super::params::{Params, selector};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 
 /// `/api/v1/targets`
 pub async fn targets() -> Response {
-    data(|json| {
-        json.raw("{\"activeTargets\":[],\"droppedTargets\":[],\"droppedTargetCounts\":{}}");
-    })
+    raw_data("{\"activeTargets\":[],\"droppedTargets\":[],\"droppedTargetCounts\":{}}")
 }
 
 /// `/api/v1/targets/metadata`
-pub async fn metadata(params: Params) -> Response {
-    let check = || {
-        params.int("limit").map_err(|_| ApiError::bad_data("limit must be a number"))?;
-        params.get("match_target").map(selector).transpose()
-    };
-    match check() {
-        Ok(_) => data(|json| {
-            json.raw("[]");
-        }),
-        Err(error) => error.into_response(),
-    }
+pub async fn metadata(params: Params) -> Result<Response, ApiError> {
+    params.int("limit").map_err(|_| ApiError::bad_data("limit must be a number"))?;
+    params.get("match_target").map(selector).transpose()?;
+    Ok(raw_data("[]"))
 }
 
 /// `/api/v1/scrape_pools`
 pub async fn pools() -> Response {
-    data(|json| {
-        json.raw("{\"scrapePools\":[]}");
-    })
+    raw_data("{\"scrapePools\":[]}")
 }

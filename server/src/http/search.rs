@@ -14,7 +14,6 @@ use model::{LabelQuery, Limited, Metadata};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-/// Content type of newline-delimited JSON.
 pub const LINES: &str = "application/x-ndjson; charset=utf-8";
 
 /// Default for both the result limit and the batch size.
@@ -29,20 +28,14 @@ pub fn metric_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
     if params.flag("include_metadata")? {
         known = context.reader.metadata(None)?.into_iter().map(|one| (one.family.clone(), one)).collect();
     }
-    Search::new(params)?.write(
-        context.reader.label_values(METRIC_NAME, &query(context, params)?)?,
-        &["name"],
-        &known,
-    )
+    let search = Search::new(params)?;
+    search.write(context.reader.label_values(METRIC_NAME, &query(context, params)?)?, &["name"], &known)
 }
 
 /// `/api/v1/search/label_names`
 pub fn label_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    Search::new(params)?.write(
-        context.reader.label_names(&query(context, params)?)?,
-        &["name"],
-        &HashMap::new(),
-    )
+    let search = Search::new(params)?;
+    search.write(context.reader.label_names(&query(context, params)?)?, &["name"], &HashMap::new())
 }
 
 /// `/api/v1/search/label_values`
@@ -50,14 +43,10 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
     let label = params.get("label").ok_or_else(|| ApiError::parameter("label", "it is required"))?;
     // Prometheus's key is `value`. Clients of earlier releases read `name`.
     let keys = ["value", "name"];
-    Search::new(params)?.write(
-        context.reader.label_values(label, &query(context, params)?)?,
-        &keys,
-        &HashMap::new(),
-    )
+    let search = Search::new(params)?;
+    search.write(context.reader.label_values(label, &query(context, params)?)?, &keys, &HashMap::new())
 }
 
-/// Builds the lookup that fetches the candidate names.
 fn query(context: &Context, params: &Params) -> Result<LabelQuery, ApiError> {
     let limit = context.reader.settings.lookup_names_max;
     let (selectors, range) = (params.selectors()?, params.lookup_range()?);

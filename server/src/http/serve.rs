@@ -20,7 +20,6 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,7 +176,6 @@ async fn open(
     Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))
 }
 
-/// Connection slots.
 struct SlotPool {
     free: Arc<Semaphore>,
     /// Tells the oldest connection to close. `Notify` wakes waiters in FIFO order.

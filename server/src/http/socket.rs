@@ -10,7 +10,6 @@
 //! HTTP/1.0 has no chunks, so a streamed response ends when the connection does. Until such a response is complete, the
 //! socket is set to close with a reset. The kernel then reports a cut as an error, even if the process is killed.
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

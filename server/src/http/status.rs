@@ -2,7 +2,7 @@
 
 use super::endpoint::Context;
 use super::error::ApiError;
-use super::json::{self, Json, Notes, answer, data};
+use super::json::{self, Json, Notes, answer, data, raw_data};
 use super::page;
 use super::params::Params;
 use crate::app::{App, Phase};
@@ -22,13 +22,9 @@ pub const PROMETHEUS: &str = "3.14.0";
 
 /// `/api/v1/status/buildinfo`. Must not include `features`, or Grafana would detect the server as Mimir.
 pub async fn buildinfo() -> Response {
-    data(|json| {
-        json.raw("{\"version\":")
-            .string(PROMETHEUS)
-            .raw(",\"revision\":")
-            .string(&format!("sarsen-{VERSION}"));
-        json.raw(",\"branch\":\"\",\"buildUser\":\"\",\"buildDate\":\"\",\"goVersion\":\"\"}");
-    })
+    raw_data(&format!(
+        r#"{{"version":"{PROMETHEUS}","revision":"sarsen-{VERSION}","branch":"","buildUser":"","buildDate":"","goVersion":""}}"#
+    ))
 }
 
 /// `/api/v1/status/runtimeinfo`. The fields that describe Go's runtime have the values of an unconfigured one.
@@ -65,9 +61,7 @@ fn setting_in_effect(app: &App, setting: &str) -> String {
 
 /// `/api/v1/status/config`: the current configuration as YAML.
 pub async fn config(State(app): State<Arc<App>>) -> Response {
-    data(|json| {
-        json.raw("{\"yaml\":").string(&app.config.to_yaml()).raw("}");
-    })
+    answer(&serde_json::json!({ "yaml": app.config.to_yaml() }))
 }
 
 /// `/api/v1/status/flags`: a map of all configuration keys to their values.
@@ -165,9 +159,7 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
         Phase::Starting { done_bytes, total_bytes, .. } => (done_bytes, total_bytes, "in progress"),
         Phase::Ready | Phase::DiskFailed { .. } | Phase::Drained | Phase::Stopping => (0, 0, "done"),
     };
-    data(|json| {
-        json.raw(&format!("{{\"min\":0,\"max\":{total},\"current\":{done},\"state\":\"{state}\"}}"));
-    })
+    raw_data(&format!("{{\"min\":0,\"max\":{total},\"current\":{done},\"state\":\"{state}\"}}"))
 }
 
 /// `/api/v1/status/node`: Sarsen's own node status, used by `sarsen status`.
@@ -184,7 +176,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
         version: VERSION.to_owned(),
         state: api::Phase::from_word(phase.word()),
         reason: phase.reason_with(&conditions),
-        conditions: list_conditions(&conditions),
+        conditions: list_conditions(conditions),
         node: facts.map(|facts| facts.node.to_string()),
         cluster: facts.and_then(|facts| facts.cluster).map(|cluster| format!("{cluster:032x}")),
         epoch: app.node().and_then(|node| node.view()).map(|view| view.epoch()),
@@ -232,15 +224,9 @@ pub fn digests(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> 
     })
 }
 
-/// Converts the active conditions to API types.
-pub fn list_conditions(conditions: &Conditions) -> Vec<api::Condition> {
-    conditions
-        .iter()
-        .map(|(condition, text)| api::Condition {
-            condition: condition.word().to_owned(),
-            text: text.clone(),
-        })
-        .collect()
+pub fn list_conditions(conditions: Conditions) -> Vec<api::Condition> {
+    let list = conditions.into_iter();
+    list.map(|(condition, text)| api::Condition { condition: condition.word().to_owned(), text }).collect()
 }
 
 /// Returns the startup progress, or `None` outside the `Starting` phase.

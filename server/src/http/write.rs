@@ -41,12 +41,11 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
     answer(Some(protocol), receive(&app, request, protocol).await)
 }
 
-/// Converts the outcome of a write to a response.
 pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure>) -> Response {
     answer_with(protocol, outcome, "")
 }
 
-/// Like [`answer`], and appends `note` to the text of an error.
+/// Converts the outcome of a write to a response, and appends `note` to the text of an error.
 pub(super) fn answer_with(
     protocol: Option<Protocol>,
     outcome: Result<Stored, Failure>,
@@ -75,9 +74,7 @@ pub(super) fn answer_with(
     response
 }
 
-/// The reason why a write failed.
 pub(super) enum Failure {
-    /// The request is invalid.
     Refused(Refusal),
     /// The database could not store the data.
     Store(model::Error),
@@ -131,7 +128,6 @@ async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Resul
     Ok(stored?)
 }
 
-/// The database and the scope that one request writes to.
 pub(super) struct RequestWriter<'a> {
     pub db: &'a Database,
     pub scope: Scope,

@@ -14,13 +14,11 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use std::time::Duration;
 
-/// Metrics that are updated as events happen.
 pub struct Metrics {
     registry: Registry,
     requests: Family<Request, Counter>,
-    request_seconds: Family<Route, Histogram, fn() -> Histogram>,
-    requests_rejected: Family<Rejection, Counter>,
-    /// Number of self-scrapes that could not be stored.
+    request_seconds: Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>,
+    requests_rejected: Family<[(&'static str, &'static str); 2], Counter>,
     pub self_scrape_failures: Counter,
 }
 
@@ -28,17 +26,6 @@ pub struct Metrics {
 struct Request {
     handler: &'static str,
     code: u16,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Route {
-    handler: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Rejection {
-    handler: &'static str,
-    reason: &'static str,
 }
 
 impl Metrics {
@@ -77,15 +64,13 @@ impl Metrics {
         Metrics { registry, ..metrics }
     }
 
-    /// Records a request's status and duration.
     pub fn request(&self, handler: &'static str, code: u16, took: Duration) {
         self.requests.get_or_create(&Request { handler, code }).inc();
-        self.request_seconds.get_or_create(&Route { handler }).observe(took.as_secs_f64());
+        self.request_seconds.get_or_create(&[("handler", handler)]).observe(took.as_secs_f64());
     }
 
-    /// Counts a request that was rejected as a whole.
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
-        self.requests_rejected.get_or_create(&Rejection { handler, reason }).inc();
+        self.requests_rejected.get_or_create(&[("handler", handler), ("reason", reason)]).inc();
     }
 
     /// Returns all metrics as OpenMetrics text.

@@ -8,7 +8,6 @@ use cluster::view::View;
 use std::io::Write;
 use std::net::{Ipv6Addr, SocketAddr};
 
-/// Prints the banner to standard output.
 pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) {
     let text = text(config, scheme, address, view, token);
     // Ignore errors: a closed standard output must not stop the node.

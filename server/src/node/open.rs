@@ -22,7 +22,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Interval between progress log lines while the engine opens.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
@@ -32,7 +31,6 @@ const SHARDS_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Open {
     pub cluster: Arc<cluster::node::Node>,
     pub engine: Arc<storage::Engine>,
-    /// The cluster's join token.
     pub token: Token,
     /// The `host:port` at which clients reach this node.
     pub http_address: String,
@@ -156,7 +154,6 @@ fn add_listen_advice(error: cluster::node::Error) -> anyhow::Error {
     }
 }
 
-/// Builds the cluster node's options from the configuration.
 fn cluster_options(
     app: &Arc<App>,
     address: SocketAddr,

@@ -4,7 +4,6 @@
 //! `instance="host:port"`, and an `up` sample is added.
 
 use crate::app::App;
-use std::future::Future;
 use std::sync::Arc;
 
 /// Scrapes immediately and then at every interval, until `stopped` resolves. `instance` must be unique per node, so it

@@ -34,15 +34,11 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
     }
     let now = view.namespace();
     let Some(wanted) = configured(config, &now) else { return };
-    let differ = |setting| (namespaces::get(&wanted, setting), namespaces::get(&now, setting));
-    let differences: Vec<String> = namespaces::SETTINGS
-        .into_iter()
-        .filter(|setting| differ(setting).0 != differ(setting).1)
-        .map(|setting| {
-            format!("{setting}: {} here, {} in the namespace", differ(setting).0, differ(setting).1)
-        })
-        .collect();
-    let differences = differences.join("; ");
+    let difference = |setting: &str| {
+        let (here, there) = (namespaces::get(&wanted, setting), namespaces::get(&now, setting));
+        (here != there).then(|| format!("{setting}: {here} here, {there} in the namespace"))
+    };
+    let differences = namespaces::SETTINGS.into_iter().filter_map(difference).collect::<Vec<_>>().join("; ");
     if view.nodes.len() > 1 {
         tracing::warn!(
             differences,

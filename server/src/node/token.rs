@@ -13,7 +13,6 @@ use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Returns the path of the token file in the data directory `dir`.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join("join-token")
 }
@@ -21,11 +20,9 @@ pub fn path(dir: &Path) -> PathBuf {
 /// A join token and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token {
-    /// From the configuration.
     Given(Secret),
     /// From the data directory.
     Saved(Secret),
-    /// Newly generated.
     Generated(Secret),
 }
 

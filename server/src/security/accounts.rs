@@ -14,7 +14,6 @@ use std::ops::BitOr;
 pub enum Role {
     /// May run queries and read the status.
     Read,
-    /// May write samples.
     Write,
     /// May do everything.
     Admin,

@@ -16,7 +16,6 @@ use std::fmt;
 
 /// Maximum number of values in a JSON body. Each value gets a copy of its name.
 const JSON_VALUES_MAX: usize = 10_000;
-/// Maximum length of a flattened name in a JSON body.
 const JSON_NAME_BYTES_MAX: usize = 256;
 
 impl Params {
