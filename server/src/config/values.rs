@@ -252,6 +252,7 @@ words! {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::num::NonZeroU8;
 
     #[test]
     fn origins_are_whole_or_refused() {

@@ -285,7 +285,7 @@ mod tests {
             counted.fetch_add(1, Ordering::Relaxed);
             let _memory = Large(Vec::new(), counted);
             let client: &Client = request.extensions().get().unwrap();
-            let _needed = is_needed.then(|| client.needed());
+            let _needed = is_needed.then(|| client.abort_on_disconnect());
             std::future::pending::<()>().await;
         };
         let address = listen(Router::new().route("/", get(work)), Options::of(&Config::default())).await;

@@ -14,11 +14,13 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use std::time::Duration;
 
+type Labels<const N: usize> = [(&'static str, &'static str); N];
+
 pub struct Metrics {
     registry: Registry,
     requests: Family<Request, Counter>,
-    request_seconds: Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>,
-    requests_rejected: Family<[(&'static str, &'static str); 2], Counter>,
+    request_seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
+    requests_rejected: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
 }
 
