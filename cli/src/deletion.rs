@@ -1,0 +1,37 @@
+//! `sarsen delete`.
+
+use crate::args::{Remote, TimeRangeArgs};
+use crate::{Output, http, print_json, query, read};
+use anyhow::bail;
+use common::time;
+
+const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
+
+/// Counts the matching samples, and deletes them if the user confirmed it.
+pub fn run(
+    selectors: &[String],
+    between: &TimeRangeArgs,
+    (dry_run, yes): (bool, bool),
+    remote: &Remote,
+) -> anyhow::Result<()> {
+    let params = query::lookup(selectors, between, None, time::now_ms())?;
+    let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
+    let found = http::send("POST", &remote.url, DELETE, &counted, None)?;
+    let api::Matched { series, samples } = read(&found)?;
+    let told = format!("{samples} samples of {series} series");
+    let is_done = yes && !dry_run;
+    if is_done {
+        http::send("POST", &remote.url, DELETE, &params, None)?;
+    }
+    if remote.output == Output::Json {
+        print_json(&found)?;
+    } else if is_done {
+        println!("deleted {told}");
+    } else {
+        println!("{told}");
+    }
+    if !dry_run && !yes {
+        bail!("these samples would be permanently deleted from all nodes; confirm with --yes");
+    }
+    Ok(())
+}

@@ -1,0 +1,181 @@
+//! `sarsen ns …`: namespaces.
+
+use crate::args::{NsCommand, Remote};
+use crate::{Output, cluster, http, print_json, read, table};
+use anyhow::{Context, bail};
+use common::yaml;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const PATH: &str = "/api/v1/admin/namespaces";
+const PURGE: &str = "/api/v1/admin/purge";
+
+/// Requested values by namespace and then by setting name.
+type Wanted = BTreeMap<String, BTreeMap<String, String>>;
+
+pub fn run(command: NsCommand) -> anyhow::Result<()> {
+    match command {
+        NsCommand::List(remote) => ls(&remote),
+        NsCommand::Apply { name, settings, file, dry_run, yes, remote } => {
+            let wanted = match (file, name) {
+                (Some(file), _) => from_file(&file)?,
+                (None, Some(name)) => from_arguments(name, &settings)?,
+                (None, None) => bail!("name a namespace, or a file with -f"),
+            };
+            apply(&remote, &wanted, dry_run, yes)
+        }
+        NsCommand::Purge { yes, trust_clock, remote } => purge(&remote, yes, trust_clock),
+        NsCommand::Delete { name, remote } => {
+            http::send("DELETE", &remote.url, &format!("{PATH}/{name}"), &[], None)?;
+            println!("{name} is deleted");
+            Ok(())
+        }
+    }
+}
+
+fn ls(remote: &Remote) -> anyhow::Result<()> {
+    let data = http::get(&remote.url, PATH, &[])?;
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    let row = |ns: api::Namespace| {
+        vec![ns.name, ns.retention, ns.durability, ns.write_consistency, ns.read_consistency]
+    };
+    let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
+    Ok(table::print(&["NAMESPACE", "RETENTION", "DURABILITY", "WRITE", "READ"], &rows)?)
+}
+
+fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
+    if settings.is_empty() {
+        bail!("no setting given; try `sarsen ns apply {name} retention=90d`");
+    }
+    let pair = |text: &String| {
+        let (setting, value) =
+            text.split_once('=').with_context(|| format!("{text:?} is not of the form retention=30d"))?;
+        Ok((setting.trim().to_string(), value.trim().to_string()))
+    };
+    let settings = settings.iter().map(pair).collect::<anyhow::Result<_>>()?;
+    Ok(Wanted::from([(name, settings)]))
+}
+
+fn from_file(file: &Path) -> anyhow::Result<Wanted> {
+    let name = file.display().to_string();
+    let mut wanted = Wanted::new();
+    for scalar in yaml::scalars(&name, &yaml::read(file)?)? {
+        let (namespace, setting) = scalar.key.split_once('.').with_context(|| {
+            format!(
+                "{name}:{}: `{}` is not inside a namespace; indent it under `default:`",
+                scalar.line, scalar.key
+            )
+        })?;
+        wanted.entry(namespace.to_string()).or_default().insert(setting.to_string(), scalar.value);
+    }
+    Ok(wanted)
+}
+
+fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::Result<()> {
+    let body = serde_json::to_value(wanted)?;
+    let post = |dry_run: bool| {
+        let params = [("dry_run", dry_run.to_string())];
+        http::send("POST", &remote.url, PATH, &params, Some(&body))
+    };
+    let plan = post(true)?;
+    let api::NamespaceChanges { changes, hides, .. } = read(&plan)?;
+    let shorter = changes.iter().find(|change| change.removes);
+    let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
+    if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
+        bail!("{told}. Preview with --dry-run, and confirm with --yes");
+    }
+    let done = if dry_run || changes.is_empty() { plan } else { post(false)? };
+    if remote.output == Output::Json {
+        return print_json(&done);
+    }
+    for api::SettingChange { namespace, setting, from, to, .. } in &changes {
+        println!("{namespace}: {setting} {from} -> {to}");
+    }
+    if let Some(told) = told {
+        println!("{told}");
+    }
+    match (changes.is_empty(), dry_run) {
+        (true, _) => println!("no changes"),
+        (false, true) => println!("not applied (--dry-run)"),
+        (false, false) => println!("applied; all nodes use the new settings within seconds"),
+    }
+    Ok(())
+}
+
+/// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
+fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
+    let api::SettingChange { namespace, from, to, .. } = change;
+    format!(
+        "samples older than {to} are hidden: {}. They are removed for good after {} of running time; until then `sarsen ns apply {namespace} retention={from}` brings them back",
+        amount(&hides.amount),
+        hides.removed_after,
+    )
+}
+
+/// Formats the amount of affected data on the queried node.
+fn amount(of: &api::Amount) -> String {
+    let bytes = table::bytes(of.bytes);
+    match &of.oldest {
+        Some(oldest) => {
+            format!("on this node {} ({bytes} of blocks), the oldest from {oldest}", of.samples)
+        }
+        None => "on this node none".to_owned(),
+    }
+}
+
+/// Purges expired samples on every node. Does a dry run on all nodes before any of them deletes data.
+fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
+    let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
+    let api::ClusterStatus { me, nodes, .. } = cluster::fetch(remote)?;
+    let url = |node: &api::Member| match node.id == me {
+        true => remote.url.clone(),
+        false => format!("{scheme}://{}", node.http_address),
+    };
+    let ask = |dry_run: bool| {
+        let body = serde_json::json!(api::PurgeRequest { dry_run, trust_clock });
+        let one = |node: &api::Member| {
+            let url = url(node);
+            let answer = http::send("POST", &url, PURGE, &[], Some(&body));
+            answer.map(|answer| (url.clone(), answer)).with_context(|| url)
+        };
+        nodes.iter().map(one).collect::<anyhow::Result<Vec<_>>>()
+    };
+    let found = ask(true)?;
+    let removed = if yes { ask(false)? } else { found };
+    if remote.output == Output::Json {
+        print_json(&removed.iter().cloned().collect::<serde_json::Map<_, _>>().into())?;
+    } else {
+        let row = |(url, data): &(String, Value)| {
+            let api::Amount { samples, bytes, oldest } = read(data)?;
+            Ok(vec![url.clone(), samples.to_string(), table::bytes(bytes), oldest.unwrap_or("-".to_owned())])
+        };
+        let rows = removed.iter().map(row).collect::<anyhow::Result<Vec<_>>>()?;
+        table::print(&["NODE", "SAMPLES", "BLOCKS", "OLDEST"], &rows)?;
+    }
+    match yes {
+        true => println!("removed"),
+        false => bail!("these expired samples would be permanently deleted; confirm with --yes"),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_and_arguments_say_the_same() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ns.yaml");
+        std::fs::write(&file, "default:\n  retention: 30d\n  write_consistency: all\n").unwrap();
+        let arguments = ["retention=30d", "write_consistency = all"].map(str::to_string);
+        assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
+        std::fs::write(&file, "retention: 30d\n").unwrap();
+        assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:1: `retention` is not inside"));
+        assert!(from_arguments("default".into(), &[]).is_err());
+        assert!(from_arguments("default".into(), &["retention".into()]).is_err());
+    }
+}

@@ -1,0 +1,67 @@
+//! `sarsen snapshot`.
+
+use crate::args::Remote;
+use crate::{Output, http, print_json, read, table};
+use anyhow::{Context, bail};
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::Path;
+
+const SNAPSHOT: &str = "/api/v1/admin/tsdb/snapshot";
+
+/// Asks a node to take a snapshot, and moves it to the directory `to` if given.
+pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
+    if let Some(to) = to.filter(|to| to.exists()) {
+        bail!("{} already exists; give a new directory", to.display());
+    }
+    // Create the parent first: failing after the snapshot is taken would leave the snapshot behind.
+    if let Some(parent) = to.and_then(Path::parent) {
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create the directory {}", parent.display()))?;
+    }
+    let mut taken = http::send("POST", &remote.url, SNAPSHOT, &[], None)?;
+    if let Some(to) = to {
+        let from = taken["path"].as_str().context("the response has no path; is this a Sarsen node?")?;
+        move_dir(Path::new(from), to).with_context(|| format!("the snapshot stays in {from}"))?;
+        taken["path"] = std::path::absolute(to)?.to_string_lossy().into();
+    }
+    if remote.output == Output::Json {
+        return print_json(&taken);
+    }
+    let api::Snapshot { path, blocks, bytes, .. } = read(&taken)?;
+    println!("{path}: {blocks} blocks, {}", table::bytes(bytes));
+    Ok(())
+}
+
+/// Moves a directory, falling back to copy and delete across file systems.
+#[expect(clippy::disallowed_methods, reason = "the command line has no `Vfs`")]
+fn move_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
+    if !from.is_dir() {
+        bail!("the snapshot is on the node's machine; copy it from there, or run this command there");
+    }
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+            copy(from, to)?;
+            Ok(fs::remove_dir_all(from)?)
+        }
+        renamed => renamed.with_context(|| format!("cannot move it to {}", to.display())),
+    }
+}
+
+/// Copies a directory durably. `identity` is copied last, so that a partial copy is not a valid data directory.
+#[expect(clippy::disallowed_methods, reason = "the command line has no `Vfs`")]
+fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+    fs::create_dir(to)?;
+    let mut entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
+    entries.sort_by_key(|entry| entry.file_name() == "identity");
+    for entry in entries {
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy(&from, &to)?;
+            continue;
+        }
+        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
+        File::open(&to)?.sync_data()?;
+    }
+    Ok(File::open(to)?.sync_all()?)
+}

@@ -1,0 +1,172 @@
+//! The engine's background threads: WAL commit, maintenance (flushes and retention), compaction and scrubbing.
+//!
+//! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
+//! any other panic, the work is retried.
+
+use crate::{Database, namespaces};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+/// Interval between runs of each background task.
+pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum factor by which the interval grows after consecutive panics.
+const BACKOFF_MAX: u32 = 120;
+
+/// Names of the background work whose last run panicked.
+#[derive(Default)]
+pub(crate) struct PanickedWork(Mutex<BTreeSet<&'static str>>);
+
+impl PanickedWork {
+    pub fn message(&self) -> Option<String> {
+        let name = *self.0.lock().first()?;
+        Some(format!(
+            "the background task \"{name}\" panicked and was restarted; please report this bug with the log"
+        ))
+    }
+}
+
+pub struct Workers {
+    engine: Arc<storage::Engine>,
+    commit: std::thread::JoinHandle<()>,
+    /// The maintenance, compaction and scrub threads. Dropping a sender stops its thread.
+    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 3],
+    /// Tells a running compaction to stop at the next series.
+    is_stopping: Arc<AtomicBool>,
+}
+
+/// Nice value of the compaction thread, which gives it about a tenth of a contended core.
+const NICE: i32 = 10;
+
+impl Workers {
+    pub fn start(database: &Arc<Database>) -> Workers {
+        let Database { engine, panicked_work: panicked, .. } = &**database;
+        let committing = engine.clone();
+        let commit = spawn("commit", move || {
+            if let Err(error) = committing.commit_loop() {
+                tracing::error!(%error, "the write-ahead log failed: writes are refused, reads continue; restart on a healthy disk");
+            }
+        });
+        let db = database.clone();
+        let maintain = every(panicked, MAINTENANCE_INTERVAL, "maintain", move || {
+            db.engine.keep_bytes(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
+            let done = db.engine.maintain()?;
+            if done != storage::Maintained::default() {
+                tracing::info!(?done, "maintained");
+            }
+            Ok(())
+        });
+        let (compacting, is_stopping) = (engine.clone(), Arc::new(AtomicBool::new(false)));
+        let ends = is_stopping.clone();
+        let compact = every(panicked, MAINTENANCE_INTERVAL, "compact", move || {
+            // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
+            let _ = rustix::process::setpriority_process(None, NICE);
+            let done = compacting.compact(&mut || !ends.load(Relaxed))?;
+            if done != storage::Compacted::default() {
+                tracing::info!(?done, "merged blocks");
+            }
+            Ok(())
+        });
+        let scrubbing = engine.clone();
+        let period_ms = common::time::millis(database.settings().scrub_period);
+        let scrub = every(panicked, MAINTENANCE_INTERVAL, "scrub", move || {
+            let before = scrubbing.scrub_progress();
+            let budget = storage::pace(scrubbing.clock().now(), period_ms, &before);
+            if budget > 0 && scrubbing.scrub_step(budget)?.damaged > before.damaged {
+                tracing::error!(
+                    "damaged blocks were found on the disk; `sarsen status` lists them, and repair fetches the data from other replicas"
+                );
+            }
+            Ok(())
+        });
+        Workers { engine: engine.clone(), commit, background: [maintain, compact, scrub], is_stopping }
+    }
+
+    /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.
+    pub fn stop(self, flush: bool) -> storage::Result<()> {
+        if flush {
+            flush_for_stop(&self.engine);
+        }
+        self.is_stopping.store(true, Relaxed);
+        for (thread, keep) in self.background {
+            drop(keep);
+            let _ = thread.join();
+        }
+        let closed = self.engine.close();
+        let _ = self.commit.join();
+        closed
+    }
+}
+
+/// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
+pub(crate) fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
+    let error = engine.flush_all().err()?;
+    tracing::warn!(%error, "cannot flush samples from memory to blocks; the next start replays the write-ahead log");
+    Some(error)
+}
+
+/// Spawns a thread that runs `work` every `interval` until the returned sender is dropped. Consecutive identical errors
+/// are logged only once.
+fn every(
+    panicked: &Arc<PanickedWork>,
+    interval: Duration,
+    name: &'static str,
+    mut work: impl FnMut() -> storage::Result<()> + Send + 'static,
+) -> (std::thread::JoinHandle<()>, mpsc::Sender<()>) {
+    let (panicked, (keep, kept)) = (panicked.clone(), mpsc::channel());
+    let thread = spawn(name, move || {
+        let (mut before, mut backoff) = (None, 1);
+        while kept.recv_timeout(interval * backoff) == Err(mpsc::RecvTimeoutError::Timeout) {
+            let Ok(outcome) = catch_unwind(AssertUnwindSafe(&mut work)) else {
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+                let seconds = (interval * backoff).as_secs_f64();
+                tracing::error!(
+                    work = name,
+                    seconds,
+                    "a background task panicked; restarting it after a delay"
+                );
+                panicked.0.lock().insert(name);
+                continue;
+            };
+            backoff = 1;
+            panicked.0.lock().remove(name);
+            let failure = outcome.err().map(|error| error.to_string());
+            if let Some(error) = failure.as_ref().filter(|_| failure != before) {
+                tracing::error!(%error, work = name, "a background task failed and will be retried");
+            }
+            before = failure;
+        }
+    });
+    (thread, keep)
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::thread::JoinHandle<()> {
+    std::thread::Builder::new().name(name.to_string()).spawn(work).expect("cannot spawn a thread")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_that_a_bug_stopped_begins_again() {
+        let (tell, told) = mpsc::channel();
+        let mut times = 0;
+        let panicked = Arc::new(PanickedWork::default());
+        let observed = panicked.clone();
+        let (thread, keep) = every(&panicked, Duration::from_millis(1), "test", move || {
+            times += 1;
+            assert!(times != 2, "planted");
+            let condition = observed.message();
+            let _ = tell.send((times, condition.is_some_and(|text| text.contains("\"test\""))));
+            Ok(())
+        });
+        assert_eq!(told.iter().take(3).collect::<Vec<_>>(), [(1, false), (3, true), (4, false)]);
+        drop(keep);
+        thread.join().unwrap();
+    }
+}
