@@ -55,8 +55,7 @@ impl Database {
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
         let durable = tokio::time::timeout(timeout, durable).await;
         self.latencies.record(start.elapsed());
-        let reason = "the disks did not confirm this write in time (`limits.write_timeout`)";
-        durable.unwrap_or(Err(model::Error::Busy { reason, retry_after_s: 5 }))?;
+        durable.unwrap_or(Err(model::Error::Busy(model::Busy::WriteTimeout)))?;
         self.resources.metrics.stored(&stored);
         Ok(stored)
     }

@@ -59,7 +59,8 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         shards: id.shards,
     });
     let tls = app.security.peer_tls(config, token.secret(), &app.clock);
-    let starting = cluster::runtime::start(options, tls, vfs.clone(), existing).await.map_err(add_listen_advice)?;
+    let starting =
+        cluster::runtime::start(options, tls, vfs.clone(), existing).await.map_err(add_listen_advice)?;
     let handle = starting.handle();
     app.identified(handle.clone());
     let boot = starting.joined().await.map_err(add_listen_advice)?;

@@ -88,10 +88,9 @@ fn texts() -> Vec<(String, String)> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut out = Vec::new();
-    for part in [
-        "model", "common", "cli", "database", "disk", "storage", "ingest", "query", "server",
-        "operator",
-    ] {
+    for part in
+        ["model", "common", "cli", "database", "disk", "storage", "ingest", "query", "server", "operator"]
+    {
         visit(&root.join(part).join("src"), &mut out);
     }
     ["cluster", "docs", "README.md", "CONTRIBUTING.md"]
