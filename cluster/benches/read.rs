@@ -164,7 +164,7 @@ impl Replica for Copy {
     fn damage(&self) -> Vec<Damage> {
         Vec::new()
     }
-    fn mended(&self, _: u64) -> Result<(), Error> {
+    fn mark_repaired(&self, _: u64) -> Result<(), Error> {
         Ok(())
     }
     fn forget(&self, _: Shard) -> Result<model::Forgotten, Error> {

@@ -4,7 +4,7 @@ use common::setting::{Bytes, Setting};
 
 use common::time::{print_duration_ms, print_rfc3339};
 use parking_lot::Mutex;
-use storage::{Amount, Engine, Lowered, Shortened};
+use storage::{Amount, Engine, Lowered, LoweredLimits};
 
 /// Running time after which the samples are counted again.
 const RECOUNT_MS: u64 = 60_000;
@@ -12,7 +12,7 @@ const RECOUNT_MS: u64 = 60_000;
 /// A cache of the announcement, because counting the samples reads the disk. An entry is used only while the engine
 /// still has the limits that it describes.
 #[derive(Default)]
-pub struct Shortening(Mutex<Option<(Shortened, String)>>);
+pub struct Shortening(Mutex<Option<(LoweredLimits, String)>>);
 
 impl Shortening {
     /// Returns the announcement of the current limits, if there is one.
@@ -32,7 +32,7 @@ impl Shortening {
         *self.0.lock() = message.map(|message| (now, message));
     }
 
-    fn cached(&self, now: &Shortened, age_ms_max: u64) -> Option<String> {
+    fn cached(&self, now: &LoweredLimits, age_ms_max: u64) -> Option<String> {
         let (then, message) = self.0.lock().clone()?;
         let is_current = is_alike(then.retention_ms, now.retention_ms, age_ms_max)
             && is_alike(then.bytes, now.bytes, age_ms_max);
@@ -52,7 +52,7 @@ fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age
 }
 
 /// Describes the samples that a lowered limit will remove and how to keep them. Returns `None` if there are none.
-fn describe(engine: &Engine, Shortened { retention_ms, bytes }: Shortened) -> Option<String> {
+fn describe(engine: &Engine, LoweredLimits { retention_ms, bytes }: LoweredLimits) -> Option<String> {
     let by_time = retention_ms.and_then(|lowered| {
         let (samples, left) = describe_affected(engine, &lowered)?;
         let was = lowered.was.map_or("forever".to_owned(), print_duration_ms);

@@ -21,7 +21,7 @@ impl Database {
     ) -> JoinHandle<()> {
         let (db, view) = (self.clone(), self.cluster.view());
         self.apply_to_engine(&view.namespace());
-        self.engine.keep_bytes(namespaces::size_limit(self.settings().retention_bytes, &view));
+        self.engine.set_size_limit(namespaces::size_limit(self.settings().retention_bytes, &view));
         tokio::spawn(async move {
             tokio::select! {
                 () = stopped => {}
@@ -35,7 +35,7 @@ impl Database {
 
     fn apply_to_engine(&self, namespace: &Namespace) {
         let (retention_ms, durability) = namespaces::storage_settings(namespace);
-        self.engine.keep(retention_ms, durability);
+        self.engine.set_retention_and_durability(retention_ms, durability);
     }
 
     /// Keeps the engine's retention and durability in sync with the namespace.

@@ -53,7 +53,8 @@ impl Workers {
         });
         let db = database.clone();
         let maintain = every(panicked, MAINTENANCE_INTERVAL, "maintain", move || {
-            db.engine.keep_bytes(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
+            db.engine
+                .set_size_limit(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
             let done = db.engine.maintain()?;
             if done != storage::Maintained::default() {
                 tracing::info!(?done, "maintained");

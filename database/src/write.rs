@@ -78,7 +78,7 @@ impl Database {
             (Batch::default(), exposition::Format::OpenMetrics, self.settings().ingest);
         let decoded = exposition::parse(text.as_bytes(), format, &options, &mut batch, sink.key(), &limits)?;
         let stored = ingest::store(&*sink, &mut Arc::new(batch), decoded, &limits)?;
-        if let Some(problem) = stored.problems.spelled_out().first() {
+        if let Some(problem) = stored.problems.messages().first() {
             return Err(Error::Invalid(problem.message.clone()));
         }
         Ok(stored.durable.await?)

@@ -91,7 +91,7 @@ pub struct Tally {
 /// The problems of one request. All are counted, but only the first of each reason keep their messages.
 #[derive(Clone, Debug, Default)]
 pub struct Problems {
-    spelled_out: Vec<Problem>,
+    messages: Vec<Problem>,
     tallies: [Tally; Reason::ALL.len()],
 }
 
@@ -108,16 +108,16 @@ impl Problems {
                 message.truncate(message.floor_char_boundary(TEXT_BYTES_MAX));
                 message.push('…');
             }
-            self.spelled_out.push(Problem { reason, message });
+            self.messages.push(Problem { reason, message });
         }
     }
 
     /// Merges in the problems from another part of the same request.
     pub fn extend(&mut self, more: Problems) {
-        for problem in more.spelled_out {
-            let shown = self.spelled_out.iter().filter(|other| other.reason == problem.reason).count();
+        for problem in more.messages {
+            let shown = self.messages.iter().filter(|other| other.reason == problem.reason).count();
             if shown < MESSAGES_MAX {
-                self.spelled_out.push(problem);
+                self.messages.push(problem);
             }
         }
         for (tally, more) in self.tallies.iter_mut().zip(more.tallies) {
@@ -127,8 +127,8 @@ impl Problems {
     }
 
     /// Returns the problems whose messages were kept, in the order they were found.
-    pub fn spelled_out(&self) -> &[Problem] {
-        &self.spelled_out
+    pub fn messages(&self) -> &[Problem] {
+        &self.messages
     }
 
     /// Returns the counts for one reason.
@@ -142,7 +142,7 @@ impl Problems {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.spelled_out.is_empty()
+        self.messages.is_empty()
     }
 
     /// Formats one problem per line, with an equal share of lines per reason, then the number of problems omitted.
@@ -156,7 +156,7 @@ impl Problems {
             *shown <= share
         };
         let lines: Vec<&str> =
-            self.spelled_out.iter().filter(has_room).map(|problem| problem.message.as_str()).collect();
+            self.messages.iter().filter(has_room).map(|problem| problem.message.as_str()).collect();
         let all: u64 = self.tallies().map(|(_, tally)| tally.problems).sum();
         let mut text = lines.join("\n");
         if all > lines.len() as u64 {

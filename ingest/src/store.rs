@@ -118,7 +118,7 @@ pub fn store(
     if !batch.metadata.is_empty() {
         sink.describe(&batch.metadata)?;
     }
-    let kept = if batch.exemplars.is_empty() { 0 } else { sink.exemplify(&batch.exemplars)? };
+    let kept = if batch.exemplars.is_empty() { 0 } else { sink.append_exemplars(&batch.exemplars)? };
     Ok(Stored {
         durable,
         written: Counted { samples: written.floats, histograms: written.histograms, exemplars: kept },

@@ -40,7 +40,7 @@ const PLAUSIBLE_MS: i64 = 100 * 365 * 86_400_000;
 
 /// The level of trust in a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ClockTrust {
     /// Samples with current timestamps have arrived, here or at a node whose clock agrees.
     Confirmed,
     /// There is no evidence for or against the clock yet.
@@ -198,17 +198,17 @@ impl Clock {
     }
 
     /// Returns the current level of trust in the clock.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> ClockTrust {
         let assess =
             |evidence: &mut Evidence, now, running| evidence.assess(now, running, self.0.tolerance_ms);
-        self.with(assess).unwrap_or(Standing::Confirmed)
+        self.with(assess).unwrap_or(ClockTrust::Confirmed)
     }
 
     /// Returns the reason why the clock is doubted, if it is.
     pub fn doubt(&self) -> Option<Doubt> {
         match self.standing() {
-            Standing::Doubted(doubt) => Some(doubt),
-            Standing::Confirmed | Standing::Unconfirmed => None,
+            ClockTrust::Doubted(doubt) => Some(doubt),
+            ClockTrust::Confirmed | ClockTrust::Unconfirmed => None,
         }
     }
 
@@ -226,12 +226,12 @@ impl Clock {
     pub fn bounds(&self, retention_ms: Option<i64>, future_max_ms: i64) -> (i64, i64) {
         let (now, standing) = (self.now().0, self.standing());
         let oldest = match (standing, retention_ms) {
-            (Standing::Confirmed, Some(retention_ms)) => now.saturating_sub(retention_ms),
+            (ClockTrust::Confirmed, Some(retention_ms)) => now.saturating_sub(retention_ms),
             _ => i64::MIN,
         };
         let most = match standing {
-            Standing::Doubted(_) | Standing::Unconfirmed => future_max_ms.max(PLAUSIBLE_MS),
-            Standing::Confirmed => future_max_ms.saturating_add(self.lag_ms()),
+            ClockTrust::Doubted(_) | ClockTrust::Unconfirmed => future_max_ms.max(PLAUSIBLE_MS),
+            ClockTrust::Confirmed => future_max_ms.saturating_add(self.lag_ms()),
         };
         (oldest, now.saturating_add(most))
     }
@@ -248,7 +248,7 @@ impl Clock {
     }
 
     /// Records the time at which the data directory was last in use.
-    pub fn kept(&self, at: Timestamp) {
+    pub fn record_last_use(&self, at: Timestamp) {
         self.with(|evidence, now, running| {
             if at.0.saturating_sub(now) < PLAUSIBLE_MS {
                 evidence.base = Some(Base { wall: at.0, running, kept: true });
@@ -265,7 +265,7 @@ impl Clock {
     }
 
     /// Records a peer's wall clock reading and whether that peer's clock is confirmed.
-    pub fn hear(&self, node: u128, shown: Timestamp, confirmed: bool) {
+    pub fn record_peer(&self, node: u128, shown: Timestamp, confirmed: bool) {
         self.with(|evidence, _, running| {
             evidence.nodes.insert(node, PeerReading { shown: shown.0, running, confirmed });
         });
@@ -296,7 +296,7 @@ impl Clock {
         let look = |evidence: &mut Evidence, now: i64, running| {
             let is_present = |t: &i64| t.abs_diff(now) <= tolerance_ms.unsigned_abs();
             let confirms = match evidence.assess(now, running, tolerance_ms) {
-                Standing::Confirmed => times().any(|t| is_present(&t)),
+                ClockTrust::Confirmed => times().any(|t| is_present(&t)),
                 // A sender that is catching up has some samples that match a slow clock, so require a majority.
                 _ => 2 * times().filter(is_present).count() > times().count(),
             };
@@ -335,7 +335,7 @@ impl Evidence {
         let ahead_ms = now.saturating_sub(newest);
         // Both clocks may be off by the tolerance.
         let is_future = ahead_ms < -2 * tolerance_ms;
-        let doubted = matches!(self.assess(now, running, tolerance_ms), Standing::Doubted(_));
+        let doubted = matches!(self.assess(now, running, tolerance_ms), ClockTrust::Doubted(_));
         // Ignore implausible or only slightly early timestamps. Old data does not cast doubt on a confirmed clock.
         if ahead_ms < -PLAUSIBLE_MS || (!is_future && (self.confirmed || ahead_ms < 0)) {
             return Ok(());
@@ -369,7 +369,7 @@ impl Evidence {
         })
     }
 
-    fn assess(&mut self, now: i64, running: u64, tolerance_ms: i64) -> Standing {
+    fn assess(&mut self, now: i64, running: u64, tolerance_ms: i64) -> ClockTrust {
         let (agreeing, mut differing): (Vec<_>, Vec<_>) =
             self.recent_peers(now, running).partition(|(_, ahead_ms, _)| ahead_ms.abs() <= tolerance_ms);
         // Count this node too.
@@ -384,28 +384,28 @@ impl Evidence {
             let most = if base.kept { DOWNTIME_MAX_MS } else { tolerance_ms };
             if ahead_ms > most || ahead_ms < -tolerance_ms {
                 self.confirmed = false;
-                return Standing::Doubted(match base.kept {
+                return ClockTrust::Doubted(match base.kept {
                     true => Doubt::Kept(ahead_ms),
                     false => Doubt::Elapsed(ahead_ms),
                 });
             }
         }
         if self.is_admin_confirmed(running) {
-            return Standing::Confirmed;
+            return ClockTrust::Confirmed;
         }
         if differing.len() > agree || (differing.len() == agree && !self.confirmed) {
             differing.sort_unstable_by_key(|(_, ahead_ms, _)| *ahead_ms);
             let (_, ahead_ms, _) = differing[differing.len() / 2];
-            return Standing::Doubted(Doubt::Nodes(ahead_ms.saturating_neg()));
+            return ClockTrust::Doubted(Doubt::Nodes(ahead_ms.saturating_neg()));
         }
         if let Some(off_clock) = self.off_clock.filter(|off_clock| off_clock.contradicts(running)) {
-            return Standing::Doubted(Doubt::Samples(off_clock.ahead_ms));
+            return ClockTrust::Doubted(Doubt::Samples(off_clock.ahead_ms));
         }
         // Move the base forward, so that small corrections do not accumulate into an apparent jump.
         self.base = self.base.map(|_| Base { wall: now, running, kept: false });
         match self.confirmed {
-            true => Standing::Confirmed,
-            false => Standing::Unconfirmed,
+            true => ClockTrust::Confirmed,
+            false => ClockTrust::Unconfirmed,
         }
     }
 }
@@ -474,14 +474,14 @@ mod tests {
     #[test]
     fn samples_of_the_present_confirm_a_clock_and_then_it_refuses_others() {
         let right = Machine::new(0);
-        assert_eq!(right.clock.standing(), Standing::Unconfirmed);
+        assert_eq!(right.clock.standing(), ClockTrust::Unconfirmed);
         assert_eq!(
             right.write(60 * DAY),
             Some(true),
             "nothing says yet that it is not the clock that is wrong"
         );
         assert_eq!(right.write(0), Some(true));
-        assert_eq!(right.clock.standing(), Standing::Confirmed);
+        assert_eq!(right.clock.standing(), ClockTrust::Confirmed);
         assert_eq!((right.write(60 * DAY), right.write(29 * DAY)), (Some(false), Some(true)));
     }
 
@@ -495,7 +495,7 @@ mod tests {
         right.wait(2 * MINUTE);
         assert_eq!(right.write(-YEAR), None, "who knows what has happened since?");
         // A confirmed peer settles which clock is wrong, so the sender need not wait.
-        right.clock.hear(2, Timestamp(right.truth()), true);
+        right.clock.record_peer(2, Timestamp(right.truth()), true);
         assert_eq!(right.write(-YEAR), Some(false));
         assert_eq!(right.write(-1000 * YEAR), Some(false), "no clock is so wrong");
     }
@@ -516,7 +516,7 @@ mod tests {
         assert_eq!(board.clock.doubt(), Some(Doubt::Samples(-YEAR)));
         board.error.store(0, Relaxed);
         assert_eq!(board.write(0), Some(true));
-        assert_eq!(board.clock.standing(), Standing::Confirmed);
+        assert_eq!(board.clock.standing(), ClockTrust::Confirmed);
     }
 
     #[test]
@@ -531,15 +531,15 @@ mod tests {
             machine.wait(DAY);
             assert_eq!((machine.write(0), machine.clock.doubt()), (Some(true), Some(Doubt::Elapsed(error))));
             machine.error.store(0, Relaxed);
-            assert_eq!(machine.clock.standing(), Standing::Unconfirmed);
+            assert_eq!(machine.clock.standing(), ClockTrust::Unconfirmed);
             machine.write(0);
-            assert_eq!(machine.clock.standing(), Standing::Confirmed);
+            assert_eq!(machine.clock.standing(), ClockTrust::Confirmed);
         }
         let corrected = Machine::new(0);
         corrected.write(0);
         for step in 1..100 {
             corrected.error.store(step * MINUTE, Relaxed);
-            assert_eq!(corrected.clock.standing(), Standing::Confirmed, "small corrections are usual");
+            assert_eq!(corrected.clock.standing(), ClockTrust::Confirmed, "small corrections are usual");
         }
     }
 
@@ -547,10 +547,10 @@ mod tests {
     fn a_start_is_compared_with_the_time_that_the_directory_keeps() {
         let started = |away: i64, error: i64| {
             let machine = Machine::new(error);
-            machine.clock.kept(Timestamp(NOW - away));
+            machine.clock.record_last_use(Timestamp(NOW - away));
             machine
         };
-        assert_eq!(started(3 * DAY, 0).clock.standing(), Standing::Unconfirmed);
+        assert_eq!(started(3 * DAY, 0).clock.standing(), ClockTrust::Unconfirmed);
         assert_eq!(started(DAY, YEAR).clock.doubt(), Some(Doubt::Kept(YEAR + DAY)));
         assert_eq!(started(DAY, -YEAR).clock.doubt(), Some(Doubt::Kept(DAY - YEAR)));
         // Only the senders' timestamps can distinguish a year of downtime from a clock that is a year ahead.
@@ -558,23 +558,23 @@ mod tests {
         assert_eq!((back.clock.doubt(), back.hides()), (Some(Doubt::Kept(YEAR)), false));
         assert_eq!(back.write(YEAR), Some(true));
         back.write(0);
-        assert_eq!((back.clock.standing(), back.hides()), (Standing::Confirmed, true));
+        assert_eq!((back.clock.standing(), back.hides()), (ClockTrust::Confirmed, true));
     }
 
     #[test]
     fn most_nodes_are_right_and_a_confirmed_one_confirms_others() {
         let machine = Machine::new(-YEAR);
         let truth = || Timestamp(machine.truth());
-        machine.clock.hear(2, truth(), false);
+        machine.clock.record_peer(2, truth(), false);
         assert_eq!(machine.clock.doubt(), Some(Doubt::Nodes(-YEAR)), "one against one");
-        machine.clock.hear(3, truth(), true);
+        machine.clock.record_peer(3, truth(), true);
         assert_eq!((machine.clock.doubt(), machine.write(0)), (Some(Doubt::Nodes(-YEAR)), Some(true)));
         assert_eq!(machine.clock.nodes(), [(2, YEAR), (3, YEAR)].into());
         machine.error.store(0, Relaxed);
-        assert_eq!(machine.clock.standing(), Standing::Confirmed);
+        assert_eq!(machine.clock.standing(), ClockTrust::Confirmed);
         // One peer's clock is wrong.
-        machine.clock.hear(2, Timestamp(truth().0 + YEAR), true);
-        assert_eq!(machine.clock.standing(), Standing::Confirmed);
+        machine.clock.record_peer(2, Timestamp(truth().0 + YEAR), true);
+        assert_eq!(machine.clock.standing(), ClockTrust::Confirmed);
         machine.wait(MINUTE);
         assert!(machine.clock.nodes().is_empty(), "they are silent");
     }
@@ -582,19 +582,19 @@ mod tests {
     #[test]
     fn only_a_majority_refuses_the_present_of_a_peer() {
         let behind = Machine::new(-30 * MINUTE);
-        behind.clock.hear(2, behind.clock.now(), true);
-        (3..5).for_each(|node| behind.clock.hear(node, Timestamp(behind.truth()), false));
-        assert_eq!(behind.clock.standing(), Standing::Confirmed);
+        behind.clock.record_peer(2, behind.clock.now(), true);
+        (3..5).for_each(|node| behind.clock.record_peer(node, Timestamp(behind.truth()), false));
+        assert_eq!(behind.clock.standing(), ClockTrust::Confirmed);
         assert_eq!((behind.write(0), behind.write(-DAY)), (Some(true), Some(false)));
-        behind.clock.hear(4, behind.clock.now(), false);
+        behind.clock.record_peer(4, behind.clock.now(), false);
         assert_eq!(behind.write(0), Some(false));
     }
 
     #[test]
     fn nodes_that_are_wrong_together_do_not_confirm_each_other() {
         let machine = Machine::new(YEAR);
-        machine.clock.kept(Timestamp(NOW - DAY));
-        (2..4).for_each(|node| machine.clock.hear(node, machine.clock.now(), false));
+        machine.clock.record_last_use(Timestamp(NOW - DAY));
+        (2..4).for_each(|node| machine.clock.record_peer(node, machine.clock.now(), false));
         assert_eq!(machine.clock.doubt(), Some(Doubt::Kept(YEAR + DAY)));
         assert_eq!(machine.write(0), Some(true));
     }

@@ -75,7 +75,7 @@ pub trait Replica: Sink + Source {
     }
 
     /// Clears the damage record `number`. Call this once its range has been durably refetched from other replicas.
-    fn mended(&self, number: u64) -> Result<(), Error>;
+    fn mark_repaired(&self, number: u64) -> Result<(), Error>;
 
     /// Drops all data of a shard, which immediately becomes invisible to reads. It is removed from disk later, so a
     /// restart may bring some of it back. [`Error::Busy`] means that the call should be retried.
@@ -99,7 +99,7 @@ pub struct Forgotten {
 /// A time range of a shard in which samples may be missing because of corruption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Identifies the record for [`Replica::mended`]. Stable across restarts.
+    /// Identifies the record for [`Replica::mark_repaired`]. Stable across restarts.
     pub number: u64,
     pub shard: Shard,
     pub range: TimeRange,

@@ -28,7 +28,7 @@ pub trait Sink: Send + Sync {
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error>;
 
     /// Stores exemplars as far as space allows, and returns how many of them are now stored. The default stores none.
-    fn exemplify(&self, _exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, _exemplars: &[Exemplar]) -> Result<u64, Error> {
         Ok(0)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::time;
 use cluster::placement::NodeId;
-use model::clock::{Clock, Doubt, Standing};
+use model::clock::{Clock, ClockTrust, Doubt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,9 +41,9 @@ pub async fn watch(clock: Clock) {
 
 pub fn describe(machine: &Clock) -> api::Clock {
     let (standing, doubt) = match machine.standing() {
-        Standing::Confirmed => ("confirmed", None),
-        Standing::Unconfirmed => ("unconfirmed", None),
-        Standing::Doubted(doubt) => ("doubted", Some(message(doubt))),
+        ClockTrust::Confirmed => ("confirmed", None),
+        ClockTrust::Unconfirmed => ("unconfirmed", None),
+        ClockTrust::Doubted(doubt) => ("doubted", Some(message(doubt))),
     };
     let nodes = machine.nodes().into_iter().map(|(node, ahead_ms)| (NodeId(node).to_string(), ahead_ms));
     api::Clock {

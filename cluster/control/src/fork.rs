@@ -142,7 +142,8 @@ mod tests {
             }
             let journal = disk.journal();
             for after in first..=journal.len() {
-                for survivors in [Survivors::Nothing, Survivors::Everything, Survivors::Lots(after as u64)] {
+                for survivors in [Survivors::Nothing, Survivors::Everything, Survivors::Random(after as u64)]
+                {
                     let left = found(&(Arc::new(journal.crash(after, survivors).vfs) as Arc<dyn Vfs>));
                     assert!(left == original || left == fork, "{survivors:?} after {after}: {left:?}");
                 }

@@ -11,7 +11,7 @@ use cluster_core::probe::{Evidence, Reply, Report};
 use cluster_core::view::Obstacle;
 use cluster_replication::write::DescribeMessage;
 use model::Timestamp;
-use model::clock::Standing;
+use model::clock::ClockTrust;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,7 +73,7 @@ pub(super) fn report(shared: &Shared) -> Report {
 /// Encodes the reply to a probe.
 pub(super) fn answer(shared: &Shared) -> Bytes {
     let (clock, epoch) = (&shared.options.clock, shared.view().map_or(0, |view| view.epoch()));
-    let clock = Some((clock.now(), clock.standing() == Standing::Confirmed));
+    let clock = Some((clock.now(), clock.standing() == ClockTrust::Confirmed));
     Reply { clock, report: Some((epoch, report(shared))) }.encode().into()
 }
 
@@ -162,7 +162,7 @@ async fn probe(shared: &Shared, node: NodeId) -> Option<Reply> {
     let round_trip_ms = shared.performer.now_ms() - sent_ms;
     if let Some((time, is_confirmed)) = reply.clock.filter(|_| round_trip_ms <= CLOCK_ROUND_TRIP_MS_MAX) {
         let time = Timestamp(time.0.saturating_add_unsigned(round_trip_ms / 2));
-        shared.options.clock.hear(node.0, time, is_confirmed);
+        shared.options.clock.record_peer(node.0, time, is_confirmed);
     }
     Some(reply)
 }

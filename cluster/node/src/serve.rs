@@ -137,7 +137,7 @@ impl Serving {
         let kept = match DescribeMessage::decode(body) {
             Ok(DescribeMessage::Probe) => Ok(()),
             Ok(DescribeMessage::Exemplars(exemplars)) => {
-                data.replica.exemplify(&exemplars).map(drop).map_err(text)
+                data.replica.append_exemplars(&exemplars).map(drop).map_err(text)
             }
             Ok(DescribeMessage::Metadata(metadata)) => data.replica.describe(&metadata).map_err(text),
             Err(malformed) => Err(malformed.to_string()),

@@ -48,16 +48,16 @@ impl Sink for ClusterSink {
 
     /// Stores the exemplars of local shards and forwards exemplars to their other replicas. An exemplar counts as
     /// stored if it is stored locally or queued for at least one replica.
-    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
         if view.is_alone() {
-            return data.replica.exemplify(exemplars);
+            return data.replica.append_exemplars(exemplars);
         }
         let mut nodes = by_node(&view, exemplars);
         let mut own: BTreeSet<Exemplar> = BTreeSet::new();
         let mut kept = 0;
         if let Some(exemplars) = nodes.remove(&view.me) {
-            match data.replica.exemplify(&exemplars) {
+            match data.replica.append_exemplars(&exemplars) {
                 Ok(count) => {
                     kept += count;
                     own.extend(exemplars);

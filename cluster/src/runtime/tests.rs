@@ -493,7 +493,7 @@ async fn exemplars_come_to_all_copies_and_through_any_node() {
         labels: Labels::from_pairs([("trace_id", "abc")]).unwrap(),
     };
     let all: Vec<_> = (0..20).map(exemplar).collect();
-    assert_eq!(running[0].node.sink(None).exemplify(&all).unwrap(), 20);
+    assert_eq!(running[0].node.sink(None).append_exemplars(&all).unwrap(), 20);
     let selectors = [vec![Matcher::equal("__name__", "metric")]];
     let here = |memory: &Memory| memory.exemplars(&selectors, TimeRange::ALL).unwrap().items.len();
     until(|| running.iter().all(|one| here(&one.memory) == 20)).await;

@@ -297,7 +297,7 @@ impl Sink for Memory {
         Ok(())
     }
 
-    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         let mut state = self.check()?;
         state.live.exemplars.extend(exemplars.iter().cloned());
         state.appended += 1;
@@ -563,7 +563,7 @@ impl Replica for Memory {
         self.state.lock().damage.clone()
     }
 
-    fn mended(&self, number: u64) -> Result<(), Error> {
+    fn mark_repaired(&self, number: u64) -> Result<(), Error> {
         self.check()?.damage.retain(|damage| damage.number != number);
         Ok(())
     }

@@ -96,7 +96,7 @@ pub enum Survivors {
     /// Like `Torn`, but lost sectors beyond the file's durable length contain garbage.
     TornGarbage(u32),
     /// A random outcome for every operation, sector, directory entry and length, derived from this seed.
-    Lots(u64),
+    Random(u64),
 }
 
 impl fmt::Display for Survivors {
@@ -110,7 +110,7 @@ impl fmt::Display for Survivors {
             Survivors::DataOnly => f.write_str("data-only"),
             Survivors::Torn(sectors) => write!(f, "torn:{sectors}"),
             Survivors::TornGarbage(sectors) => write!(f, "torn-garbage:{sectors}"),
-            Survivors::Lots(seed) => write!(f, "lots:{seed}"),
+            Survivors::Random(seed) => write!(f, "random:{seed}"),
         }
     }
 }
@@ -131,7 +131,7 @@ impl FromStr for Survivors {
             "data-only" => Survivors::DataOnly,
             "torn" => Survivors::Torn(small?),
             "torn-garbage" => Survivors::TornGarbage(small?),
-            "lots" => Survivors::Lots(number),
+            "random" => Survivors::Random(number),
             _ => return Err(wrong()),
         })
     }
@@ -345,7 +345,7 @@ impl Point {
             }
         }
         let mut rng = Rng(exploration.seed ^ (self.after as u64).wrapping_mul(0x9e37_79b9));
-        all.extend((0..exploration.samples).map(|_| Survivors::Lots(rng.next())));
+        all.extend((0..exploration.samples).map(|_| Survivors::Random(rng.next())));
         all
     }
 
@@ -373,7 +373,7 @@ impl Point {
     fn survivals(&self, survivors: Survivors) -> Vec<Survival> {
         let last_write = self.pending.iter().rposition(|(_, op)| matches!(op, Op::Write { .. }));
         let mut rng = Rng(match survivors {
-            Survivors::Lots(seed) => seed,
+            Survivors::Random(seed) => seed,
             _ => self.after as u64,
         });
         // Choose the probabilities per crash, so that the random crashes differ widely.
@@ -401,7 +401,7 @@ impl Point {
                 Survivors::DataOnly => whole(!is_name),
                 Survivors::Torn(sectors) => torn(sectors, None),
                 Survivors::TornGarbage(sectors) => torn(sectors, Some(self.after as u64)),
-                Survivors::Lots(_) => {
+                Survivors::Random(_) => {
                     let data = match (rng.percent(tear), rng.percent(keep)) {
                         (true, _) if !is_name => Data::Some { seed: rng.next(), sector },
                         (_, true) => Data::Whole,

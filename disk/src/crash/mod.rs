@@ -108,7 +108,7 @@ impl CrashVfs {
     }
 
     /// Durably flips one bit of a file to simulate bit rot. Open handles see the change too.
-    pub fn rot(&self, path: &Path, at: u64, bit: u32) -> Result<()> {
+    pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> Result<()> {
         let file = self.open(path, OpenMode::Write)?;
         let mut byte = [0];
         file.read_exact_at(&mut byte, at)?;

@@ -32,7 +32,7 @@ pub fn check(bytes: &[u8]) -> bool {
     assert_eq!(Replica::damage(&*engine), damages);
     for Damage { number, range, .. } in &damages {
         assert!(range.min <= range.max);
-        engine.mended(*number).expect("a simulated disk");
+        engine.mark_repaired(*number).expect("a simulated disk");
     }
     assert_eq!(Replica::damage(&*engine), []);
     drop(engine);

@@ -399,6 +399,6 @@ fn check(body: &[u8], open: bool) -> Result<(), TestCaseError> {
     prop_assert_eq!(batch.values.len(), batch.series.len());
     // A line can end at LF, CR or a byte order mark.
     let lines = body.split(|b| matches!(b, b'\n' | b'\r' | 0xef)).count();
-    prop_assert!(decoded.problems.spelled_out().len() <= lines + 1);
+    prop_assert!(decoded.problems.messages().len() <= lines + 1);
     Ok(())
 }

@@ -175,7 +175,7 @@ impl Sink for Memory {
         Ok(())
     }
 
-    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         assert!(exemplars.iter().all(|one| one.series.metric_name().is_some()));
         self.exemplars.lock().unwrap().extend_from_slice(exemplars);
         Ok(exemplars.len() as u64)

@@ -75,7 +75,7 @@ impl Sink for Engine {
         self.metadata.update(&self.wal, metadata)
     }
 
-    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         self.wal.health.check_writable()?;
         let deleted = self.deleted.read();
         let (oldest, newest) = self.retention.accepted();

@@ -367,7 +367,7 @@ impl DamageLog {
         if ledger.entries.is_empty() { Ok(()) } else { dir.write_note(FILE, &ledger.render()) }
     }
 
-    /// See [`model::Replica::mended`].
+    /// See [`model::Replica::mark_repaired`].
     pub fn mark_repaired(&self, number: u64) -> Result<()> {
         let file = {
             let mut ledger = self.ledger.lock();

@@ -21,7 +21,7 @@ pub struct Amount {
 
 /// The limits that were lowered during the last grace period. At least one field is `Some`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shortened {
+pub struct LoweredLimits {
     /// The retention in milliseconds. The data beyond it is already hidden.
     pub retention_ms: Option<Lowered<i64>>,
     /// The size limit. The data beyond it is visible until it is deleted.
@@ -157,7 +157,7 @@ impl Engine {
     }
 
     /// Returns details if the retention or the size limit was lowered during the last grace period.
-    pub fn shortened(&self) -> Option<Shortened> {
+    pub fn shortened(&self) -> Option<LoweredLimits> {
         let (retention_ms, bytes) = self.retention.lowered();
         let retention_ms = retention_ms.map(|(was, left_ms)| Lowered {
             was: (was < i64::MAX).then_some(was),
@@ -169,6 +169,6 @@ impl Engine {
             left_ms,
             before: Timestamp(self.size_cut_off(self.retention.bytes_max())),
         });
-        (retention_ms.is_some() || bytes.is_some()).then_some(Shortened { retention_ms, bytes })
+        (retention_ms.is_some() || bytes.is_some()).then_some(LoweredLimits { retention_ms, bytes })
     }
 }

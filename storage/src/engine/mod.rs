@@ -50,7 +50,7 @@ mod space;
 
 pub use compact::Compacted;
 pub(crate) use digests::Digests;
-pub use expiry::{Amount, Lowered, Shortened};
+pub use expiry::{Amount, Lowered, LoweredLimits};
 pub use flush::Maintained;
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
@@ -151,7 +151,7 @@ impl Engine {
 
     /// Overrides the retention and durability from [`Options`] for operations that start afterwards. Data hidden by a
     /// shorter retention is deleted after [`Options::retention_grace_ms`]; until then, a longer retention restores it.
-    pub fn keep(&self, retention_ms: Option<i64>, durability: Durability) {
+    pub fn set_retention_and_durability(&self, retention_ms: Option<i64>, durability: Durability) {
         self.retention.set_ms(retention_ms);
         self.wal.set_durability(durability);
     }

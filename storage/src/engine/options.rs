@@ -15,7 +15,7 @@ pub struct Options {
     pub identity: Option<Identity>,
     /// Age beyond which samples are rejected and hidden. `None` keeps them forever.
     pub retention_ms: Option<i64>,
-    /// Maximum total size of the blocks. See [`super::Engine::keep_bytes`].
+    /// Maximum total size of the blocks. See [`super::Engine::set_size_limit`].
     pub retention_bytes: Option<u64>,
     /// Running time for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,

@@ -110,7 +110,7 @@ impl Replica for Engine {
         self.read_only().is_some()
     }
 
-    fn mended(&self, number: u64) -> Result<(), Error> {
+    fn mark_repaired(&self, number: u64) -> Result<(), Error> {
         Ok(self.damage.mark_repaired(number)?)
     }
 

@@ -84,7 +84,7 @@ impl Expiry {
             None => (shards.iter().filter_map(newest).max().map(Timestamp), Expiry::default()),
         };
         if let Some(at) = at {
-            clock.kept(at);
+            clock.record_last_use(at);
         }
         expiry.counted_ms = clock.running_ms();
         // Record the configured limits now, because they may be changed right after startup.

@@ -12,7 +12,7 @@ impl Engine {
     /// [`super::Options::retention_grace_ms`]; until then, raising it again keeps all data.
     ///
     /// Use this only without replication, because repair would restore the deleted data from another replica.
-    pub fn keep_bytes(&self, max: Option<u64>) {
+    pub fn set_size_limit(&self, max: Option<u64>) {
         self.retention.set_bytes_max(max);
     }
 

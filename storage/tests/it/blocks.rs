@@ -73,7 +73,7 @@ fn is_set_aside(engine: &Engine, damaged: &Meta, whole: &BTreeMap<Labels, Plain>
     assert_eq!(refused(select(engine, TimeRange::ALL), whole), 0);
     let later = TimeRange::new(WINDOW, 2 * WINDOW - 1);
     assert!(read(engine, &[], later).values().all(|plain| plain.floats.len() == WINDOW as usize));
-    engine.mended(damages[0].number).unwrap();
+    engine.mark_repaired(damages[0].number).unwrap();
     assert_eq!(engine.damage(), []);
 }
 

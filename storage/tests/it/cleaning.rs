@@ -43,7 +43,7 @@ fn fill(engine: &Engine) {
     describe(engine, "login", SECRET);
     describe(engine, "m", "stays");
     let exemplar = Exemplar { series: leaked("m"), timestamp: 5, value: 1.0, labels: Labels::default() };
-    assert_eq!(engine.exemplify(&[exemplar]).unwrap(), 1);
+    assert_eq!(engine.append_exemplars(&[exemplar]).unwrap(), 1);
     engine.maintain().unwrap();
 }
 
@@ -153,7 +153,9 @@ fn an_evicted_exemplar_leaves_its_log() {
     world.options.exemplars_max = 1;
     let engine = world.open();
     for (timestamp, series) in [(1, leaked("m")), (2, labels("m", 0))] {
-        engine.exemplify(&[Exemplar { series, timestamp, value: 1.0, labels: Labels::default() }]).unwrap();
+        engine
+            .append_exemplars(&[Exemplar { series, timestamp, value: 1.0, labels: Labels::default() }])
+            .unwrap();
         engine.maintain().unwrap();
     }
     assert_eq!(leaks(&vfs).len(), 1);

@@ -108,7 +108,7 @@ fn check(what: &str, names: &str, take: impl Fn(&Path)) {
     // The damage survives restarts until it is repaired.
     let engine = filled.world.open();
     assert_eq!(engine.damage(), damages, "{what}");
-    damages.iter().for_each(|damage| engine.mended(damage.number).unwrap());
+    damages.iter().for_each(|damage| engine.mark_repaired(damage.number).unwrap());
     drop(engine);
     assert_eq!(filled.world.open().damage(), [], "{what}");
 
@@ -156,7 +156,7 @@ fn a_gap_that_grows_after_it_was_mended_is_damage_again() {
                 damages.iter().any(|damage| damage.what.contains("wal/: missing")),
                 "{is_at_the_end} {round}"
             );
-            damages.iter().for_each(|damage| engine.mended(damage.number).unwrap());
+            damages.iter().for_each(|damage| engine.mark_repaired(damage.number).unwrap());
             Rows::default()
                 .floats(&*engine, &labels("m", 0), &[(WINDOW + 1_000 + round, 1.0)])
                 .append(&engine);

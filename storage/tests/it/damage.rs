@@ -156,7 +156,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
         bring_back(&engine, &peer);
         assert_eq!(engine.digest(Shard(0), TimeRange::ALL).unwrap(), digest, "{section:?}");
         assert_eq!(read_all(&engine), whole);
-        engine.mended(damages[0].number).unwrap();
+        engine.mark_repaired(damages[0].number).unwrap();
         assert_eq!(engine.damage(), []);
         assert_eq!(vfs.list(Path::new("/data/quarantine")).unwrap().len(), 0);
         drop(engine);
@@ -190,11 +190,11 @@ fn who_compared_a_block_before_it_was_set_aside_cannot_mend_it() {
     // The digest comes from the intact footer, so nothing appears to be missing.
     assert_eq!(engine.digest(Shard(0), TimeRange::ALL).unwrap(), before);
     engine.maintain().unwrap();
-    engine.mended(compared[0].number).unwrap();
+    engine.mark_repaired(compared[0].number).unwrap();
     let left = engine.damage();
     assert_eq!(left.iter().map(|damage| damage.range).collect::<Vec<_>>(), [meta.range]);
     assert_eq!(world.vfs.list(Path::new("/data/quarantine")).unwrap().len(), 1);
-    engine.mended(left[0].number).unwrap();
+    engine.mark_repaired(left[0].number).unwrap();
     assert_eq!(engine.damage(), []);
     assert_eq!(world.vfs.list(Path::new("/data/quarantine")).unwrap().len(), 0);
 }
@@ -274,11 +274,11 @@ fn a_hole_in_the_log_is_remembered_until_it_is_mended_and_not_found_twice() {
     drop(engine);
     let engine = world.open();
     assert_eq!(engine.damage(), damages);
-    engine.mended(damages[0].number).unwrap();
+    engine.mark_repaired(damages[0].number).unwrap();
     drop(engine);
     let engine = world.open();
     assert_eq!(engine.damage(), damages[1..]);
-    engine.mended(damages[1].number).unwrap();
+    engine.mark_repaired(damages[1].number).unwrap();
     assert_eq!(engine.stats().suspect, [""; 0]);
     drop(engine);
     assert_eq!(world.open().damage(), []);
@@ -296,7 +296,7 @@ fn a_hole_that_the_log_still_has_is_not_damage_again_once_mended() {
     flip(&*world.vfs, &Path::new("/data/wal").join(first), 1500, 4);
     let engine = world.open();
     for damage in engine.damage() {
-        engine.mended(damage.number).unwrap();
+        engine.mark_repaired(damage.number).unwrap();
     }
     drop(engine);
     assert_eq!(world.open().damage(), []);
@@ -348,7 +348,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
     bring_back(&engine, &peer);
     let brought = vfs.operations();
     let number = engine.damage()[0].number;
-    engine.mended(number).unwrap();
+    engine.mark_repaired(number).unwrap();
     let (mended, mut states) = (vfs.operations(), 0);
     drop(engine);
     for crash in vfs.journal().states(&Exploration { subsets_max: 64, samples: 16, seed: 1 }) {
@@ -363,7 +363,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
         assert_eq!(errors(&engine, &whole), 0, "{crash}");
         let found = read_all(&engine);
         let damages = engine.damage();
-        // The damage entry may disappear only after `mended` was called.
+        // The damage entry may disappear only after `mark_repaired` was called.
         assert!(damages.len() == 1 || (damages.is_empty() && crash.after > brought), "{crash}");
         assert!(crash.after < mended || damages.is_empty(), "mended is durable\n{crash}");
         for (labels, plain) in &salvaged {

@@ -31,9 +31,9 @@ fn they_come_back_after_restarts_and_are_in_snapshots() {
     world.set_now(5 * WINDOW);
     let mut engine = world.open();
     let all: Vec<Exemplar> = (0..3000).map(|i| exemplar(i, i64::from(i))).collect();
-    assert_eq!(engine.exemplify(&all[..2000]).unwrap(), 2000);
+    assert_eq!(engine.append_exemplars(&all[..2000]).unwrap(), 2000);
     engine.maintain().unwrap();
-    assert_eq!(engine.exemplify(&all[1000..]).unwrap(), 2000, "also those that are there already");
+    assert_eq!(engine.append_exemplars(&all[1000..]).unwrap(), 2000, "also those that are there already");
     let expected = kept(&engine);
     assert_eq!(expected.len(), 3000);
     for is_closed in [false, true, false] {
@@ -57,12 +57,12 @@ fn there_are_only_so_many_in_memory_and_on_the_disk() {
     world.set_now(WINDOW);
     let engine = world.open();
     let all: Vec<Exemplar> = (0..300).map(|i| exemplar(i, i64::from(i))).collect();
-    assert_eq!(engine.exemplify(&all).unwrap(), 200, "the oldest have gone again");
+    assert_eq!(engine.append_exemplars(&all).unwrap(), 200, "the oldest have gone again");
     let series = Labels::from_pairs([("__name__", "m"), ("long", &"x".repeat(60_000))]).unwrap();
     let folder = world.options.dir.join("exemplars");
     let mut bytes_max = 0;
     for timestamp in 300..900 {
-        engine.exemplify(&[Exemplar { series: series.clone(), ..exemplar(0, timestamp) }]).unwrap();
+        engine.append_exemplars(&[Exemplar { series: series.clone(), ..exemplar(0, timestamp) }]).unwrap();
         engine.maintain().unwrap();
         let bytes = world.vfs.list(&folder).unwrap().iter().map(|entry| entry.len).sum::<u64>();
         bytes_max = bytes_max.max(bytes);
@@ -74,7 +74,7 @@ fn there_are_only_so_many_in_memory_and_on_the_disk() {
     assert_eq!(kept(&world.open()), expected);
     world.options.exemplars_max = 0;
     let engine = world.open();
-    assert_eq!((kept(&engine).len(), engine.exemplify(&all).unwrap()), (0, 0));
+    assert_eq!((kept(&engine).len(), engine.append_exemplars(&all).unwrap()), (0, 0));
 }
 
 #[test]
@@ -85,14 +85,14 @@ fn they_go_with_the_data_of_their_series() {
     let engine = world.open();
     let windows = |series: u32| (1..=3).map(move |window| exemplar(series, window * WINDOW));
     let all: Vec<Exemplar> = (1..=2).flat_map(windows).collect();
-    engine.exemplify(&all).unwrap();
+    engine.append_exemplars(&all).unwrap();
     engine.maintain().unwrap();
     delete(&engine, 1, "1", TimeRange::new(0, 2 * WINDOW));
     assert_eq!(kept(&engine), [3, 1, 2, 3].map(|window| window * WINDOW));
     drop(engine);
     let engine = world.open();
     assert_eq!(kept(&engine), [3, 1, 2, 3].map(|window| window * WINDOW), "it is gone from the disk");
-    engine.exemplify(&[exemplar(1, WINDOW)]).unwrap();
+    engine.append_exemplars(&[exemplar(1, WINDOW)]).unwrap();
     delete(&engine, 2, "other", TimeRange::ALL);
     drop(engine);
     let engine = world.open();
@@ -107,7 +107,7 @@ fn they_go_with_the_data_of_their_series() {
     engine.maintain().unwrap();
     world.set_now(3 * WINDOW);
     assert_eq!(kept(&engine), [3, 2, 3].map(|window| window * WINDOW), "and then removed");
-    assert_eq!(engine.exemplify(&[exemplar(1, -1), exemplar(1, 1000 * WINDOW)]).unwrap(), 0);
+    assert_eq!(engine.append_exemplars(&[exemplar(1, -1), exemplar(1, 1000 * WINDOW)]).unwrap(), 0);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn what_a_release_without_exemplars_has_deleted_does_not_come_back() {
     let world = World::real();
     world.set_now(WINDOW);
     let engine = world.open();
-    engine.exemplify(&[exemplar(1, 1), exemplar(2, 1)]).unwrap();
+    engine.append_exemplars(&[exemplar(1, 1), exemplar(2, 1)]).unwrap();
     engine.close().unwrap();
     drop(engine);
     let (folder, aside) = (world.options.dir.join("exemplars"), world.options.dir.join("aside"));
@@ -124,7 +124,7 @@ fn what_a_release_without_exemplars_has_deleted_does_not_come_back() {
     world.vfs.rename(&aside, &folder).unwrap();
     let engine = world.open();
     assert_eq!(kept(&engine), [0; 0]);
-    engine.exemplify(&[exemplar(1, 2)]).unwrap();
+    engine.append_exemplars(&[exemplar(1, 2)]).unwrap();
     engine.close().unwrap();
     drop(engine);
     assert_eq!(kept(&world.open()), [2]);

@@ -266,7 +266,9 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
             Step::Keep(windows) => {
                 retention = *windows;
                 let retention_ms = retention.map(|windows| windows * WINDOW);
-                engines.iter().for_each(|engine| engine.keep(retention_ms, storage::Durability::Fsync));
+                engines.iter().for_each(|engine| {
+                    engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync)
+                });
             }
             Step::Forget(shard) => {
                 for engine in &engines {
@@ -279,7 +281,9 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
                 drop(engines);
                 let retention_ms = retention.map(|windows| windows * WINDOW);
                 engines = [worlds[0].open(), worlds[1].open()];
-                engines.iter().for_each(|engine| engine.keep(retention_ms, storage::Durability::Fsync));
+                engines.iter().for_each(|engine| {
+                    engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync)
+                });
             }
             Step::Ask(Question { range, selectors: number, limit, shards }) => {
                 let range = range

@@ -1,7 +1,7 @@
 //! Tests of reclaiming space: idle series in memory, old WAL segments, and expired blocks.
 
 use crate::world::*;
-use model::clock::{Clock, Standing};
+use model::clock::{Clock, ClockTrust};
 use model::{TimeRange, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -202,7 +202,10 @@ fn another_retention_and_durability_are_in_force_at_once() {
     world.set_now(10 * WINDOW);
     write(&engine, &labels("m", 0), &[(WINDOW, 1.0), (10 * WINDOW, 2.0)]);
     assert_eq!(floats(&engine, &labels("m", 0)).len(), 2);
-    engine.keep(Some(WINDOW), storage::Durability::Interval(std::time::Duration::from_millis(200)));
+    engine.set_retention_and_durability(
+        Some(WINDOW),
+        storage::Durability::Interval(std::time::Duration::from_millis(200)),
+    );
     assert_eq!(floats(&engine, &labels("m", 0)), [(10 * WINDOW, 2.0)]);
     let old = Rows::default().floats(&*engine, &labels("m", 0), &[(WINDOW, 1.0)]).append(&engine);
     assert_eq!(old.rejected.len(), 1);
@@ -211,7 +214,7 @@ fn another_retention_and_durability_are_in_force_at_once() {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let mut poll = |mut durable: model::Durable| durable.as_mut().poll(&mut context).is_ready();
     assert!(poll(new.durable));
-    engine.keep(None, storage::Durability::Fsync);
+    engine.set_retention_and_durability(None, storage::Durability::Fsync);
     let new = Rows::default().floats(&*engine, &labels("m", 0), &[(10 * WINDOW - 2, 3.0)]).append(&engine);
     assert!(!poll(new.durable));
 }
@@ -277,7 +280,8 @@ fn a_shorter_retention_hides_at_once_and_can_be_taken_back_for_the_grace() {
     let would = engine.hidden_by(Some(3 * DAY));
     assert_eq!((would.samples, would.oldest), (20 * 24, Some(Timestamp(rows[0].0))));
     assert!(would.bytes > 0);
-    let shorten = |retention_ms| engine.keep(retention_ms, storage::Durability::Fsync);
+    let shorten =
+        |retention_ms| engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync);
     shorten(Some(3 * DAY));
     assert_eq!(floats(&engine, &labels("m", 0)).len(), 24);
     assert_eq!(engine.hidden().samples, would.samples);
@@ -316,12 +320,12 @@ fn a_purge_does_not_wait() {
     let engine = world.open();
     let rows = hourly(&engine, 100);
     write(&engine, &labels("late", 0), &rows[..10]);
-    engine.keep(Some(2 * DAY), storage::Durability::Fsync);
+    engine.set_retention_and_durability(Some(2 * DAY), storage::Durability::Fsync);
     let purged = engine.purge().unwrap();
     assert_eq!((purged.samples, purged.oldest), (52 + 10, Some(Timestamp(rows[0].0))));
     assert!(purged.bytes > 0);
     assert_eq!(engine.shortened(), None);
-    engine.keep(None, storage::Durability::Fsync);
+    engine.set_retention_and_durability(None, storage::Durability::Fsync);
     // A block is deleted only when all of its samples are expired.
     let left = floats(&engine, &labels("m", 0));
     assert!((48..=56).contains(&left.len()) && left[left.len() - 48..] == rows[52..], "{left:?}");
@@ -352,7 +356,7 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
             world.set_now(NOW + error);
             world.options.retention_grace_ms = 0;
             let (engine, clock) = doubting(&world);
-            assert!(matches!(clock.standing(), Standing::Doubted(_)), "{:?}", clock.standing());
+            assert!(matches!(clock.standing(), ClockTrust::Doubted(_)), "{:?}", clock.standing());
             assert_eq!(engine.maintain().unwrap().expired, 0);
             assert_eq!(floats(&engine, &labels("m", 0)), rows);
             let now = Rows::default().floats(&*engine, &labels("m", 0), &[(NOW, 1.0)]).append(&engine);
@@ -363,7 +367,7 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
             // The wrong time must not have been saved, or the correct time would now be doubted.
             world.set_now(NOW + HOUR);
             let (engine, clock) = doubting(&world);
-            assert_eq!(clock.standing(), Standing::Unconfirmed);
+            assert_eq!(clock.standing(), ClockTrust::Unconfirmed);
             assert_eq!(floats(&engine, &labels("m", 0)).len(), 601);
         }
     }
@@ -376,14 +380,14 @@ fn the_oldest_blocks_go_when_all_take_more_than_they_may() {
     let engine = world.open();
     let rows = hourly(&engine, 40 * 24);
     let all = engine.stats().block_bytes;
-    engine.keep_bytes(Some(all));
+    engine.set_size_limit(Some(all));
     engine.maintain().unwrap();
     engine.compact(&mut || true).unwrap();
     // Blocks are deleted whole, so compaction must not put a large share of the data into one.
     assert!((8..100).contains(&engine.stats().blocks), "{} blocks", engine.stats().blocks);
     let all = engine.stats().block_bytes;
     assert_eq!(floats(&engine, &labels("m", 0)), rows);
-    engine.keep_bytes(Some(all / 2));
+    engine.set_size_limit(Some(all / 2));
     engine.maintain().unwrap();
     let left = floats(&engine, &labels("m", 0));
     assert!(engine.stats().block_bytes <= all / 2);
@@ -414,10 +418,10 @@ fn a_lowered_size_limit_is_announced_and_can_be_taken_back_for_the_grace() {
         (Some(1 << 30), 100, 100)
     );
     assert!(left_ms <= 3 * HOUR as u64, "{left_ms}");
-    engine.keep_bytes(was);
+    engine.set_size_limit(was);
     assert_eq!(engine.shortened(), None);
     run(&world, &engine, 5 * HOUR, HOUR / 2);
-    engine.keep_bytes(Some(50));
+    engine.set_size_limit(Some(50));
     run(&world, &engine, 23 * HOUR, HOUR / 2);
     assert_eq!(floats(&engine, &labels("m", 0)), rows);
     run(&world, &engine, 3 * HOUR, HOUR / 2);

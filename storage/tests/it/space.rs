@@ -186,7 +186,7 @@ fn a_shard_is_dropped_below_the_reserve() {
 fn a_purge_removes_blocks_from_a_disk_that_takes_no_byte() {
     let (disk, _world, engine) = filled(100);
     interrupt(&disk, &engine);
-    engine.keep(Some(2 * WINDOW), Durability::Fsync);
+    engine.set_retention_and_durability(Some(2 * WINDOW), Durability::Fsync);
     assert!(engine.purge().is_err(), "the expired row in memory needs a flush");
     assert_eq!(disk.list(Path::new("/data/blocks/default/0")).unwrap().len(), 2);
 }

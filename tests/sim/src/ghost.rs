@@ -184,8 +184,8 @@ impl Sink for Ghosted {
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
         self.engine.describe(metadata)
     }
-    fn exemplify(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
-        self.engine.exemplify(exemplars)
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+        self.engine.append_exemplars(exemplars)
     }
 }
 
@@ -281,8 +281,8 @@ impl Replica for Ghosted {
     fn damage(&self) -> Vec<Damage> {
         Replica::damage(&*self.engine)
     }
-    fn mended(&self, number: u64) -> Result<(), Error> {
-        self.engine.mended(number)
+    fn mark_repaired(&self, number: u64) -> Result<(), Error> {
+        self.engine.mark_repaired(number)
     }
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {
         let forgotten = self.engine.forget(shard)?;

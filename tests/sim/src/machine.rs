@@ -75,7 +75,7 @@ impl Disk {
             0 => Survivors::Nothing,
             1 => Survivors::Everything,
             2 => Survivors::Torn(self.rng.below(8) as u32),
-            _ => Survivors::Lots(self.rng.number()),
+            _ => Survivors::Random(self.rng.number()),
         };
         let crash = journal.crash(after, survivors);
         self.vfs = FaultVfs::dropping(crash.vfs, Dropped::Readable);
@@ -138,7 +138,7 @@ impl Disk {
         let disk = self.vfs.inner().clone();
         let len = disk.open(path, OpenMode::Read).and_then(|file| file.len()).ok()?;
         let (at, bit) = (self.rng.below(len.max(1)), self.rng.below(8) as u32);
-        disk.rot(path, at, bit).ok()?;
+        disk.flip_bit(path, at, bit).ok()?;
         self.settle(self.position());
         Some(format!("bit {bit} of byte {at} of {}", path.display()))
     }

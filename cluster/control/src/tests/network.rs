@@ -231,7 +231,7 @@ impl Network {
 
     fn write(&mut self, n: u16, act: &dyn Fn(&CrashVfs)) -> bool {
         let (tear, lot, survivors) =
-            (self.lots.percent(self.tear), self.lots.next(), Survivors::Lots(self.lots.next()));
+            (self.lots.percent(self.tear), self.lots.next(), Survivors::Random(self.lots.next()));
         let machine = self.machines.get_mut(&n).unwrap();
         let before = machine.vfs.operations();
         act(&machine.vfs);
@@ -256,7 +256,7 @@ impl Network {
     /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, n: u16) {
         let (survivors, writes, lot) =
-            (Survivors::Lots(self.lots.next()), self.lots.percent(50), self.lots.next());
+            (Survivors::Random(self.lots.next()), self.lots.percent(50), self.lots.next());
         let machine = self.machines.get_mut(&n).unwrap();
         let Some((store, controller)) = machine.running.take() else { return };
         drop(controller);

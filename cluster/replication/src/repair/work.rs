@@ -113,7 +113,7 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
         RepairWork::Mend { number } => {
             // Commit first: the compared digests include rows that are only in memory, for example after a failed sync.
             replica.commit()?;
-            replica.mended(number)?;
+            replica.mark_repaired(number)?;
             Done::Mended
         }
     })

@@ -266,7 +266,7 @@ impl Network {
 
     /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, id: u64) {
-        let survivors = Survivors::Lots(self.lots.next());
+        let survivors = Survivors::Random(self.lots.next());
         let writes = self.lots.percent(50);
         let lot = self.lots.next();
         let node = self.nodes.get_mut(&id).unwrap();

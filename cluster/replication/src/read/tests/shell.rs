@@ -178,8 +178,8 @@ fn exemplars_of_all_nodes_are_joined_and_who_is_silent_is_named() {
     for (node, timestamps) in [(ME, [1, 2]), (NodeId(2), [2, 3]), (NodeId(3), [4, 1000]), (NodeId(4), [5, 6])]
     {
         let exemplars = timestamps.map(|timestamp| exemplar(7, timestamp));
-        model::Sink::exemplify(&world.nodes[&node], &exemplars).unwrap();
-        model::Sink::exemplify(&world.nodes[&node], &[exemplar(8, 1)]).unwrap();
+        model::Sink::append_exemplars(&world.nodes[&node], &exemplars).unwrap();
+        model::Sink::append_exemplars(&world.nodes[&node], &[exemplar(8, 1)]).unwrap();
     }
     world.fates.insert(NodeId(4), Fate::Gone);
     let (source, _) = source(world);
