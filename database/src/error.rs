@@ -16,7 +16,7 @@ pub enum Error {
     /// The control plane rejected a command, or did not confirm it.
     #[error(transparent)]
     Control(#[from] cluster::node::Error),
-    /// The limit with the configuration key `key` is reached for now.
+    /// A limit is reached for now. The field names its setting.
     #[error("{message}")]
     Overloaded { message: String, key: &'static str, retry_after_s: u32 },
     /// `key` is the parameter or configuration key that set the timeout.

@@ -473,7 +473,7 @@ fn nodes_that_wait_for_each_other_make_no_cluster_until_one_of_them_is_asked() {
     for n in 1..=3 {
         assert_eq!(network.view(n).unwrap().cluster, cluster);
         let again = create(&mut network, n).unwrap_err().to_string();
-        assert!(again.contains(&format!("a member of cluster {cluster:032x} already")), "{again}");
+        assert!(again.contains(&format!("already a member of cluster {cluster:032x}")), "{again}");
     }
 }
 
