@@ -17,7 +17,7 @@
 
 use crate::Error;
 use crate::crash::{CrashVfs, Dropped};
-use crate::lots::Lots;
+use crate::rng::Rng;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use foldhash::HashMap;
 use parking_lot::Mutex;
@@ -34,15 +34,10 @@ pub enum Operation {
     Open,
     /// `open` with [`OpenMode::Create`], and `link`.
     Create,
-    /// `read_at`.
     Read,
-    /// `write_all_at`.
     Write,
-    /// `sync_data`.
     Sync,
-    /// `set_len`.
     SetLen,
-    /// `allocate`.
     Allocate,
     /// `rename`. Rules match the old path.
     Rename,
@@ -50,13 +45,11 @@ pub enum Operation {
     Remove,
     /// `create_dir_all`.
     CreateFolder,
-    /// `list`.
     List,
     /// `sync_dir`.
     SyncFolder,
 }
 
-/// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A device error. The operation has no effect.
@@ -77,8 +70,7 @@ pub struct Rule {
     operation: Operation,
     fault: Fault,
     path: String,
-    first: u64,
-    last: u64,
+    nth: Option<u64>,
     percent: u64,
     bytes: Range<u64>,
     seen: u64,
@@ -87,16 +79,7 @@ pub struct Rule {
 impl Rule {
     /// Creates a rule that matches every call of `operation`. The other methods narrow it.
     pub fn new(operation: Operation, fault: Fault) -> Rule {
-        Rule {
-            operation,
-            fault,
-            path: String::new(),
-            first: 1,
-            last: u64::MAX,
-            percent: 100,
-            bytes: 0..u64::MAX,
-            seen: 0,
-        }
+        Rule { operation, fault, path: String::new(), nth: None, percent: 100, bytes: 0..u64::MAX, seen: 0 }
     }
 
     /// Restricts the rule to paths that contain `part`.
@@ -106,12 +89,7 @@ impl Rule {
 
     /// Restricts the rule to the n-th matching operation after it is added, counting from 1.
     pub fn nth(self, n: u64) -> Rule {
-        Rule { first: n, last: n, ..self }
-    }
-
-    /// Restricts the rule to the n-th and all later matching operations.
-    pub fn from_nth(self, n: u64) -> Rule {
-        Rule { first: n, last: u64::MAX, ..self }
+        Rule { nth: Some(n), ..self }
     }
 
     /// Restricts the rule to reads and writes that overlap this byte range, to simulate a bad sector.
@@ -147,7 +125,7 @@ struct State {
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
     bytes_read: u64,
-    lots: Lots,
+    rng: Rng,
 }
 
 impl<V: Vfs> FaultVfs<V> {
@@ -167,7 +145,7 @@ impl<V: Vfs> FaultVfs<V> {
             calls: HashMap::default(),
             injected: 0,
             bytes_read: 0,
-            lots: Lots(seed),
+            rng: Rng(seed),
         };
         FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
     }
@@ -225,7 +203,7 @@ impl Plan {
     /// Like `fault`, for an operation on a byte range of the file.
     fn fault_at(&self, operation: Operation, path: &Path, bytes: Range<u64>) -> Option<(Fault, u64)> {
         let mut state = self.state.lock();
-        let State { rules, calls, injected, bytes_read, lots } = &mut *state;
+        let State { rules, calls, injected, bytes_read, rng } = &mut *state;
         if operation == Operation::Read {
             *bytes_read += bytes.end - bytes.start;
         }
@@ -237,9 +215,9 @@ impl Plan {
                 continue;
             }
             rule.seen += 1;
-            let due = (rule.first..=rule.last).contains(&rule.seen);
-            if found.is_none() && due && (rule.percent >= 100 || lots.percent(rule.percent)) {
-                found = Some((rule.fault, lots.next()));
+            let due = rule.nth.is_none_or(|nth| nth == rule.seen);
+            if found.is_none() && due && (rule.percent >= 100 || rng.percent(rule.percent)) {
+                found = Some((rule.fault, rng.next()));
             }
         }
         *injected += u64::from(found.is_some());
@@ -275,9 +253,9 @@ fn error<T>(fault: Fault, op: &'static str, path: &Path) -> Result<T> {
     Err(Error::Io { op, path: path.to_owned(), source: io::Error::from_raw_os_error(code) })
 }
 
-fn flip(bytes: &mut [u8], lot: u64) {
+fn flip(bytes: &mut [u8], random: u64) {
     if !bytes.is_empty() {
-        let bit = lot % (bytes.len() as u64 * 8);
+        let bit = random % (bytes.len() as u64 * 8);
         bytes[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
 }
@@ -363,9 +341,9 @@ impl File for FaultFile {
                 let part = buf.len().div_ceil(2);
                 self.inner.read_at(&mut buf[..part], offset)
             }
-            Some((Fault::Flip, lot)) => {
+            Some((Fault::Flip, random)) => {
                 let n = self.inner.read_at(buf, offset)?;
-                flip(&mut buf[..n], lot);
+                flip(&mut buf[..n], random);
                 Ok(n)
             }
             Some((fault, _)) => error(fault, "read", &self.path),
@@ -380,9 +358,9 @@ impl File for FaultFile {
                 self.inner.write_all_at(&bytes[..bytes.len() / 2], offset)?;
                 error(Fault::Short, "write", &self.path)
             }
-            Some((Fault::Flip, lot)) => {
+            Some((Fault::Flip, random)) => {
                 let mut bytes = bytes.to_vec();
-                flip(&mut bytes, lot);
+                flip(&mut bytes, random);
                 self.inner.write_all_at(&bytes, offset)
             }
             Some((fault, _)) => error(fault, "write", &self.path),

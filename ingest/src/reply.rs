@@ -8,7 +8,6 @@ use model::Error;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
-    /// HTTP status.
     pub status: u16,
     /// A description of the problem and how to fix it.
     pub message: String,
@@ -30,7 +29,6 @@ impl Refusal {
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// HTTP status.
     pub status: u16,
     /// Protocol-specific headers. The server adds the content type and length.
     pub headers: Vec<(&'static str, String)>,
@@ -69,7 +67,7 @@ impl Reply {
     /// that the sender keeps the samples and retries.
     pub fn failed(protocol: impl Into<Option<Protocol>>, error: &Error) -> Reply {
         let (status, retry_after_s) = match error {
-            Error::Busy { retry_after_s, .. } => (503, Some(*retry_after_s)),
+            Error::Busy(cause) => (503, Some(cause.retry_after_s())),
             Error::ReadOnly { .. } | Error::Unavailable { .. } | Error::Io { .. } | Error::Canceled => {
                 (503, Some(RETRY_AFTER_S))
             }

@@ -28,7 +28,7 @@ pub trait Sink: Send + Sync {
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error>;
 
     /// Stores exemplars as far as space allows, and returns how many of them are now stored. The default stores none.
-    fn exemplify(&self, _exemplars: &[Exemplar]) -> Result<u64, Error> {
+    fn append_exemplars(&self, _exemplars: &[Exemplar]) -> Result<u64, Error> {
         Ok(0)
     }
 }
@@ -83,7 +83,9 @@ impl RejectReason {
             RejectReason::TooOld => "out of bounds: timestamp is older than the retention",
             RejectReason::TooFarInFuture => "out of bounds: timestamp is too far in the future",
             RejectReason::SeriesLimit => "too many series (raise `limits.series_max` to allow more)",
-            RejectReason::IdCollision => "the series' id is taken by other labels",
+            RejectReason::IdCollision => {
+                "series id collision: a series with different labels has the same id"
+            }
         }
     }
 }

@@ -1,30 +1,25 @@
-//! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown) and its command-line client.
+//! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown),
+//! and the subcommands that need no running node.
 
 pub mod app;
 pub mod args;
-pub mod cardinality;
 pub mod cgroup;
-pub mod client;
 pub mod clock;
-pub mod conditions;
 pub mod config;
+pub mod environment;
 pub mod exit;
-pub mod gate;
 pub mod generate;
 pub mod http;
-pub mod latency;
 pub mod log;
 pub mod metrics;
-pub mod namespaces;
 pub mod node;
 pub mod pool;
 pub mod process;
-pub mod query_log;
 pub mod reload;
 pub mod security;
-pub mod self_scrape;
 pub mod stderr;
-pub mod surroundings;
 mod systemd;
-pub mod terminal;
 pub mod time;
+pub mod tsdb;
+
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -32,13 +32,13 @@ pub fn check(bytes: &[u8]) -> bool {
     assert_eq!(Replica::damage(&*engine), damages);
     for Damage { number, range, .. } in &damages {
         assert!(range.min <= range.max);
-        engine.mended(*number).expect("a simulated disk");
+        engine.mark_repaired(*number).expect("a simulated disk");
     }
     assert_eq!(Replica::damage(&*engine), []);
     drop(engine);
     assert_eq!(Replica::damage(&*open(&vfs)), []);
     // An invalid file is reported as damage to all data.
-    !damages.iter().any(|damage| damage.what.contains("is damaged itself"))
+    !damages.iter().any(|damage| damage.what.contains("(the list of known damage) is corrupt"))
 }
 
 /// Returns the example from the format page, which a test checks against the code, and two variations.

@@ -110,16 +110,16 @@ fn bad_lines_are_reported_with_their_number_and_the_others_stored() {
         (r#"up{a="b" c="d"} 1"#, r#"expected , or }, got "c=\"d\"} 1""#),
         (r#"up{,} 1"#, r#"expected a label name or }, got ",} 1""#),
         (r#"up{a="b",,} 1"#, r#"expected a label name or }, got ",} 1""#),
-        (r#"up{a=b} 1"#, r#"expected a quoted text, got "b} 1""#),
+        (r#"up{a=b} 1"#, r#"expected a quoted string, got "b} 1""#),
         (r#"up{1="b"} 1"#, r#"expected a label name or }, got "1=\"b\"} 1""#),
         (r#"up{a:b="c"} 1"#, r#"expected =, got ":b=\"c\"} 1""#),
-        (r#"up{""="c"} 1"#, "invalid name: it is empty"),
-        (r#"up{a="b} 1"#, "invalid text: its closing quote is missing"),
+        (r#"up{""="c"} 1"#, "invalid name: must not be empty"),
+        (r#"up{a="b} 1"#, "invalid string: missing closing quote"),
         (r#"up{a="1",a="2"} 1"#, "duplicated label a"),
         ("{} 1", "no metric name"),
         (r#"{a="b"} 1"#, "no metric name"),
         (r#"{"a",b="c","d"} 1"#, r#"expected =, got "} 1""#),
-        (r#"up{a="\"} 1"#, "invalid text: its closing quote is missing"),
+        (r#"up{a="\"} 1"#, "invalid string: missing closing quote"),
         ("1up 1", r#"expected a metric name, got "1up 1""#),
         ("up x", r#"expected a value, got "x""#),
         ("up 0x1p3", r#"expected a value, got "0x1p3""#),
@@ -138,7 +138,7 @@ fn bad_lines_are_reported_with_their_number_and_the_others_stored() {
         assert_eq!(fault(Format::Text, line), said, "{line:?}");
     }
     for (line, said) in [
-        ("# a remark", "invalid comment: OpenMetrics has HELP, TYPE, UNIT and EOF only"),
+        ("# a remark", "invalid comment: OpenMetrics allows only HELP, TYPE, UNIT and EOF"),
         ("# TYPE up untyped", "invalid metric type"),
         ("up 1 x", r#"expected a timestamp in seconds, got "x""#),
         ("up 1 NaN", r#"expected a timestamp in seconds, got "NaN""#),
@@ -399,6 +399,6 @@ fn check(body: &[u8], open: bool) -> Result<(), TestCaseError> {
     prop_assert_eq!(batch.values.len(), batch.series.len());
     // A line can end at LF, CR or a byte order mark.
     let lines = body.split(|b| matches!(b, b'\n' | b'\r' | 0xef)).count();
-    prop_assert!(decoded.problems.spelled_out().len() <= lines + 1);
+    prop_assert!(decoded.problems.messages().len() <= lines + 1);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `kubectl sarsen status`: lists all clusters in a namespace, or shows one cluster in detail.
 
 use super::connection::unknown;
-use super::known::{InstanceReport, Known, Operator, RoleReport};
+use super::snapshot::{InstanceReport, Operator, RoleReport, Snapshot};
 use super::text::{age, bytes, cell, table};
 use crate::api::{GroupStatus, ReplacementStatus, SarsenCluster, Span, Waiting};
 use crate::plan::Ms;
@@ -20,7 +20,7 @@ pub struct Clusters {
 }
 
 /// A one-line summary of a cluster.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Row {
     name: String,
     pub phase: String,
@@ -41,21 +41,13 @@ impl Row {
             ready: status.ready,
             shards: status.shards,
             version: status.version,
-            message: if is_new { "no operator has looked at it yet".into() } else { status.message },
+            message: if is_new { "the operator has not reconciled it yet".into() } else { status.message },
         }
     }
 
     /// Builds the row for an object that this version cannot parse.
     pub fn unreadable(name: String, message: String) -> Row {
-        let unknown = String::new;
-        Row {
-            name,
-            phase: "Invalid".into(),
-            ready: unknown(),
-            shards: unknown(),
-            version: unknown(),
-            message,
-        }
+        Row { name, phase: "Invalid".into(), message, ..Row::default() }
     }
 }
 
@@ -75,16 +67,12 @@ impl Display for Clusters {
         if self.items.is_empty() {
             return writeln!(f, "no databases in namespace {}", self.namespace);
         }
-        let rows: Vec<_> = self
-            .items
-            .iter()
-            .map(|row| {
-                let [ready, shards, version] =
-                    [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
-                [row.name.clone(), row.phase.clone(), ready, shards, version, row.message.clone()]
-            })
-            .collect();
-        f.write_str(&table(["NAME", "PHASE", "READY", "SHARDS", "VERSION", "MESSAGE"], &rows))
+        let rows = self.items.iter().map(|row| {
+            let [ready, shards, version] =
+                [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
+            [row.name.clone(), row.phase.clone(), ready, shards, version, row.message.clone()]
+        });
+        f.write_str(&table(["NAME", "PHASE", "READY", "SHARDS", "VERSION", "MESSAGE"], rows))
     }
 }
 
@@ -103,15 +91,15 @@ pub struct Status {
     now: Ms,
 }
 
-pub fn status(known: &Known) -> Status {
-    let said = &known.observed.status;
+pub fn status(known: &Snapshot) -> Status {
+    let reported = &known.observed.status;
     Status {
         row: Row::new(&known.cluster),
         operator: known.operator.clone(),
-        groups: said.groups.clone(),
+        groups: reported.groups.clone(),
         instances: known.instances(),
-        replacements: said.replacements.clone(),
-        waiting: said.waiting.clone(),
+        replacements: reported.replacements.clone(),
+        waiting: reported.waiting.clone(),
         now: known.observed.now,
     }
 }
@@ -125,28 +113,24 @@ impl Display for Status {
         }
         let [ready, shards, version] = [&row.ready, &row.shards, &row.version].map(|text| cell(Some(text)));
         writeln!(f, "{ready} instances ready, {shards} shards with all copies, version {version}")?;
-        let groups: Vec<_> = self
-            .groups
-            .iter()
-            .map(|group| {
-                let numbers =
-                    [group.desired, group.ready, group.updated, group.leaving, group.initializing_shards];
-                let [desired, ready, updated, leaving, copying] = numbers.map(|number| number.to_string());
-                [group.name.clone(), desired, ready, updated, leaving, copying]
-            })
-            .collect();
-        section(f, &table(["GROUP", "WANTED", "READY", "UPDATED", "LEAVING", "SHARDS COPYING"], &groups))?;
-        let instances: Vec<_> = self.instances.iter().map(|instance| self.instance(instance)).collect();
-        section(f, &table(["INSTANCE", "MACHINE", "ZONE", "READY", "ROLE", "TROUBLE"], &instances))?;
-        let replacements: Vec<_> = self.replacements.iter().map(|one| self.replacement(one)).collect();
-        section(f, &table(["OLD", "NEW", "REASON", "AGE", "STEP", "COPIED", "TIME LEFT"], &replacements))?;
-        let waiting: Vec<_> = self.waiting.iter().map(|one| self.waits(one)).collect();
-        section(f, &table(["WAITS", "REASON", "MESSAGE"], &waiting))
+        let groups = self.groups.iter().map(|group| {
+            let numbers =
+                [group.desired, group.ready, group.updated, group.leaving, group.initializing_shards];
+            let [desired, ready, updated, leaving, copying] = numbers.map(|number| number.to_string());
+            [group.name.clone(), desired, ready, updated, leaving, copying]
+        });
+        section(f, &table(["GROUP", "WANTED", "READY", "UPDATED", "LEAVING", "SHARDS COPYING"], groups))?;
+        let instances = self.instances.iter().map(|instance| self.instance(instance));
+        section(f, &table(["INSTANCE", "MACHINE", "ZONE", "READY", "ROLE", "TROUBLE"], instances))?;
+        let replacements = self.replacements.iter().map(|one| self.replacement(one));
+        section(f, &table(["OLD", "NEW", "REASON", "AGE", "STEP", "COPIED", "TIME LEFT"], replacements))?;
+        let waiting = self.waiting.iter().map(|one| self.waits(one));
+        section(f, &table(["WAITS", "REASON", "MESSAGE"], waiting))
     }
 }
 
 /// Warning shown when no operator is running, to explain the lack of progress.
-pub const NO_OPERATOR: &str = "No operator holds the lease sarsen-operator in this namespace: what follows may be old, and nothing is repaired.";
+pub const NO_OPERATOR: &str = "No operator holds the lease sarsen-operator in this namespace: this status may be stale, and failures are not being repaired.";
 
 /// Writes a blank line and the table, unless the table is empty.
 pub fn section(f: &mut Formatter, table: &str) -> fmt::Result {

@@ -2,22 +2,18 @@
 
 use super::Rejected;
 use super::error::ApiError;
-use crate::gate::Gate;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
+use database::{BODY_UNIT_BYTES, Gate};
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Bytes of body memory per [`Gate`] unit.
-pub const STEP: u64 = 64 << 10;
-
 /// Grace period before the minimum upload rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Limits for receiving one body.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds<'a> {
     pub bytes_max: u64,
@@ -25,7 +21,7 @@ pub struct Bounds<'a> {
     pub key: &'static str,
     /// Minimum average upload rate after the grace period, in bytes per second.
     pub rate_min: u64,
-    /// Memory budget shared by all bodies, in units of [`STEP`].
+    /// Memory budget shared by all bodies, in units of [`BODY_UNIT_BYTES`].
     pub memory: Option<&'a Gate>,
 }
 
@@ -52,7 +48,9 @@ impl Incoming {
             let frame = match tokio::time::timeout_at(deadline, frame).await {
                 Err(_) => return Err(too_slow(self.rate_min)),
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(e))) => return Err(ApiError::busy(format!("the body broke off: {e}"), 1)),
+                Ok(Some(Err(e))) => {
+                    return Err(ApiError::busy(format!("the request body was interrupted: {e}"), 1));
+                }
                 Ok(Some(Ok(frame))) => frame,
             };
             if let Ok(data) = frame.into_data() {
@@ -91,9 +89,9 @@ pub async fn receive(
             // Reserve up to the announced length, but at most twice the bytes received. This keeps waits rare without
             // trusting the header.
             let wanted = announced.unwrap_or(len).min(len * 2).max(len) - held;
-            let steps = wanted.div_ceil(STEP);
-            permits.push(memory.enter(steps).await?);
-            held += steps * STEP;
+            let units = wanted.div_ceil(BODY_UNIT_BYTES);
+            permits.push(memory.enter(units).await?);
+            held += units * BODY_UNIT_BYTES;
         }
         if into.capacity() == 0 {
             into.reserve(announced.unwrap_or(0).min(len * 2) as usize);
@@ -105,7 +103,8 @@ pub async fn receive(
 
 /// Returns a retryable 503 error. Senders drop data on a 4xx, which a network problem must not cause.
 fn too_slow(rate_min: u64) -> ApiError {
-    let text = format!("the body came slower than {rate_min} bytes a second (`limits.body_rate_min`)");
+    let text =
+        format!("the request body arrived slower than {rate_min} bytes per second (`limits.body_rate_min`)");
     ApiError::busy(text, 1).by(Rejected::by("limits.body_rate_min"))
 }
 

@@ -11,7 +11,7 @@ pub use typed::{NoParams, Typed};
 use super::error::ApiError;
 use crate::time;
 use axum::http::HeaderMap;
-use cluster::quorum::Consistency;
+use database::Consistency;
 use model::{Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
 use std::collections::BTreeMap;
@@ -36,7 +36,6 @@ impl Params {
         self.all(name).next().filter(|value| !value.is_empty())
     }
 
-    /// Returns all values of `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(given, _)| stem(given) == stem(name)).map(|(_, value)| value.as_str())
     }
@@ -112,7 +111,6 @@ impl Params {
         })
     }
 
-    /// Parses a required duration into milliseconds.
     pub fn required_span(&self, name: &str) -> Result<i64, ApiError> {
         self.span(name)?.ok_or_else(|| cannot_parse(name, "", "duration"))
     }
@@ -273,6 +271,13 @@ pub fn unescape_label_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn label_names_survive_the_path() {
+        for name in ["job", "http.status", "a b", "é_x", "U__x"] {
+            assert_eq!(unescape_label_name(&cli::names::escape_label_name(name)), name);
+        }
+    }
 
     #[test]
     fn the_first_value_counts_and_brackets_are_optional() {

@@ -3,7 +3,7 @@
 //! The Pushgateway repeats pushed values on every scrape, forever. Here a push stores one ordinary sample per series,
 //! so queries must look back for it, for example with `last_over_time`.
 
-use super::import::{exposed, exposed_params};
+use super::import::{exposition_params, import_exposition};
 use super::params::Params;
 use super::write::answer;
 use crate::app::App;
@@ -25,14 +25,14 @@ pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Respon
     // Alerts use this metric to detect jobs that have stopped running.
     let now = crate::time::now().0 as f64 / 1000.0;
     let pushed = format!("# TYPE push_time_seconds gauge\npush_time_seconds {now}\n");
-    let response = exposed(&app, request, group, Some(pushed)).await;
+    let response = import_exposition(&app, request, group, Some(pushed)).await;
     // The Go client treats only 200 and 202 as success.
     if response.status().is_success() { StatusCode::OK.into_response() } else { response }
 }
 
 /// `DELETE /metrics/job/…`: succeeds without deleting anything. There is no group state, and stored samples are kept.
 pub async fn forget(uri: Uri, params: Params) -> Response {
-    match (group(uri.path()), params.only(&exposed_params())) {
+    match (group(uri.path()), params.only(&exposition_params())) {
         (Err(refusal), _) => answer(None, Err(refusal.into())),
         (_, Err(error)) => answer(None, Err(error.into())),
         _ => StatusCode::ACCEPTED.into_response(),
@@ -59,7 +59,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
         let (name, value) = match name.strip_suffix("@base64") {
             Some(name) => (
                 name.to_owned(),
-                from_base64(&value).ok_or_else(|| refused(format!("{value:?} is not base64 as in URLs")))?,
+                from_base64(&value).ok_or_else(|| refused(format!("{value:?} is not URL-safe base64")))?,
             ),
             None => (name, value),
         };
@@ -67,7 +67,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
             return Err(refused(format!("improper label name {name:?} in the path")));
         }
         if labels.iter().any(|(other, _)| *other == name) {
-            return Err(refused(format!("label {name:?} is twice in the path")));
+            return Err(refused(format!("label {name:?} appears twice in the path")));
         }
         labels.push((name, value));
     }
@@ -115,7 +115,7 @@ mod tests {
             ("/metrics/job@base64/=", "job name is required"),
             ("/metrics/job/a/__name__/b", "improper label name"),
             ("/metrics/job/a/job/b", "twice"),
-            ("/metrics/job@base64/%", "not base64"),
+            ("/metrics/job@base64/%", "not URL-safe base64"),
             ("/metrics/job/%ff", "not UTF-8"),
         ] {
             let text = labels(path).unwrap_err();

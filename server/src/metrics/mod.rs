@@ -1,40 +1,26 @@
 //! The node's own metrics. Some are updated as events happen; the rest are read on each scrape.
 
-mod cluster;
 pub(crate) mod plain;
+mod snapshot;
 
-use crate::app::{App, VERSION};
-use crate::conditions::{self, Condition, Conditions};
-use ingest::{Reason, Stored};
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
+pub use snapshot::NodeState;
+
+use database::Resources;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use std::fmt;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// Metrics that are updated as events happen.
+type Labels<const N: usize> = [(&'static str, &'static str); N];
+
 pub struct Metrics {
     registry: Registry,
     requests: Family<Request, Counter>,
-    request_seconds: Family<Route, Histogram, fn() -> Histogram>,
-    samples: Family<Kind, Counter>,
-    requests_rejected: Family<Turned, Counter>,
-    rejected: Family<Rejected, Counter>,
-    rejected_samples: Family<Rejected, Counter>,
-    exemplars: Counter,
-    exemplars_dropped: Counter,
-    query_samples: Counter,
-    query_queue_seconds: Counter<f64, AtomicU64>,
-    /// Number of panics caught in queries.
-    pub query_panics: Counter,
-    /// Number of self-scrapes that could not be stored.
+    request_seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
+    requests_rejected: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
 }
 
@@ -44,29 +30,8 @@ struct Request {
     code: u16,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Route {
-    handler: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Kind {
-    r#type: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Turned {
-    handler: &'static str,
-    reason: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Rejected {
-    reason: &'static str,
-}
-
 impl Metrics {
-    pub fn new() -> Metrics {
+    pub fn new(database: &Resources) -> Metrics {
         fn seconds() -> Histogram {
             Histogram::new([
                 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0,
@@ -76,236 +41,46 @@ impl Metrics {
         let metrics = Metrics {
             requests: Family::default(),
             request_seconds: Family::new_with_constructor(seconds as fn() -> Histogram),
-            samples: Family::default(),
             requests_rejected: Family::default(),
-            rejected: Family::default(),
-            rejected_samples: Family::default(),
-            exemplars: Counter::default(),
-            exemplars_dropped: Counter::default(),
-            query_samples: Counter::default(),
-            query_queue_seconds: Counter::default(),
-            query_panics: Counter::default(),
             self_scrape_failures: Counter::default(),
             registry: Registry::default(),
         };
         registry.register("http_requests", "Requests by route and status", metrics.requests.clone());
         registry.register_with_unit(
             "http_request_duration",
-            "Time from the head of a request to the head of its answer",
+            "Time from receiving a request's headers to sending the response's headers",
             Unit::Seconds,
             metrics.request_seconds.clone(),
         );
         registry.register(
             "requests_rejected",
-            "Requests turned away as a whole, by route and by the limit or the state of the node that was the reason",
+            "Requests rejected as a whole, by route and by the limit or node state that caused it",
             metrics.requests_rejected.clone(),
         );
-        registry.register("ingest_samples", "Samples stored, by type", metrics.samples.clone());
-        registry.register(
-            "ingest_rejected",
-            "Series, lines or histograms of writes that were refused for good, by reason",
-            metrics.rejected.clone(),
-        );
-        registry.register(
-            "ingest_rejected_samples",
-            "Samples and histograms of writes that were refused for good, by reason",
-            metrics.rejected_samples.clone(),
-        );
-        registry.register("ingest_exemplars", "Exemplars stored", metrics.exemplars.clone());
-        registry.register(
-            "ingest_exemplars_dropped",
-            "Exemplars that were received and not kept",
-            metrics.exemplars_dropped.clone(),
-        );
-        registry.register("query_samples_read", "Samples that queries read", metrics.query_samples.clone());
-        registry.register_with_unit(
-            "query_queue",
-            "Time that queries waited for their turn",
-            Unit::Seconds,
-            metrics.query_queue_seconds.clone(),
-        );
-        registry.register("query_panics", "Queries stopped by a bug", metrics.query_panics.clone());
+        database.metrics.register(&mut registry);
         registry.register(
             "self_scrape_failures",
-            "Times that the node's own metrics could not be stored",
+            "Failed attempts to store the node's own metrics",
             metrics.self_scrape_failures.clone(),
         );
-        // Initialize every label value to zero, so that `rate` sees the first increment.
-        for kind in ["float", "histogram"] {
-            drop(metrics.samples.get_or_create(&Kind { r#type: kind }));
-        }
-        for reason in Reason::ALL {
-            let label = Rejected { reason: reason.as_str() };
-            drop(metrics.rejected.get_or_create(&label));
-            drop(metrics.rejected_samples.get_or_create(&label));
-        }
         Metrics { registry, ..metrics }
     }
 
-    /// Records a request's status and duration.
     pub fn request(&self, handler: &'static str, code: u16, took: Duration) {
         self.requests.get_or_create(&Request { handler, code }).inc();
-        self.request_seconds.get_or_create(&Route { handler }).observe(took.as_secs_f64());
+        self.request_seconds.get_or_create(&[("handler", handler)]).observe(took.as_secs_f64());
     }
 
-    /// Counts a request that was rejected as a whole.
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
-        self.requests_rejected.get_or_create(&Turned { handler, reason }).inc();
-    }
-
-    /// Counts the samples and exemplars that a write stored or rejected.
-    pub fn stored(&self, stored: &Stored) {
-        self.samples.get_or_create(&Kind { r#type: "float" }).inc_by(stored.written.samples);
-        self.samples.get_or_create(&Kind { r#type: "histogram" }).inc_by(stored.written.histograms);
-        self.exemplars.inc_by(stored.written.exemplars);
-        self.exemplars_dropped.inc_by(stored.exemplars_received.saturating_sub(stored.written.exemplars));
-        for (reason, tally) in stored.problems.tallies() {
-            let label = Rejected { reason: reason.as_str() };
-            self.rejected.get_or_create(&label).inc_by(tally.problems);
-            self.rejected_samples.get_or_create(&label).inc_by(tally.rows);
-        }
-    }
-
-    /// Records a query's samples read and queue time.
-    pub fn query(&self, samples_read: u64, queued: Duration) {
-        self.query_samples.inc_by(samples_read);
-        self.query_queue_seconds.inc_by(queued.as_secs_f64());
+        self.requests_rejected.get_or_create(&[("handler", handler), ("reason", reason)]).inc();
     }
 
     /// Returns all metrics as OpenMetrics text.
-    pub fn text(&self, app: &App) -> String {
-        let mut text = String::new();
-        encode(&mut text, &self.registry).expect("BUG: writing to memory failed");
-        // Values that are read at scrape time go in a temporary registry.
-        let mut now = Registry::default();
-        now.register_collector(Box::new(Now::read(app)));
-        if let Some(db) = app.opened() {
-            now.register_collector(Box::new(cluster::Cluster::read(db)));
-        }
-        let mut rest = String::new();
-        encode(&mut rest, &now).expect("BUG: writing to memory failed");
-        let end = text.len() - "# EOF\n".len();
-        text.truncate(end);
-        text + &rest
-    }
-}
-
-impl Default for Metrics {
-    fn default() -> Metrics {
-        Metrics::new()
-    }
-}
-
-/// A snapshot of the metrics that are read at scrape time.
-#[derive(Debug)]
-struct Now {
-    counters: Vec<(&'static str, &'static str, f64)>,
-    gauges: Vec<(&'static str, &'static str, f64)>,
-    conditions: Conditions,
-}
-
-impl Now {
-    fn read(app: &App) -> Now {
-        let mut now = Now { counters: Vec::new(), gauges: Vec::new(), conditions: conditions::now(app) };
-        now.process();
-        let ready = f64::from(app.phase() == crate::app::Phase::Ready);
-        now.gauge("sarsen_ready", "Whether requests are to be sent here, as /-/ready says", ready);
-        for (gate, names) in [
-            (&app.queries, ["sarsen_queries_running", "sarsen_queries_waiting", "sarsen_queries_refused"]),
-            (&app.writes, ["sarsen_writes_running", "sarsen_writes_waiting", "sarsen_writes_refused"]),
-        ] {
-            now.gauge(names[0], "Requests that have their turn", gate.taken() as f64);
-            now.gauge(names[1], "Requests that wait for their turn", gate.waiting() as f64);
-            now.counter(names[2], "Requests sent away after waiting in vain", gate.refused() as f64);
-        }
-        let dropped = crate::stderr::dropped() as f64;
-        now.counter("sarsen_log_lines_dropped", "Log lines that standard error did not take", dropped);
-        if let Some(expiry) = app.security.expiry() {
-            let help = "When the first of this node's certificates from files ends";
-            now.gauge("sarsen_certificate_expiry_timestamp_seconds", help, expiry.at_s as f64);
-        }
-        let bodies = app.bodies.taken() * crate::http::body::STEP;
-        now.gauge("sarsen_write_bodies_bytes", "Memory of bodies of writes under way", bodies as f64);
-        if let Some(db) = app.opened() {
-            now.storage(&db.engine.stats());
-        }
-        now
-    }
-
-    fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.counters.push((name, help, value));
-    }
-
-    fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.gauges.push((name, help, value));
-    }
-
-    fn storage(&mut self, s: &storage::Stats) {
-        for (name, help, value) in [
-            ("sarsen_storage_series", "Series in memory", s.series),
-            ("sarsen_storage_head_samples", "Samples in memory", s.head_samples),
-            ("sarsen_storage_head_bytes", "Memory of series and their samples, roughly", s.head_bytes),
-            ("sarsen_storage_blocks", "Blocks on disk", s.blocks),
-            ("sarsen_storage_block_bytes", "Bytes of all blocks", s.block_bytes),
-            ("sarsen_storage_block_samples", "Samples in all blocks", s.block_samples),
-            ("sarsen_wal_segments", "Segments of the write-ahead log", s.wal_segments),
-            (
-                "sarsen_wal_pending_bytes",
-                "Bytes appended to the log that are not yet fsynced",
-                s.wal_pending_bytes,
-            ),
-            ("sarsen_storage_read_only", "Whether writes are refused", u64::from(s.read_only.is_some())),
-            ("sarsen_storage_suspect", "Damaged places found while opening", s.suspect.len() as u64),
-        ] {
-            self.gauge(name, help, value as f64);
-        }
-        for (name, help, value) in [
-            ("sarsen_storage_series_created", "Series created", s.series_created),
-            ("sarsen_storage_series_dropped", "Idle series dropped from memory", s.series_dropped),
-            ("sarsen_storage_out_of_order_samples", "Samples that came late", s.out_of_order),
-            ("sarsen_wal_bytes", "Bytes appended to the write-ahead log", s.wal_bytes),
-            ("sarsen_wal_commits", "Commits of the log, one fsync each", s.wal_commits),
-            ("sarsen_storage_flushes", "Flushes of memory to blocks", s.flushes),
-            ("sarsen_storage_blocks_expired", "Blocks removed by retention", s.blocks_expired),
-            ("sarsen_storage_flushed_bytes", "Bytes of the blocks that flushes wrote", s.flushed_bytes),
-            ("sarsen_storage_blocks_merged", "Blocks that were merged to larger ones", s.blocks_merged),
-            ("sarsen_storage_merged_bytes", "Bytes of the blocks that came out of merging", s.merged_bytes),
-        ] {
-            self.counter(name, help, value as f64);
-        }
-    }
-
-    /// Adds the standard `process_…` metrics of Prometheus client libraries.
-    fn process(&mut self) {
-        let Some(p) = crate::process::Usage::read() else { return };
-        self.counter("process_cpu_seconds", "User and system CPU time", p.cpu_seconds);
-        self.gauge("process_resident_memory_bytes", "Resident memory", p.resident_bytes as f64);
-        self.gauge("process_virtual_memory_bytes", "Virtual memory", p.virtual_bytes as f64);
-        self.gauge("process_threads", "Threads", p.threads as f64);
-        self.gauge("process_start_time_seconds", "Start of the process, Unix time", p.start_seconds);
-        self.gauge("process_open_fds", "Open file descriptors", p.open_fds as f64);
-        self.gauge("process_max_fds", "Largest number of open file descriptors", p.max_fds as f64);
-    }
-}
-
-impl Collector for Now {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        for &(name, help, value) in &self.counters {
-            let metric = ConstCounter::new(value);
-            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
-        }
-        for &(name, help, value) in &self.gauges {
-            let metric = ConstGauge::new(value);
-            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
-        }
-        let help = "Whether a condition is so that a person must know of; the status has a sentence for each";
-        let mut family = encoder.encode_descriptor("sarsen_condition", help, None, MetricType::Gauge)?;
-        for condition in Condition::ALL {
-            let is_so = ConstGauge::new(u64::from(self.conditions.contains_key(condition)));
-            is_so.encode(family.encode_family(&[("condition", condition.word())])?)?;
-        }
-        let info = prometheus_client::metrics::info::Info::new([("version", VERSION)]);
-        let help = "The program that runs";
-        info.encode(encoder.encode_descriptor("sarsen_build", help, None, info.metric_type())?)
+    pub fn text(&self, node: NodeState) -> String {
+        let (mut text, mut now) = (String::new(), Registry::default());
+        now.register_collector(Box::new(snapshot::Snapshot::read(node)));
+        encode_registry(&mut text, &self.registry).expect("BUG: writing to memory failed");
+        encode(&mut text, &now).expect("BUG: writing to memory failed");
+        text
     }
 }

@@ -2,13 +2,12 @@
 
 use super::open::reached_at;
 use super::token::Token;
-use crate::app::VERSION;
+use crate::VERSION;
 use crate::config::{self, Config};
 use cluster::view::View;
 use std::io::Write;
 use std::net::{Ipv6Addr, SocketAddr};
 
-/// Prints the banner to standard output.
 pub fn print(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: &Token) {
     let text = text(config, scheme, address, view, token);
     // Ignore errors: a closed standard output must not stop the node.

@@ -6,14 +6,14 @@
 //!
 //! The data directory is locked from the boot step onwards.
 
-use super::random;
 use super::token::{self, Token};
-use crate::app::{App, VERSION};
-use crate::config::{Auto, Bytes, Config, Durability, Listen, Retention, Secret};
-use crate::{namespaces, process, time};
+use crate::app::App;
+use crate::config::{Auto, Bytes, Config, Listen, Secret};
+use crate::{VERSION, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
+use database::{namespaces, random};
 use disk::{RealVfs, Vfs};
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
@@ -22,17 +22,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Interval between progress log lines while the engine opens.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
-const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
+const SHARDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A started node: a cluster member with an open engine.
 pub struct Open {
     pub cluster: Arc<cluster::node::Node>,
     pub engine: Arc<storage::Engine>,
-    /// The cluster's join token.
     pub token: Token,
     /// The `host:port` at which clients reach this node.
     pub http_address: String,
@@ -44,13 +42,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let config = &app.config;
     let dir = &config.data_dir;
     vfs.create_dir_all(dir).with_context(|| {
-        format!("the data directory {} cannot be made; choose another with --data-dir", dir.display())
+        format!("the data directory {} cannot be created; choose another with --data-dir", dir.display())
     })?;
     let existing = storage::identity::peek(&*vfs, dir)?;
     let token = token::choose(config, existing.is_some(), random)?;
     let mut options = cluster_options(app, address, token.secret())?;
     let http_address = options.http_address.clone();
-    let is_new = !token::is_kept(dir, token.secret());
+    let is_new = !token::is_saved(dir, token.secret());
     options.token_is_new = is_new && token::path(dir).exists();
     let reported = Arc::new(OnceLock::new());
     options.report = report(reported.clone());
@@ -60,12 +58,14 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         disk: id.disk,
         shards: id.shards,
     });
-    let starting = cluster::runtime::start(options, vfs.clone(), existing).await.map_err(explained)?;
+    let tls = app.security.peer_tls(config, token.secret(), &app.clock);
+    let starting =
+        cluster::runtime::start(options, tls, vfs.clone(), existing).await.map_err(add_listen_advice)?;
     let handle = starting.handle();
     app.identified(handle.clone());
-    let boot = starting.joined().await.map_err(explained)?;
+    let boot = starting.joined().await.map_err(add_listen_advice)?;
     if is_new {
-        keep_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
+        save_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
     }
     let directory = boot.directory();
     let identity = storage::Identity {
@@ -79,36 +79,36 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &view))
     };
     let engine = tokio::select! {
-        opened = opening => opened.context("opening the data was stopped by a bug")??,
+        opened = opening => opened.context("a bug caused a panic while opening the database")??,
         stop = boot.failed() => return Err(stop.into()),
     };
     if reported.set(Arc::downgrade(&engine)).is_err() {
         unreachable!("BUG: the data is opened once");
     }
-    let cluster = boot.serve(engine.clone()).await.map_err(explained)?;
-    await_share(app, &cluster).await;
+    let cluster = boot.serve(engine.clone()).await.map_err(add_listen_advice)?;
+    await_shards(app, &cluster).await;
     Ok(Open { cluster, engine, token, http_address })
 }
 
 /// Saves a new token in the data directory. A node that has just created or joined a cluster has the right token and
 /// saves it at once. A restarting member may have been given a wrong token, so it replaces the saved token only after
 /// a peer has accepted it.
-fn keep_token(
+fn save_token(
     dir: &Path,
     token: &Secret,
     node: &cluster::node::Handle,
-    comes_back: bool,
+    is_restart: bool,
 ) -> anyhow::Result<()> {
-    if !comes_back {
-        return token::keep(dir, token);
+    if !is_restart {
+        return token::save(dir, token);
     }
     let (dir, token, node) = (dir.to_owned(), token.clone(), node.clone());
     tokio::spawn(async move {
         node.accepted().await;
-        if let Err(error) = token::keep(&dir, &token) {
+        if let Err(error) = token::save(&dir, &token) {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "the join token has to be given at the next start, too"
+                "cannot save the join token; give it again at the next start"
             );
         }
     });
@@ -117,11 +117,11 @@ fn keep_token(
 
 /// Waits until this node is assigned shards, the cluster has data, or the timeout expires. Serving earlier could let
 /// the cluster's first write fix a placement that excludes this node. A standby node gets no shards and does not wait.
-async fn await_share(app: &App, cluster: &cluster::node::Node) {
+async fn await_shards(app: &App, cluster: &cluster::node::Node) {
     if app.config.standby {
         return;
     }
-    let deadline = Instant::now() + SHARE_TIMEOUT;
+    let deadline = Instant::now() + SHARDS_TIMEOUT;
     let waits = || {
         let view = cluster.view();
         !view.has_data && view.held_by(view.me).is_empty()
@@ -141,12 +141,12 @@ fn report(engine: Arc<OnceLock<Weak<storage::Engine>>>) -> Arc<dyn Fn() -> NodeR
             engine.map_or((0, 0), |engine| (engine.series_count(), engine.data_bytes()));
         let (now, used) = (Instant::now(), process::Usage::read().map_or(0.0, |usage| usage.cpu_seconds));
         let (then, used_then) = std::mem::replace(&mut *before.lock(), (now, used));
-        let share = (used - used_then) / (now - then).as_secs_f64().max(0.001) / crate::app::cpus() as f64;
+        let share = (used - used_then) / (now - then).as_secs_f64().max(0.001) / process::cpus() as f64;
         NodeReport { series, data_bytes, load_permille: (share * 1000.0) as u32, ..NodeReport::default() }
     })
 }
 
-fn explained(error: cluster::node::Error) -> anyhow::Error {
+fn add_listen_advice(error: cluster::node::Error) -> anyhow::Error {
     match &error {
         cluster::node::Error::Listen { .. } => anyhow::anyhow!(
             "{error}. Each of several nodes on one machine needs its own --cluster-listen, --http-listen and --data-dir"
@@ -155,7 +155,6 @@ fn explained(error: cluster::node::Error) -> anyhow::Error {
     }
 }
 
-/// Builds the cluster node's options from the configuration.
 fn cluster_options(
     app: &Arc<App>,
     address: SocketAddr,
@@ -172,13 +171,12 @@ fn cluster_options(
     let host = reached.rsplit_once(':').map_or("", |(host, _)| host);
     if is_unspecified(host) {
         bail!(
-            "other nodes cannot reach {reached}: say with --cluster-advertise HOST:PORT which address of this machine they are to use"
+            "other nodes cannot reach {reached}: set --cluster-advertise HOST:PORT to a reachable address of this machine"
         );
     }
     options.http_address = http_address(address, host);
     options.join = config.join.0.clone();
     options.token = Some(token.reveal().to_string());
-    options.tls = app.security.between_nodes(config, token, &app.clock);
     options.zone = config.zone.0.clone();
     options.capacity = config.capacity.get();
     options.standby = config.standby;
@@ -199,13 +197,13 @@ fn cluster_options(
     options.fork = config.fork.as_ref().map(|name| name.0.clone());
     let security = app.security.clone();
     options.is_open = Arc::new(move || security.web().is_open());
-    let (app, told) = (app.clone(), Mutex::new(String::new()));
+    let (app, last_step) = (app.clone(), Mutex::new(String::new()));
     options.progress = Arc::new(move |step| {
-        let mut told = told.lock();
-        if *told != step {
+        let mut last_step = last_step.lock();
+        if *last_step != step {
             tracing::info!(step, "starting");
             app.progress(&step, 0, 0);
-            *told = step;
+            *last_step = step;
         }
     });
     Ok(options)
@@ -233,7 +231,7 @@ fn open_engine(
     let mut options = storage_options(&app.config, &view.namespace(), &*vfs)?;
     // With one node or a replication factor of 1, no other node has a copy of this data.
     options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
-    options.retention_bytes = retention_bytes(&app.config, view);
+    options.retention_bytes = namespaces::size_limit(app.config.retention_bytes.0, view);
     options.identity = Some(identity);
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
@@ -256,15 +254,9 @@ pub fn storage_options(
 ) -> anyhow::Result<storage::Options> {
     let limits = &config.limits;
     let memory = process::memory_bytes().unwrap_or(4 << 30);
-    vfs.create_dir_all(&config.data_dir).with_context(|| {
-        format!(
-            "the data directory {} cannot be made; choose another with --data-dir",
-            config.data_dir.display()
-        )
-    })?;
     let total = vfs.space(&config.data_dir)?.total;
     let mut options = storage::Options::new(&config.data_dir, random);
-    options.future_max_ms = i64::try_from(limits.future_max.as_millis()).unwrap_or(i64::MAX);
+    options.future_max_ms = time::millis(limits.future_max);
     options.retention_grace_ms = u64::try_from(config.retention_grace.as_millis()).unwrap_or(u64::MAX);
     options.series_max = limits.series_max.or(|| memory / 2 / 2048);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
@@ -273,30 +265,8 @@ pub fn storage_options(
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes((memory / 32).max(16 << 20))).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
-    options.retention_ms = retention_ms(namespaces::retention(namespace));
-    options.durability = durability(namespaces::durability(namespace));
+    (options.retention_ms, options.durability) = namespaces::storage_settings(namespace);
     Ok(options)
-}
-
-/// Converts a retention to the engine's form, in which `None` means forever.
-pub fn retention_ms(retention: Retention) -> Option<i64> {
-    match retention {
-        Retention::Forever => None,
-        Retention::Millis(ms) => Some(ms),
-    }
-}
-
-/// Returns the engine's size limit. With several nodes there is none, because repair would restore the removed data.
-pub fn retention_bytes(config: &Config, view: &View) -> Option<u64> {
-    Some(config.retention_bytes.0).filter(|bytes| *bytes > 0 && view.nodes.len() == 1)
-}
-
-/// Converts a durability setting to the engine's type.
-pub fn durability(durability: Durability) -> storage::Durability {
-    match durability {
-        Durability::Fsync => storage::Durability::Fsync,
-        Durability::Interval => storage::Durability::Interval(Duration::from_millis(200)),
-    }
 }
 
 /// Returns the address that other nodes should use to reach this node.
@@ -310,6 +280,7 @@ pub fn reached_at(listen: &Listen, advertise: &Auto<Listen>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Durability, Retention};
 
     #[test]
     fn a_copy_is_opened_as_the_namespace_says_not_as_its_node_is_configured() {

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Engine configuration.
 #[derive(Clone)]
 pub struct Options {
     pub dir: PathBuf,
@@ -16,7 +15,7 @@ pub struct Options {
     pub identity: Option<Identity>,
     /// Age beyond which samples are rejected and hidden. `None` keeps them forever.
     pub retention_ms: Option<i64>,
-    /// Maximum total size of the blocks. See [`super::Engine::keep_bytes`].
+    /// Maximum total size of the blocks. See [`super::Engine::set_size_limit`].
     pub retention_bytes: Option<u64>,
     /// Running time for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,
@@ -127,7 +126,6 @@ pub struct Stats {
     pub series_created: u64,
     /// Idle or deleted series dropped from memory.
     pub series_dropped: u64,
-    /// Current number of WAL segments.
     pub wal_segments: u64,
     /// Total bytes appended to the WAL.
     pub wal_bytes: u64,
@@ -135,7 +133,6 @@ pub struct Stats {
     pub wal_pending_bytes: u64,
     /// WAL commits, each with one fsync.
     pub wal_commits: u64,
-    /// Current number of blocks.
     pub blocks: u64,
     pub block_bytes: u64,
     pub block_samples: u64,

@@ -2,7 +2,7 @@
 
 use super::Engine;
 use super::append::Origin;
-use super::read::Places;
+use super::read::Cursors;
 use model::{
     Appended, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels, Replica,
     Samples, SealedBlocks, SeriesId, Shard, TimeRange,
@@ -27,16 +27,16 @@ impl Replica for Engine {
     }
 
     fn deleted(&self) -> i64 {
-        self.deleted.read().made()
+        self.deleted.read().applied()
     }
 
     fn delete(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<(), Error> {
-        Ok(self.make_deletions(upto, deletions)?)
+        Ok(self.apply_deletions(upto, deletions)?)
     }
 
     fn commit(&self) -> Result<(), Error> {
         Engine::commit(self)?;
-        self.check_logged()
+        self.wal.health.check_logged()
     }
 
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {
@@ -67,16 +67,16 @@ impl Replica for Engine {
         debug_assert!(series.is_sorted(), "BUG: series must be sorted by id");
         let bytes_max = bytes_max.min(EXPORT_BYTES_MAX);
         let mut found = Vec::new();
-        let mut gather = self.gather(range, true, &mut found);
+        let mut collector = self.collector(range, true, &mut found);
         let (head, blocks) = self.view_shard(self.shard(shard)?, range, |head| {
-            gather.head(head, series.iter().filter_map(|&id| head.find(id)))
+            collector.head(head, series.iter().filter_map(|&id| head.find(id)))
         });
         head?;
         for block in &blocks {
-            gather.block(block, 0..block.series_count(), |id| series.binary_search(&id).is_ok())?;
+            collector.block(block, |id| series.binary_search(&id).is_ok())?;
         }
         found.sort_unstable_by_key(|series| series.id);
-        let (mut places, mut samples) = (Places::default(), Samples::default());
+        let (mut places, mut samples) = (Cursors::default(), Samples::default());
         let (mut bytes, mut exported) = (bytes_of(into), false);
         for series in &found {
             // Always export at least one series, to guarantee progress.
@@ -95,17 +95,11 @@ impl Replica for Engine {
     fn labels_of(&self, id: SeriesId, into: &mut Vec<u8>) -> bool {
         let Ok(shard) = self.shard(id.shard(self.options.shards)) else { return false };
         let state = shard.state.lock();
-        match state.head.find(id) {
-            Some(slot) => {
-                state.head.labels_bytes(slot, into);
-                true
-            }
-            None => false,
-        }
+        state.head.find(id).map(|slot| state.head.labels_bytes(slot, into)).is_some()
     }
 
     fn damage(&self) -> Vec<Damage> {
-        self.damages()
+        self.damage.list(&self.shards)
     }
 
     fn is_at_series_limit(&self) -> bool {
@@ -116,8 +110,8 @@ impl Replica for Engine {
         self.read_only().is_some()
     }
 
-    fn mended(&self, number: u64) -> Result<(), Error> {
-        Ok(self.mend(number)?)
+    fn mark_repaired(&self, number: u64) -> Result<(), Error> {
+        Ok(self.damage.mark_repaired(number)?)
     }
 
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {

@@ -7,9 +7,9 @@
 
 use super::network::Machine;
 use super::world::Out;
-use cluster::placement::{NodeId, ReplicaState};
-use cluster::safety::{Safety, assess};
-use cluster::view::View;
+use cluster_core::placement::{NodeId, ReplicaState};
+use cluster_core::safety::{Safety, assess};
+use cluster_core::view::View;
 use model::Shard;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -72,7 +72,7 @@ impl Claim {
                 let gone: Vec<NodeId> = all.iter().copied().filter(|node| is_gone(*node)).collect();
                 (all.len() - gone.len() <= all.len() / 2 + 1).then(|| {
                     format!(
-                        "says that any one node can go, and {gone:?} of {all:?}, who hold {shard:?}, are silent for more than {KNOWN_MS} ms"
+                        "reports SAFE, but {gone:?} of {all:?}, which hold {shard:?}, are silent for more than {KNOWN_MS} ms"
                     )
                 })
             })

@@ -4,12 +4,12 @@ use crate::clients::Answer;
 use crate::node::{Host, Process};
 use crate::operator::{self, Order};
 use crate::world::Out;
-use cluster::control::ControlError;
-use cluster::jobs::Kind;
-use cluster::node::performer::Performer;
-use cluster::node::{Error, Node};
-use cluster::state::{Command, Outcome};
-use cluster::view::Health;
+use cluster_control::ControlError;
+use cluster_core::jobs::Kind;
+use cluster_core::state::{Command, Outcome};
+use cluster_core::view::Health;
+use cluster_node::performer::Performer;
+use cluster_node::{Error, Node};
 
 impl Process {
     /// Proposes a command and ignores the result. The administrator watches the views instead.
@@ -61,7 +61,7 @@ pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
     let is_new = matches!(&result, Ok(Outcome::Record { id, .. }) if began(id))
         || view.gone.values().any(|gone| gone.at_ms == at_ms);
     let is_repeated = result.is_ok() && !is_new;
-    let is_stale = result.as_ref().is_err_and(|error| error.to_string().contains("decided on under epoch"));
+    let is_stale = result.as_ref().is_err_and(|error| error.to_string().contains("is based on epoch"));
     host.later(move |_, out| {
         out.env.operated.repeated += u64::from(is_repeated);
         out.env.operated.stale += u64::from(is_stale);

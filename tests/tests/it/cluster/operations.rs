@@ -35,7 +35,7 @@ fn refused(node: &Member, arguments: &[&str]) -> String {
 /// Asserts that a command which declares a running node lost is refused.
 fn is_not_lost(at: &Member, arguments: &[&str]) {
     let why = refused(at, arguments);
-    assert!(why.contains("answers, and only one that does not is lost"), "{why}");
+    assert!(why.contains("answers, so it cannot be declared lost"), "{why}");
 }
 
 /// Returns the entry for `address` in the cluster status of the node `at`.
@@ -135,7 +135,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     watch(&cluster.nodes[0], "3");
     let mut process = leaves.process.take().expect("it runs");
     assert_eq!(process.await_end().code(), Some(14));
-    assert!(process.output().contains("was removed from the cluster"), "{}", process.output());
+    assert!(process.output().contains("removed from the cluster"), "{}", process.output());
     cluster.await_safe();
 
     // Kill another node and replace it with a newly joined one.
@@ -212,7 +212,7 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
         request_operation(&cluster.nodes[0], "heal", &serde_json::json!({ "node": fourth, "epoch": old }));
     let said = body["error"].as_str().unwrap_or_default();
     assert!(
-        status == 409 && said.contains(&format!("epoch {old} ")) && said.contains("look again"),
+        status == 409 && said.contains(&format!("epoch {old} ")) && said.contains("review the plan"),
         "{body}"
     );
     says(&cluster.nodes[1], &["cluster", "heal", &fourth]);

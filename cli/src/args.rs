@@ -1,0 +1,301 @@
+//! Command-line arguments. clap prints the doc comments in this file as help text.
+
+use crate::{Output, profile};
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+/// The subcommands that talk to a running node.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Run PromQL queries, and list series and labels.
+    #[command(subcommand)]
+    Query(QueryCommand),
+    /// Show whether the data is safe, and the status of the cluster and of one node.
+    Status(Remote),
+    /// Show nodes and shard placement; add, drain, remove and replace nodes.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// List, watch, pause and cancel cluster jobs.
+    #[command(subcommand)]
+    Jobs(JobsCommand),
+    /// List namespaces and change their settings.
+    #[command(subcommand)]
+    Ns(NsCommand),
+    /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
+    Snapshot {
+        /// A new directory on the node's machine [default: under snapshots/ in its data directory]
+        #[arg(value_name = "DIR")]
+        to: Option<PathBuf>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Delete the stored samples of matching series from all nodes. Later writes are not affected. Requires http_delete_series on the node.
+    Delete {
+        /// Selectors, such as 'up{job="node"}'
+        #[arg(required = true, value_name = "SELECTOR")]
+        selectors: Vec<String>,
+        #[command(flatten)]
+        between: TimeRangeArgs,
+        /// Count the matching samples without deleting them
+        #[arg(long)]
+        dry_run: bool,
+        /// Confirm the deletion
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+/// The node to connect to, and the output format.
+#[derive(Debug, Args)]
+pub struct Remote {
+    /// Address of the node [env: SARSEN_URL]
+    #[arg(long, default_value = profile::url(), value_name = "URL")]
+    pub url: String,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    pub output: Output,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Create a cluster on a node that is waiting to join one (--join).
+    Create(Remote),
+    /// List the nodes.
+    Nodes(Remote),
+    /// List the nodes that hold each shard.
+    Placement(Remote),
+    /// List the under-replicated and unavailable shards.
+    Shards {
+        /// List healthy shards too
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Move a share of the shard copies to a node.
+    Add(NodeJob),
+    /// Move all copies off a node. It stays a member, and `add` fills it again.
+    Drain(NodeJob),
+    /// Declare an unreachable node lost and rebuild its copies on other nodes now. It may return later.
+    Heal(NodeJob),
+    /// Drain a node and then remove it permanently.
+    Remove {
+        /// Node id, or a unique prefix of it
+        #[arg(value_name = "ID")]
+        node: String,
+        /// The node will never return: remove it now and rebuild its copies from other nodes
+        #[arg(long)]
+        lost: bool,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// Move a node's copies to a new node, and remove the old one permanently.
+    Replace {
+        /// The node to remove
+        #[arg(value_name = "OLD-ID")]
+        old: String,
+        /// The replacement, which must already have joined
+        #[arg(value_name = "NEW-ID")]
+        new: String,
+        /// The old node will never return: remove it now and rebuild its copies from other nodes
+        #[arg(long)]
+        lost: bool,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// Redistribute copies according to the nodes' failure domains and capacities.
+    Rebalance {
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// Show, pause or resume the automatic healing of lost nodes.
+    #[command(subcommand)]
+    Autopilot(AutopilotCommand),
+    /// Change the number of copies of each shard.
+    ReplicationFactor {
+        /// Copies of each shard
+        #[arg(value_name = "N")]
+        factor: u8,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AutopilotCommand {
+    /// Show whether the autopilot is active, or why it is not.
+    Status(Remote),
+    /// Stop declaring nodes lost, for example before network maintenance. Healing that has started continues.
+    Pause(Remote),
+    /// Resume declaring unreachable nodes lost.
+    Resume(Remote),
+}
+
+#[derive(Debug, Args)]
+pub struct NodeJob {
+    /// Node id, or a unique prefix of it
+    #[arg(value_name = "ID")]
+    pub node: String,
+    #[command(flatten)]
+    pub options: JobOptions,
+}
+
+/// Options of a cluster operation.
+#[derive(Debug, Args)]
+pub struct JobOptions {
+    /// Show the plan without applying it: each move with its reason, size and live copies
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not wait for the job. By default, a terminal shows its progress, and Ctrl-C leaves it running
+    #[arg(long)]
+    pub detach: bool,
+    #[command(flatten)]
+    pub remote: Remote,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum JobsCommand {
+    /// List active and recently finished jobs.
+    List(Remote),
+    /// Show a job's progress until it ends. Exit code 1 if it failed or was cancelled.
+    Watch(JobArgs),
+    /// Pause a job. Moves in progress finish, and no new ones start.
+    Pause(JobArgs),
+    /// Resume a paused job.
+    Resume(JobArgs),
+    /// Cancel a job and undo it where possible: a draining node accepts copies again.
+    Cancel(JobArgs),
+    /// Limit the rate at which each node copies data, across all jobs.
+    Throttle {
+        /// Bytes per second, such as 32MiB, or `default` for each node's own limit
+        #[arg(value_name = "RATE")]
+        rate: String,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct JobArgs {
+    /// Job id, as shown by `sarsen jobs list`
+    #[arg(value_name = "ID")]
+    pub id: u64,
+    #[command(flatten)]
+    pub remote: Remote,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum NsCommand {
+    /// List the namespaces and their settings.
+    List(Remote),
+    /// Change the given settings, keep the others, and show the changes.
+    Apply {
+        /// The namespace
+        #[arg(required_unless_present = "file")]
+        name: Option<String>,
+        /// Settings to change, such as retention=30d or write_consistency=all
+        #[arg(value_name = "SETTING=VALUE", requires = "name")]
+        settings: Vec<String>,
+        /// YAML file with settings by namespace
+        #[arg(short, long, value_name = "FILE", conflicts_with = "name")]
+        file: Option<PathBuf>,
+        /// Show the changes without applying them
+        #[arg(long)]
+        dry_run: bool,
+        /// Confirm a shorter retention, which hides samples
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Delete expired samples from all nodes now, instead of after `retention_grace`.
+    Purge {
+        /// Confirm the deletion
+        #[arg(long)]
+        yes: bool,
+        /// Trust the nodes' clocks, even if other evidence contradicts them
+        #[arg(long)]
+        trust_clock: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Delete a namespace with its samples.
+    Delete {
+        /// The namespace
+        name: String,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+/// Times of a lookup or query: `now`, `now-1h30m`, RFC 3339, or Unix seconds.
+#[derive(Debug, Args)]
+pub struct TimeRangeArgs {
+    /// Start time: `now-1h`, RFC 3339, or Unix seconds
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub start: Option<String>,
+    /// End time, in the same formats
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub end: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct RangeQuery {
+    /// PromQL
+    pub expr: String,
+    #[command(flatten)]
+    pub between: TimeRangeArgs,
+    /// Interval between points, such as 30s [default: about 250 points in the range]
+    #[arg(long, value_name = "DURATION")]
+    pub step: Option<String>,
+    #[command(flatten)]
+    pub remote: Remote,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum QueryCommand {
+    /// Evaluate an expression at a single time.
+    Instant {
+        /// PromQL
+        expr: String,
+        /// Evaluation time: `now-1h`, RFC 3339, or Unix seconds [default: now]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        time: Option<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Evaluate an expression over a range [default: the last hour].
+    Range(RangeQuery),
+    /// Evaluate an expression and show the cost of each subexpression.
+    Explain(RangeQuery),
+    /// List the series that match selectors.
+    Series {
+        /// Selectors, such as 'up{job="node"}'
+        #[arg(required = true)]
+        selectors: Vec<String>,
+        #[command(flatten)]
+        between: TimeRangeArgs,
+        /// Maximum number of series
+        #[arg(long)]
+        limit: Option<u64>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// List label names, or the values of one label.
+    Labels {
+        /// List the values of this label
+        name: Option<String>,
+        /// Consider only series that match this selector
+        #[arg(long = "match", value_name = "SELECTOR")]
+        selectors: Vec<String>,
+        #[command(flatten)]
+        between: TimeRangeArgs,
+        /// Maximum number of names or values
+        #[arg(long)]
+        limit: Option<u64>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}

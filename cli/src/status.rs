@@ -1,0 +1,56 @@
+//! `sarsen status`. The first line of output says whether the data is safe.
+
+use crate::args::Remote;
+use crate::{Output, cluster, http, print_json, read, table};
+use serde_json::Value;
+
+pub fn run(remote: &Remote) -> anyhow::Result<()> {
+    let mut data = http::status(&remote.url, "/api/v1/status/node")?;
+    let node: api::NodeStatus = read(&data)?;
+    // A node that is starting or waiting to join has no cluster status yet.
+    let cluster = match node.state {
+        api::Phase::Starting | api::Phase::Waiting => None,
+        _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?),
+    };
+    if remote.output == Output::Json {
+        if let (Some(data), Some(Value::Object(cluster))) = (data.as_object_mut(), cluster) {
+            data.extend(cluster);
+        }
+        return print_json(&data);
+    }
+    let cluster: Option<api::ClusterStatus> = cluster.as_ref().map(read).transpose()?;
+    match &cluster {
+        Some(cluster) => cluster::print_summary(cluster)?,
+        None => println!("{}: {}\n", node.state.word().to_uppercase(), node.reason),
+    }
+    let durability = match node.durability.as_str() {
+        "interval" => "interval (acknowledged before the fsync: a power cut can lose 200 ms)",
+        _ => "fsync (acknowledged means durable)",
+    };
+    let mut rows = vec![
+        ("state", format!("{} ({})", node.state.word(), node.reason)),
+        ("version", node.version),
+        ("uptime", table::seconds(node.uptime_seconds)),
+        ("data", node.data_dir),
+        ("retention", node.retention),
+        ("durability", durability.to_string()),
+        ("memory", table::bytes(node.resident_bytes.unwrap_or(0))),
+    ];
+    rows.extend(cluster.iter().flat_map(cluster::healing));
+    if let Some(storage) = node.storage {
+        let blocks = format!("{} ({})", storage.blocks, table::bytes(storage.block_bytes));
+        rows.extend([
+            ("series", format!("{} in memory", storage.series)),
+            ("samples", format!("{} in memory, {} in blocks", storage.head_samples, storage.block_samples)),
+            ("blocks", blocks),
+            ("log", format!("{} segments", storage.wal_segments)),
+        ]);
+        rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
+    }
+    let mut rows: Vec<Vec<String>> =
+        rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
+    // Skip the damage condition: each damaged location already has its own row.
+    let conditions = node.conditions.into_iter().filter(|found| found.condition != "damage");
+    rows.extend(conditions.map(|found| vec![found.condition, found.text]));
+    Ok(table::print(&["NODE", &remote.url], &rows)?)
+}

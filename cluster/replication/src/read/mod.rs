@@ -1,0 +1,59 @@
+//! Quorum reads: presents the replicas of all shards as a single data source.
+//!
+//! ```text
+//!   ClusterSource ─► Request ─► Select / Lookup ──► Coordinator        chooses replicas and counts the quorum
+//!                                │        │
+//!                  local replica ┘        └ requests ──► serve (on the peer) ──► the peer's replica
+//!                    lazily, with a                      digests, or rows
+//!                    digest per series
+//!                         └──────── compared ─── differing series are fetched ──► Set
+//! ```
+//!
+//! A majority read must see every acknowledged sample, but replicas are almost always identical. So one replica is read
+//! lazily, as on a single node, and the others are compared with it as coarsely as possible: first by cached digests of
+//! a shard over minutes or hours ([`summary`]), then, where those differ, by per-series digests. Rows are transferred
+//! only for series that differ or are missing.
+//!
+//! [`Coordinator`] counts responses without looking at their content. [`Select`] and [`Lookup`] handle the content.
+//! [`ClientRead`] retries them when the placement changes. [`ClusterSource`] performs the effects on the query's thread.
+//!
+//! Invariants:
+//!
+//! - A response counts for a shard only if it is complete, has the same placement epoch, and comes from a replica that
+//!   holds the shard undamaged.
+//! - Rows are accepted only under series ids that this node computed from their labels.
+//! - The number of bytes buffered from other nodes is bounded.
+
+mod answer;
+mod attempts;
+mod coordinator;
+mod digests;
+mod executor;
+mod hedge_delay;
+mod lookup;
+mod own;
+mod packed;
+pub mod request;
+mod select;
+mod serve;
+mod set;
+mod source;
+mod summary;
+mod union;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+pub use coordinator::{Answer, Coordinator, Event as Heard, FailureReason, Mode, Outcome, Plan, ReplicaRead};
+pub use executor::{Executor, Inbox, Post};
+pub use hedge_delay::HedgeDelay;
+pub use lookup::Lookup;
+pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
+pub use request::{ClientRead, Options, Shared};
+pub use select::{Bounds, Effect, Event, Select};
+pub use serve::{Emit, Stop, serve};
+pub use set::Set;
+pub use source::{Asker, ClusterSource};
+pub use summary::{Piece, Summaries};
+pub use wire::{Body, Group, LookupKind, Question};

@@ -1,0 +1,99 @@
+//! Abnormal conditions of this node. The status, readiness, metrics and `/` endpoints all report this one list.
+//!
+//! Every condition is derived from the current state, so none can outlive its cause.
+
+use crate::Database;
+use cluster::safety;
+use cluster::view::View;
+use model::Replica;
+use std::collections::{BTreeMap, BTreeSet};
+
+macro_rules! conditions {
+    ($($(#[doc = $doc:literal])+ $name:ident = $word:literal,)+) => {
+        /// An abnormal state that an operator should know about.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Condition {
+            $($(#[doc = $doc])+ $name,)+
+        }
+
+        impl Condition {
+            pub const ALL: &[Condition] = &[$(Condition::$name,)+];
+
+            /// Returns the condition's name in JSON and metrics.
+            pub fn word(self) -> &'static str {
+                match self {
+                    $(Condition::$name => $word,)+
+                }
+            }
+        }
+    };
+}
+
+conditions! {
+    /// The node rejects writes, and still answers queries.
+    ReadOnly = "read_only",
+    /// This machine's clock disagrees with other evidence.
+    ClockDoubted = "clock_doubted",
+    /// The retention was recently shortened, and the hidden samples can still be restored.
+    RetentionShortened = "retention_shortened",
+    /// Samples on this node's disk are damaged or missing.
+    Damage = "damage",
+    /// The node rejects new series.
+    SeriesLimit = "series_limit",
+    /// Background work panicked and has not succeeded since.
+    WorkRestarted = "work_restarted",
+    /// The HTTP port is reachable from the network and has no authentication.
+    Unauthenticated = "unauthenticated",
+    /// Some nodes require credentials, and others do not.
+    OpenNode = "open_node",
+    /// Connections between nodes are not encrypted.
+    Unencrypted = "unencrypted",
+    /// A certificate file expires soon or has expired.
+    CertificateExpiring = "certificate_expiring",
+    /// Files with certificates or credentials have changed, and cannot be used.
+    CredentialsInvalid = "credentials_invalid",
+}
+
+/// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.
+pub type Conditions = BTreeMap<Condition, String>;
+
+impl Database {
+    /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
+    pub fn conditions(&self) -> Conditions {
+        let series_limit = self.engine.is_at_series_limit().then(|| {
+            let count = self.engine.series_count();
+            format!("this node has {count} active series and rejects new ones; raise `limits.series_max`, or send fewer")
+        });
+        let all = [
+            (Condition::ReadOnly, self.engine.read_only()),
+            (Condition::RetentionShortened, self.shortening.message(&self.engine)),
+            (Condition::Damage, damage(&self.engine.damage())),
+            (Condition::SeriesLimit, series_limit),
+            (Condition::WorkRestarted, self.panicked_work.message()),
+            (Condition::OpenNode, open_nodes(&self.cluster.view())),
+        ];
+        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
+    }
+}
+
+/// Summarizes the damage, if any. Entries are deduplicated, because one damaged location may affect many shards.
+fn damage(found: &[model::Damage]) -> Option<String> {
+    let places: BTreeSet<&str> = found.iter().map(|damage| damage.what.as_str()).collect();
+    let first = places.first()?;
+    let more = match places.len() {
+        1 => String::new(),
+        count => format!("; and {} more, which `sarsen status` lists", count - 1),
+    };
+    Some(format!("samples on this node's disk are damaged or missing: {first}{more}"))
+}
+
+/// Counts the nodes that serve every client beside protected ones. Clients without credentials can read conditions, so
+/// the message names no address.
+fn open_nodes(view: &View) -> Option<String> {
+    let (open, all) = (safety::open_nodes(view).len(), view.nodes.len());
+    (open > 0).then(|| {
+        format!(
+            "{open} of {all} nodes serve all data without credentials, unlike the others; `sarsen cluster nodes` names them: restart them with --web-config-file"
+        )
+    })
+}

@@ -1,0 +1,125 @@
+//! A set of label values defined by a regular expression. It can test single values or drive an FST search.
+
+use fst::Automaton;
+use model::regex::{Anchored, Table};
+use regex_automata::dfa::Automaton as _;
+use regex_automata::util::primitives::StateID;
+use regex_automata::{Anchored as Anchor, Input};
+
+/// The label values that match a regular expression, or their complement.
+pub struct Values<'a> {
+    regex: &'a Anchored,
+    negated: bool,
+}
+
+impl<'a> Values<'a> {
+    /// Creates the set of values that match `regex`, or its complement if `negated`.
+    pub fn new(regex: &'a Anchored, negated: bool) -> Values<'a> {
+        Values { regex, negated }
+    }
+
+    #[inline]
+    pub fn contains(&self, value: &str) -> bool {
+        self.regex.is_match(value) != self.negated
+    }
+
+    /// Returns the sorted values if the expression is a list of literals and is not negated.
+    pub fn words(&self) -> Option<&'a [String]> {
+        self.regex.words().filter(|_| !self.negated)
+    }
+
+    /// Returns an automaton that accepts `prefix` followed by a value in the set, or `None` if the expression is too
+    /// complex.
+    pub(crate) fn automaton<'p>(&self, prefix: &'p [u8]) -> Option<Walk<'a, 'p>>
+    where
+        'a: 'p,
+    {
+        let (machine, start) = match self.regex.words() {
+            Some(words) => (Machine::Words(words), WalkState::Words { from: 0, to: words.len(), read: 0 }),
+            None => {
+                let table = self.regex.table()?;
+                let start = table.start_state_forward(&Input::new("").anchored(Anchor::Yes)).ok()?;
+                (Machine::Table(table), WalkState::State(start))
+            }
+        };
+        Some(Walk { machine, start, negated: self.negated, prefix })
+    }
+}
+
+/// See [`Values::automaton`].
+pub(crate) struct Walk<'a, 'p> {
+    machine: Machine<'a>,
+    /// State after the prefix, at the start of the value.
+    start: WalkState,
+    negated: bool,
+    prefix: &'p [u8],
+}
+
+#[derive(Clone, Copy)]
+enum Machine<'a> {
+    Table(&'a Table),
+    Words(&'a [String]),
+}
+
+/// Automaton state after reading part of a key.
+#[derive(Clone, Copy)]
+pub(crate) enum WalkState {
+    Prefix(usize),
+    State(StateID),
+    /// The range of literals that start with the `read` bytes of the value consumed so far.
+    Words {
+        from: usize,
+        to: usize,
+        read: usize,
+    },
+    Dead,
+}
+
+impl Automaton for Walk<'_, '_> {
+    type State = WalkState;
+
+    fn start(&self) -> WalkState {
+        if self.prefix.is_empty() { self.start } else { WalkState::Prefix(0) }
+    }
+
+    fn is_match(&self, reached: &WalkState) -> bool {
+        match (*reached, self.machine) {
+            (WalkState::State(state), Machine::Table(table)) => {
+                table.is_match_state(table.next_eoi_state(state)) != self.negated
+            }
+            // The words are sorted, so an exact match is first in the range.
+            (WalkState::Words { from, to, read }, Machine::Words(words)) => {
+                words[from..to].first().is_some_and(|word| word.len() == read) != self.negated
+            }
+            _ => false,
+        }
+    }
+
+    fn can_match(&self, reached: &WalkState) -> bool {
+        match (*reached, self.machine) {
+            (WalkState::Prefix(_), _) => true,
+            (WalkState::State(state), Machine::Table(table)) => self.negated || !table.is_dead_state(state),
+            (WalkState::Words { from, to, .. }, _) => self.negated || from < to,
+            _ => false,
+        }
+    }
+
+    fn accept(&self, reached: &WalkState, byte: u8) -> WalkState {
+        match (*reached, self.machine) {
+            (WalkState::Prefix(at), _) if self.prefix.get(at) == Some(&byte) => {
+                if at + 1 == self.prefix.len() { self.start } else { WalkState::Prefix(at + 1) }
+            }
+            (WalkState::State(state), Machine::Table(table)) => {
+                WalkState::State(table.next_state(state, byte))
+            }
+            (WalkState::Words { from, to, read }, Machine::Words(words)) => {
+                let words = &words[from..to];
+                let next = |word: &String| word.as_bytes().get(read).copied();
+                let before = words.partition_point(|word| next(word) < Some(byte));
+                let len = words[before..].partition_point(|word| next(word) == Some(byte));
+                WalkState::Words { from: from + before, to: from + before + len, read: read + 1 }
+            }
+            _ => WalkState::Dead,
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Verifies a whole block: first its checksums, then the consistency of its contents.
+
+use super::format::{Footer, PAGE, Section};
+use super::index::key;
+use super::order;
+use super::pages::retry_once;
+use super::reader::Reader;
+use super::samples::SampleCursor;
+use super::windows::WindowDigests;
+use crate::Result;
+use disk::File;
+use model::{Labels, Samples, SeriesKey, TimeRange};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+impl Reader {
+    /// Reads and verifies the whole file, failing at the first defect. `key` is the cluster's series id key, which is
+    /// needed to check the digest.
+    pub fn verify(&self, key: SeriesKey) -> Result<()> {
+        self.verify_bytes()?;
+        self.verify_contents(key)
+    }
+
+    /// Reads the whole file and verifies all checksums.
+    pub fn verify_bytes(&self) -> Result<()> {
+        self.verify_some(0, u64::MAX).map(|_| ())
+    }
+
+    /// Verifies the checksums of about `bytes_max` bytes starting at `from`, the offset where an earlier call stopped.
+    /// Returns the number of bytes read and whether the end was reached.
+    ///
+    /// Bypasses the cache, so that the disk is really read and no cached page is evicted.
+    pub fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
+        let file = retry_once(|| self.reopen_file()).map_err(|e| self.found(e))?;
+        let body = self.footer().body_len();
+        let mut buffer = vec![0; PAGE.min(body)];
+        let mut start = from - from % PAGE;
+        while start < body {
+            if (start - from) as u64 >= bytes_max {
+                return Ok(((start - from) as u64, false));
+            }
+            let page = &mut buffer[..PAGE.min(body - start)];
+            retry_once(|| self.read_pages(&*file, start, page)).map_err(|e| self.found(e))?;
+            start += page.len();
+        }
+        let mut tail = vec![0; self.meta().bytes as usize - body];
+        retry_once(|| self.read_at(&*file, body, &mut tail)).map_err(|e| self.found(e))?;
+        if file.len()? != self.meta().bytes {
+            return Err(self.corrupt(body, "the file's length has changed since it was opened"));
+        }
+        self.verify_tail(&tail)?;
+        Ok((self.meta().bytes.saturating_sub(from as u64), true))
+    }
+
+    /// Fills `into` from file offset `at`, for a peer that is copying the block. Verifies whole pages and a whole tail.
+    /// Returns `false` if the range extends past the end of the file.
+    pub fn read_raw(&self, file: &dyn File, at: u64, into: &mut [u8]) -> Result<bool> {
+        let (body, len) = (self.footer().body_len(), self.meta().bytes);
+        if at.checked_add(into.len() as u64).is_none_or(|end| end > len) {
+            return Ok(false);
+        }
+        let from = at as usize;
+        let read = || {
+            self.read_at(file, from, into)?;
+            let mut start = from.next_multiple_of(PAGE);
+            while start < body {
+                let end = (start + PAGE).min(body);
+                let Some(page) = into.get(start - from..end - from) else { break };
+                self.check(start, page)?;
+                start = end;
+            }
+            Ok(())
+        };
+        retry_once(read).map_err(|e| self.found(e))?;
+        if from == body && at + into.len() as u64 == len {
+            self.verify_tail(into)?;
+        }
+        Ok(true)
+    }
+
+    fn verify_tail(&self, tail: &[u8]) -> Result<()> {
+        let (checksums, footer) = tail.split_at(tail.len() - self.footer().len());
+        if crc32fast::hash(checksums) != self.footer().checksums || footer != Footer::encode(self.footer()) {
+            let body = self.footer().body_len();
+            return Err(
+                self.corrupt(body, "the checksums or the footer have changed since the file was opened")
+            );
+        }
+        Ok(())
+    }
+
+    /// Decodes the whole block and checks its consistency: ordering, counts, time spans, digests and the index.
+    pub(super) fn verify_contents(&self, key_of_ids: SeriesKey) -> Result<()> {
+        if !self.deletions().is_empty() {
+            return self.with_deletions(Arc::default()).verify_contents(key_of_ids);
+        }
+        let meta = self.meta();
+        let mut lists: HashMap<Vec<u8>, Vec<u32>> = HashMap::new();
+        let (mut cursor, mut reading) = (self.cursor(), SampleCursor::default());
+        let mut last: Option<Labels> = None;
+        let mut samples = Samples::default();
+        let (mut floats, mut histograms) = (0, 0);
+        let mut windows = WindowDigests::new(self.footer().window_ms);
+        let mut span = TimeRange::new(i64::MAX, i64::MIN);
+        for series in 0..self.series_count() {
+            let wrong = |what: &str| self.malformed(Section::Series, 0, &format!("series {series}: {what}"));
+            let labels = cursor.labels(series)?;
+            if last.as_ref().is_some_and(|last| order(last, &labels).is_ge()) {
+                return Err(wrong("out of order"));
+            }
+            samples.clear();
+            reading.read(self, series, TimeRange::ALL, &mut samples)?;
+            let sorted = samples.timestamps.is_sorted_by(|a, b| a < b)
+                && samples.histograms.is_sorted_by(|a, b| a.0 < b.0);
+            if !sorted {
+                return Err(wrong("samples out of order"));
+            }
+            let own = reading.span(self, series)?;
+            let times = || samples.timestamps.iter().copied().chain(samples.histograms.iter().map(|h| h.0));
+            if times().min() != Some(own.min.0) || times().max() != Some(own.max.0) {
+                return Err(wrong("its samples do not match its recorded time span"));
+            }
+            span = span.hull(own);
+            floats += samples.timestamps.len() as u64;
+            histograms += samples.histograms.len() as u64;
+            windows.add(key_of_ids.id(labels.as_bytes()), &samples);
+            for (name, value) in labels.iter() {
+                lists.entry(name.as_bytes().to_vec()).or_default().push(series);
+                lists.entry(key(name, value)).or_default().push(series);
+            }
+            last = Some(labels);
+        }
+        if (floats + histograms, histograms) != (meta.samples, meta.histograms) {
+            let found =
+                format!("found {floats} floats and {histograms} histograms, which does not match the footer");
+            return Err(self.corrupt(self.footer().body_len(), found));
+        }
+        let is_other = |stored: &[u8]| !stored.is_empty() && stored != windows.encode();
+        if meta.digest.is_some_and(|stored| stored != windows.total()) || is_other(self.windows()) {
+            let found =
+                "the digest of the samples does not match the footer (is the block from another cluster?)";
+            return Err(self.corrupt(self.footer().body_len(), found));
+        }
+        let inside = meta.range.min <= span.min && span.max <= meta.range.max;
+        if span != meta.span || (meta.series > 0 && !inside) {
+            return Err(
+                self.corrupt(self.footer().body_len(), "the samples do not match the footer's time span")
+            );
+        }
+        self.each_label(|key, list| {
+            if lists.remove(key) == Some(list) {
+                return Ok(());
+            }
+            let label = String::from_utf8_lossy(key);
+            Err(self.malformed(
+                Section::Labels,
+                0,
+                &format!("the posting list of {label:?} does not match the series that have this label"),
+            ))
+        })?;
+        match lists.into_keys().next() {
+            None => Ok(()),
+            Some(key) => {
+                let label = String::from_utf8_lossy(&key);
+                Err(self.malformed(Section::Labels, 0, &format!("{label:?} is missing")))
+            }
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Persistent deletion state: which deletions were applied, and which blocks and WAL segments still need them.
+//!
+//! ```text
+//! <dir>/deletions   a note (`crate::note`): docs/format/deletions.md
+//! ```
+//!
+//! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
+
+use crate::directory::Directory;
+use crate::engine::blocks::BlockStore;
+use crate::faults::{Mistake, planted};
+use crate::note::Note;
+use crate::shard::ShardStore;
+use crate::wal::Wal;
+use crate::{Result, block};
+use disk::log::SegmentNumber;
+use model::{Deletion, Error};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write;
+use std::sync::Arc;
+
+const FILE: &str = "deletions";
+
+/// The contents of the `deletions` note.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::engine) struct DeletionState {
+    /// Number of the last applied deletion.
+    applied: i64,
+    /// Deletions that are still pending for a block or may affect rows in the WAL, in order.
+    deletions: Vec<Arc<Deletion>>,
+    /// By deletion number, the last WAL segment that can contain its record.
+    logged: BTreeMap<i64, SegmentNumber>,
+    /// By block id, the number of the last deletion that the block's file already reflects.
+    blocks: BTreeMap<u128, i64>,
+}
+
+impl DeletionState {
+    fn render(&self) -> String {
+        let mut text = format!("made = {}\n", self.applied);
+        for deletion in &self.deletions {
+            let hex: String = deletion.encode().iter().map(|byte| format!("{byte:02x}")).collect();
+            let _ = writeln!(text, "deletion = {} {hex}", deletion.number);
+        }
+        for (number, segment) in &self.logged {
+            let _ = writeln!(text, "logged = {number} {}", segment.0);
+        }
+        for (block, free) in &self.blocks {
+            let _ = writeln!(text, "block = {block:032x} {free}");
+        }
+        text
+    }
+
+    fn parse(body: &str) -> Option<DeletionState> {
+        let mut state = DeletionState::default();
+        for line in body.lines() {
+            let (what, rest) = line.split_once(" = ")?;
+            match what {
+                "made" => state.applied = rest.parse().ok()?,
+                "deletion" => {
+                    let (number, hex) = rest.split_once(' ')?;
+                    let pairs = hex.as_bytes().chunks(2);
+                    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+                    let bytes = pairs.map(byte).collect::<Option<Vec<u8>>>()?;
+                    state.deletions.push(Arc::new(Deletion::decode(number.parse().ok()?, &bytes)?));
+                }
+                "logged" => {
+                    let (number, segment) = rest.split_once(' ')?;
+                    state.logged.insert(number.parse().ok()?, SegmentNumber(segment.parse().ok()?));
+                }
+                "block" => {
+                    let (block, free) = rest.split_once(' ')?;
+                    state.blocks.insert(u128::from_str_radix(block, 16).ok()?, free.parse().ok()?);
+                }
+                // Ignore keys added by later releases.
+                _ => {}
+            }
+        }
+        Some(state)
+    }
+
+    /// Loads the note of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt note in `lost`.
+    pub fn open(
+        dir: &Directory,
+        blocks: &mut [Vec<Arc<block::Reader>>],
+        lost: &mut Vec<(String, String)>,
+    ) -> Result<DeletionState> {
+        let read = match dir.read_note(FILE, DeletionState::parse)? {
+            Note::Missing => Some(DeletionState::default()),
+            note => note.valid(),
+        };
+        let mut state = read.unwrap_or_else(|| {
+            // The cluster reapplies the deletions that it still knows about.
+            let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again";
+            lost.push((FILE.to_owned(), what.to_owned()));
+            DeletionState::default()
+        });
+        // A snapshot of an older release names WAL segments of its original, which say nothing about its own WAL.
+        state.logged.retain(|number, _| *number > 0);
+        for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
+            if state.blocks.contains_key(&block.meta().id) {
+                *block = Arc::new(block.with_deletions(state.pending(block.meta().id).into()));
+            }
+        }
+        Ok(state)
+    }
+
+    /// Returns the deletions that the file of block `id` does not reflect yet.
+    pub fn pending(&self, id: u128) -> Vec<Arc<Deletion>> {
+        let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
+        self.deletions.iter().filter(|deletion| deletion.number > free).cloned().collect()
+    }
+
+    /// Records that no deletion affects the file of block `id`.
+    pub fn release(&mut self, id: u128) {
+        self.blocks.remove(&id);
+    }
+
+    /// See [`crate::Engine::cleaned`].
+    pub fn cleaned(&self) -> i64 {
+        self.deletions.first().map_or(self.applied, |first| first.number - 1)
+    }
+
+    /// Returns whether the WAL contains a deletion.
+    pub fn is_logged(&self) -> bool {
+        !self.logged.is_empty()
+    }
+
+    /// Returns the number of the last applied deletion.
+    pub fn applied(&self) -> i64 {
+        self.applied
+    }
+
+    /// Returns the deletions that should be in the WAL, each with the last segment that can contain its record.
+    pub fn logged(&self) -> VecDeque<(SegmentNumber, Arc<Deletion>)> {
+        let segment = |deletion: &Arc<Deletion>| self.logged.get(&deletion.number).copied();
+        self.deletions.iter().filter_map(|deletion| Some((segment(deletion)?, deletion.clone()))).collect()
+    }
+
+    /// Returns the state after the deletions `new`, based on the current blocks and WAL segments.
+    pub fn after(
+        &self,
+        applied: i64,
+        new: &[Arc<Deletion>],
+        shards: &[ShardStore],
+        store: &BlockStore,
+        wal: &Wal,
+    ) -> Result<DeletionState> {
+        let mut blocks = BTreeMap::new();
+        for shard in shards {
+            let state = shard.state.lock();
+            let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
+            blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
+        }
+        // Obsolete files are loaded again after a crash and quarantined files may be put back, so they need entries
+        // too. A block moves from its shard to the obsolete files to quarantine, so this order cannot miss it.
+        for id in store.unlisted_ids()? {
+            let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
+            let known = blocks.entry(id).or_insert(free);
+            *known = free.min(*known);
+        }
+        let segments = wal.log().segments();
+        let mut logged = self.logged.clone();
+        if let (Some(first), Some(last)) = (segments.first(), segments.last()) {
+            logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));
+            logged.retain(|_, segment| *segment >= first.segment);
+        }
+        let wanted = blocks.values().min().copied().unwrap_or(applied);
+        let is_wanted =
+            |deletion: &&Arc<Deletion>| deletion.number > wanted || logged.contains_key(&deletion.number);
+        let deletions = self.deletions.iter().chain(new).filter(is_wanted).cloned().collect();
+        Ok(DeletionState { applied, deletions, logged, blocks })
+    }
+
+    /// Returns whether no block or WAL segment contains deleted samples.
+    pub fn is_settled(&self) -> bool {
+        self.deletions.is_empty()
+    }
+
+    /// Rejects data from a sender whose last applied deletion, `deleted`, is older than this node's.
+    pub fn admit(&self, deleted: i64) -> std::result::Result<(), Error> {
+        if deleted < self.applied {
+            return Err(Error::Busy(model::Busy::ConcurrentDeletion));
+        }
+        Ok(())
+    }
+
+    /// Returns the state for a snapshot, whose WAL has no samples. Renumbers the deletions to end at 0, because a
+    /// cluster restored from the snapshot counts its own from 1.
+    pub fn for_snapshot(self) -> DeletionState {
+        let DeletionState { applied, mut deletions, blocks, .. } = self;
+        deletions.retain(|deletion| blocks.values().any(|free| deletion.number > *free));
+        let earlier = |deletion: Arc<Deletion>| {
+            Arc::new(Deletion { number: deletion.number - applied, ..Deletion::clone(&deletion) })
+        };
+        DeletionState {
+            applied: 0,
+            deletions: deletions.into_iter().map(earlier).collect(),
+            logged: BTreeMap::new(),
+            blocks: blocks.into_iter().map(|(id, free)| (id, free - applied)).collect(),
+        }
+    }
+
+    pub fn write(&self, dir: &Directory) -> Result<()> {
+        dir.write_note(FILE, &self.render())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Matcher, TimeRange};
+
+    #[test]
+    fn the_note_round_trips() {
+        let deletion = |number| {
+            let selectors = vec![vec![Matcher::equal("job", "a b")]];
+            Arc::new(Deletion { number, selectors, range: TimeRange::new(-5, 10) })
+        };
+        let state = DeletionState {
+            applied: 9,
+            deletions: vec![deletion(7), deletion(9)],
+            logged: BTreeMap::from([(9, SegmentNumber(12))]),
+            blocks: BTreeMap::from([(5, 6), (6, 8)]),
+        };
+        assert_eq!(DeletionState::parse(&state.render()), Some(state));
+    }
+}
