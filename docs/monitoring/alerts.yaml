@@ -43,7 +43,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The control plane has no leader, so lost nodes are not healed. Bring voters back."
+          summary: "The control plane has no leader, so lost nodes are not rebuilt. Restart the voters that are down."
       - alert: SarsenReadOnly
         expr: 'sarsen_condition{condition="read_only"} > 0'
         for: 1m
@@ -57,7 +57,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The node reports {{ $labels.condition }}. `sarsen status` says what ends it."
+          summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it."
       - alert: SarsenDamage
         expr: 'sarsen_storage_damage > 0'
         for: 60m
@@ -71,14 +71,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Less than a tenth of the disk is free. Add space or nodes, or shorten the retention."
+          summary: "Less than 10 % of the disk is free. Add space or nodes, or shorten the retention."
       - alert: SarsenMemoryHigh
         expr: 'sarsen_node_memory_bytes / sarsen_node_memory_limit_bytes > 0.9'
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "The node uses nine tenths of its memory. The Cardinality page shows where series come from."
+          summary: "The node uses over 90 % of its memory. The Cardinality page shows where series come from."
       - alert: SarsenRequestsFailing
         expr: 'sum by (job, handler) (rate(sarsen_http_requests_total{code=~"5..", handler!="/-/ready"}[5m])) / sum by (job, handler) (rate(sarsen_http_requests_total[5m])) > 0.05'
         for: 10m
@@ -92,21 +92,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Samples are refused for good: {{ $labels.reason }}. The log of the sender names the series."
+          summary: "Samples are permanently rejected: {{ $labels.reason }}. The sender's log names the series."
       - alert: SarsenMovesStuck
         expr: 'max by (job) (sarsen_moves_copies_remaining > 0 and changes(sarsen_moves_bytes_remaining[30m]) == 0)'
         for: 30m
         labels:
           severity: warning
         annotations:
-          summary: "Copies are not being made. The Jobs page says what they wait for."
+          summary: "Shard moves make no progress. The Jobs page shows the reason."
       - alert: SarsenAutopilotHeld
         expr: 'max by (job) (sarsen_autopilot_held) > 0'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The copies of a lost node are not made anew. `sarsen status` says why."
+          summary: "The copies of a lost node are not being rebuilt. `sarsen status` says why."
       - alert: SarsenAutopilotPaused
         expr: 'max by (job) (sarsen_autopilot_paused) > 0'
         for: 1440m
@@ -127,7 +127,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Writes that a node missed are left to repair: {{ $labels.reason }}."
+          summary: "Hints for a node that missed writes are dropped ({{ $labels.reason }}). Repair will copy the samples later."
       - alert: SarsenConnectionsRefused
         expr: 'rate(sarsen_cluster_connections_refused_total[5m]) > 0'
         for: 15m

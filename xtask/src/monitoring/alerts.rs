@@ -60,7 +60,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 5,
         expr: "sarsen_cluster_has_leader == 0",
-        summary: "The control plane has no leader, so lost nodes are not healed. Bring voters back.",
+        summary: "The control plane has no leader, so lost nodes are not rebuilt. Restart the voters that are down.",
         example: &[("sarsen_cluster_has_leader", "0")],
     },
     Alert {
@@ -76,7 +76,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 5,
         expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened"} > 0"#,
-        summary: "The node reports {{ $labels.condition }}. `sarsen status` says what ends it.",
+        summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
     Alert {
@@ -92,7 +92,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 30,
         expr: "sarsen_node_disk_free_bytes / sarsen_node_disk_bytes < 0.1",
-        summary: "Less than a tenth of the disk is free. Add space or nodes, or shorten the retention.",
+        summary: "Less than 10 % of the disk is free. Add space or nodes, or shorten the retention.",
         example: &[("sarsen_node_disk_free_bytes", "5"), ("sarsen_node_disk_bytes", "100")],
     },
     Alert {
@@ -100,7 +100,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 15,
         expr: "sarsen_node_memory_bytes / sarsen_node_memory_limit_bytes > 0.9",
-        summary: "The node uses nine tenths of its memory. The Cardinality page shows where series come from.",
+        summary: "The node uses over 90 % of its memory. The Cardinality page shows where series come from.",
         example: &[("sarsen_node_memory_bytes", "95"), ("sarsen_node_memory_limit_bytes", "100")],
     },
     Alert {
@@ -116,7 +116,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 15,
         expr: "sum by (job, reason) (rate(sarsen_ingest_rejected_samples_total[5m])) > 0",
-        summary: "Samples are refused for good: {{ $labels.reason }}. The log of the sender names the series.",
+        summary: "Samples are permanently rejected: {{ $labels.reason }}. The sender's log names the series.",
         example: &[("sarsen_ingest_rejected_samples_total", "0+9")],
     },
     Alert {
@@ -124,7 +124,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 30,
         expr: "max by (job) (sarsen_moves_copies_remaining > 0 and changes(sarsen_moves_bytes_remaining[30m]) == 0)",
-        summary: "Copies are not being made. The Jobs page says what they wait for.",
+        summary: "Shard moves make no progress. The Jobs page shows the reason.",
         example: &[("sarsen_moves_copies_remaining", "4"), ("sarsen_moves_bytes_remaining", "900")],
     },
     Alert {
@@ -132,7 +132,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 5,
         expr: "max by (job) (sarsen_autopilot_held) > 0",
-        summary: "The copies of a lost node are not made anew. `sarsen status` says why.",
+        summary: "The copies of a lost node are not being rebuilt. `sarsen status` says why.",
         example: &[("sarsen_autopilot_held", "1")],
     },
     Alert {
@@ -156,7 +156,7 @@ const ALERTS: &[Alert] = &[
         severity: "warning",
         minutes: 15,
         expr: "rate(sarsen_cluster_hints_dropped_total[5m]) > 0",
-        summary: "Writes that a node missed are left to repair: {{ $labels.reason }}.",
+        summary: "Hints for a node that missed writes are dropped ({{ $labels.reason }}). Repair will copy the samples later.",
         example: &[("sarsen_cluster_hints_dropped_total", "0+9")],
     },
     Alert {
