@@ -217,7 +217,7 @@ impl Plan {
             rule.seen += 1;
             let due = rule.nth.is_none_or(|nth| nth == rule.seen);
             if found.is_none() && due && (rule.percent >= 100 || rng.percent(rule.percent)) {
-                found = Some((rule.fault, rng.next()));
+                found = Some((rule.fault, rng.next_u64()));
             }
         }
         *injected += u64::from(found.is_some());

@@ -23,4 +23,5 @@ pub use read_only::ReadOnlyVfs;
 pub use real::RealVfs;
 pub use replace::replace_file;
 pub use reserve::ReserveVfs;
+pub use rng::Rng;
 pub use vfs::{Entry, File, OpenMode, Space, Vfs, if_exists};

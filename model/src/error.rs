@@ -101,7 +101,7 @@ pub enum Busy {
         "the samples are from the future by this machine's clock, and it is not yet known which clock is wrong"
     )]
     ClockUncertain,
-    #[error("the disk is behind with the write-ahead log")]
+    #[error("the disk cannot keep up with the write-ahead log")]
     LogBacklog,
     #[error("the disks did not confirm this write in time (`limits.write_timeout`)")]
     WriteTimeout,

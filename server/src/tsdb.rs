@@ -86,7 +86,7 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
         println!("{}", escaped(place));
     }
     if !damage.is_empty() {
-        bail!("{} damaged places in {}", damage.len(), data.data_dir.display());
+        bail!("found {} damaged regions in {}", damage.len(), data.data_dir.display());
     }
     println!(
         "{}: {} blocks with {} samples ({}) and {} segments of the log are sound",

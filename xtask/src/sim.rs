@@ -82,7 +82,7 @@ fn build_tuned() -> Result<PathBuf> {
         println!("profiling {TRAINING_SEEDS} seeds");
         let mut training = Command::new(counting);
         training.env("LLVM_PROFILE_FILE", &counts).args(["--seeds", TRAINING_SEEDS, "--threads", "1"]);
-        must(&mut training).context("the seeds for the profile must pass")?;
+        must(&mut training).context("the simulator failed while collecting the optimisation profile")?;
         must(Command::new(profdata).args(["merge", "-o"]).arg(&profile).arg(&counts))?;
     }
     build(&format!("-Cprofile-use={}", profile.display()))

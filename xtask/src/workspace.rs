@@ -48,7 +48,7 @@ pub fn packages() -> Result<Vec<String>> {
 pub fn compiler(fact: &str) -> Result<String> {
     let facts = output(Command::new("rustc").arg("-vV"))?;
     let value = facts.lines().find_map(|line| line.strip_prefix(fact)?.strip_prefix(": "));
-    Ok(value.with_context(|| format!("`rustc -vV` names no {fact}"))?.to_owned())
+    Ok(value.with_context(|| format!("`rustc -vV` does not report {fact}"))?.to_owned())
 }
 
 /// Returns Cargo's target directory.

@@ -57,7 +57,7 @@ pub enum StartMode {
     Open,
 }
 
-/// Decides how to start. Each call of `dice` returns 128 random bits.
+/// Decides how to start. Each call of `random_u128` returns 128 random bits.
 ///
 /// # Errors
 /// Fails if the data directory is inconsistent or conflicts with the flags.
@@ -66,11 +66,11 @@ pub fn decide(
     directory: Option<&Directory>,
     file: Option<&NodeFile>,
     log: &Durable,
-    dice: &mut dyn FnMut() -> u128,
+    random_u128: &mut dyn FnMut() -> u128,
 ) -> Result<Start, Stop> {
     let join: Vec<String> = flags.join.iter().filter(|to| !flags.own.contains(to)).cloned().collect();
     let (joins, logged) = (!join.is_empty(), log.identity());
-    let incarnation = |dice: &mut dyn FnMut() -> u128| dice() as u64 | 1;
+    let incarnation = |random_u128: &mut dyn FnMut() -> u128| random_u128() as u64 | 1;
     let wiped = |why: &str| Err(Stop::new(Reason::Wiped, why));
     let foreign = |why: String| Err(Stop::new(Reason::Foreign, why));
     let Some(file) = file else {
@@ -82,8 +82,8 @@ pub fn decide(
             );
         }
         let (phase, cluster, node, disk) = match (directory, joins) {
-            (None, false) => (Phase::Creating, dice(), NodeId(dice() | 1), dice()),
-            (None, true) => (Phase::Joining, 0, NodeId(dice() | 1), dice()),
+            (None, false) => (Phase::Creating, random_u128(), NodeId(random_u128() | 1), random_u128()),
+            (None, true) => (Phase::Joining, 0, NodeId(random_u128() | 1), random_u128()),
             (Some(own), false) => (Phase::Adopting, own.cluster, own.node, own.disk),
             (Some(own), true) => {
                 return foreign(format!(
@@ -99,7 +99,7 @@ pub fn decide(
             node,
             disk,
             member: 0,
-            incarnation: incarnation(dice),
+            incarnation: incarnation(random_u128),
             starts: 1,
             epoch: 0,
             origin: None,
@@ -156,7 +156,8 @@ pub fn decide(
             ));
         }
         (Phase::Member, None) if flags.rejoin && joins => {
-            next = NodeFile { phase: Phase::Joining, member: 0, incarnation: incarnation(dice), ..next };
+            next =
+                NodeFile { phase: Phase::Joining, member: 0, incarnation: incarnation(random_u128), ..next };
             StartMode::Join
         }
         (Phase::Member, _) => {

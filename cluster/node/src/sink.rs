@@ -63,7 +63,7 @@ impl Sink for ClusterSink {
                     own.extend(exemplars);
                 }
                 // Do not fail the request: its samples may be durable on other replicas.
-                Err(error) => tracing::debug!(%error, "exemplars were not kept on this node"),
+                Err(error) => tracing::debug!(%error, "cannot store exemplars on this node"),
             }
         }
         let mut elsewhere: BTreeSet<&Exemplar> = BTreeSet::new();

@@ -398,12 +398,12 @@ async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_ea
     const REQUESTS: usize = 8;
     let (_machines, running) = three_with(16).await;
     // Incompressible values, with random bits throughout the double.
-    let mut lots = 1u64;
+    let mut rng = 1u64;
     let mut request = |at: i64| {
         let mut series = series(SERIES, at);
         for (_, rows) in &mut series {
-            lots = lots.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-            rows[0].1 = f64::from_bits(lots & !(1 << 62));
+            rng = rng.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
+            rows[0].1 = f64::from_bits(rng & !(1 << 62));
         }
         batch_with_key(running[0].node.view().key, &series)
     };

@@ -77,10 +77,10 @@ impl Memory {
                 continue;
             }
             body.extend(u32::MAX.to_le_bytes());
-            let mut lots = seed as u64 ^ u64::from(shard.0);
+            let mut rng = seed as u64 ^ u64::from(shard.0);
             while body.len() < bytes_min {
-                lots = lots.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                body.push((lots >> 56) as u8);
+                rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                body.push((rng >> 56) as u8);
             }
             let tail = tail_of(shard, &body);
             let (tail_bytes, seal) = (tail.len() as u64, u64::from(crc32fast::hash(&tail)));

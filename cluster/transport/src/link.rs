@@ -249,7 +249,7 @@ impl Link {
 
     /// Keeps the link connected, reconnecting with exponential backoff. Never returns.
     pub async fn keep(self: Arc<Link>, way: LinkContext) {
-        let mut lots = way.seed ^ self.node.0 as u64 ^ (self.lane as u64) << 32;
+        let mut rng = way.seed ^ self.node.0 as u64 ^ (self.lane as u64) << 32;
         let (first, longest) = self.bounds.backoff;
         let mut pause = first;
         let mut told = String::new();
@@ -305,7 +305,7 @@ impl Link {
             self.down(why);
             pause = if began.elapsed() > GOOD { first } else { (pause * 2).min(longest) };
             // Jitter of 50 to 100 % of the backoff keeps peers from reconnecting in lockstep.
-            let pausing = pause / 2 + pause.mul_f64(draw(&mut lots) / 2.0);
+            let pausing = pause / 2 + pause.mul_f64(draw(&mut rng) / 2.0);
             tokio::time::sleep(pausing.min(PAUSE_MIN)).await;
             tokio::select! {
                 () = tokio::time::sleep(pausing.saturating_sub(PAUSE_MIN)) => {}
@@ -420,9 +420,9 @@ fn milliseconds(duration: Duration) -> u32 {
 }
 
 /// Returns a pseudorandom number in `[0, 1)`, using splitmix64 (Steele, Lea and Flood 2014).
-fn draw(lots: &mut u64) -> f64 {
-    *lots = lots.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let z = (*lots ^ (*lots >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+fn draw(rng: &mut u64) -> f64 {
+    *rng = rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let z = (*rng ^ (*rng >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
 }

@@ -115,7 +115,7 @@ impl Server {
                     }
                 },
                 Err(error) => {
-                    tracing::warn!(%error, "a connection of a peer could not be accepted");
+                    tracing::warn!(%error, "cannot accept a connection from a peer");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -210,7 +210,7 @@ fn find(view: &View, given: &str) -> Result<NodeId, Error> {
         _ => match ids.iter().find(|id| id.to_string() == given) {
             Some(id) => Ok(**id),
             None => Err(Error::Invalid(format!(
-                "{given:?} may be {}; write more of the id",
+                "{given:?} is ambiguous: it matches {}; give more of the id",
                 named(&mut view.nodes.iter().filter(|(id, _)| ids.contains(id)))
             ))),
         },

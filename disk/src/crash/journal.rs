@@ -345,7 +345,7 @@ impl Point {
             }
         }
         let mut rng = Rng(exploration.seed ^ (self.after as u64).wrapping_mul(0x9e37_79b9));
-        all.extend((0..exploration.samples).map(|_| Survivors::Random(rng.next())));
+        all.extend((0..exploration.samples).map(|_| Survivors::Random(rng.next_u64())));
         all
     }
 
@@ -377,10 +377,10 @@ impl Point {
             _ => self.after as u64,
         });
         // Choose the probabilities per crash, so that the random crashes differ widely.
-        let keep = [10, 50, 90][rng.below(3)];
-        let tear = [0, 20, 60][rng.below(3)];
-        let sector = [SECTOR_BYTES, 4096][rng.below(2)];
-        let garbage_share = [0, 50][rng.below(2)];
+        let keep = [10, 50, 90][rng.below(3) as usize];
+        let tear = [0, 20, 60][rng.below(3) as usize];
+        let sector = [SECTOR_BYTES, 4096][rng.below(2) as usize];
+        let garbage_share = [0, 50][rng.below(2) as usize];
         let fate = |(n, (_, op)): (usize, &(usize, Op))| {
             let whole = |kept| match kept {
                 true => Survival { data: Data::Whole, length: true, garbage: None },
@@ -403,11 +403,11 @@ impl Point {
                 Survivors::TornGarbage(sectors) => torn(sectors, Some(self.after as u64)),
                 Survivors::Random(_) => {
                     let data = match (rng.percent(tear), rng.percent(keep)) {
-                        (true, _) if !is_name => Data::Some { seed: rng.next(), sector },
+                        (true, _) if !is_name => Data::Some { seed: rng.next_u64(), sector },
                         (_, true) => Data::Whole,
                         (_, false) => Data::Lost,
                     };
-                    let garbage = rng.percent(garbage_share).then(|| rng.next());
+                    let garbage = rng.percent(garbage_share).then(|| rng.next_u64());
                     Survival { data, length: rng.percent(keep), garbage }
                 }
             }
@@ -481,7 +481,7 @@ fn write_survivors(content: &mut Content, offset: u64, bytes: &[u8], fate: Survi
         if kept {
             content.write(part, from);
         } else if fate.garbage.is_some() && from >= durable_len {
-            let garbage: Vec<u8> = part.iter().map(|_| rng.next() as u8).collect();
+            let garbage: Vec<u8> = part.iter().map(|_| rng.next_u64() as u8).collect();
             content.write(&garbage, from);
         }
     }

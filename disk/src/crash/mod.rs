@@ -334,7 +334,7 @@ impl Vfs for CrashVfs {
         let mut world = self.world.lock();
         world.drawn += 1;
         // `next_node` grows as files are created, so the disk left by a crash continues with different numbers.
-        Rng(world.next_node << 32 ^ world.drawn).next()
+        Rng(world.next_node << 32 ^ world.drawn).next_u64()
     }
 }
 

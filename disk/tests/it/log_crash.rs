@@ -275,10 +275,10 @@ fn closing_and_reopening_survive_every_crash() {
 fn random_workloads_survive_every_crash() {
     let seed = std::env::var("SARSEN_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1u64);
     println!("SARSEN_SEED={seed}");
-    let mut lot = seed;
+    let mut rng = seed;
     let mut draw = |n: u64| {
-        lot = lot.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (lot >> 33) % n
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (rng >> 33) % n
     };
     let mut states = 0;
     for _ in 0..12 {

@@ -79,7 +79,7 @@ impl Search {
             None => Ok(0),
             Some(text) => known.iter().position(|known| *known == text).ok_or_else(|| {
                 let known = known.join("`, `");
-                ApiError::parameter(name, format_args!("{text:?} is none of `{known}`"))
+                ApiError::parameter(name, format_args!("{text:?} is not one of `{known}`"))
             }),
         };
         let threshold = count("fuzz_threshold")?.unwrap_or(0);

@@ -42,12 +42,12 @@ impl Network {
         let way = (from, to);
         let weather = self.weather;
         // Always draw all random numbers, so that a partition does not shift the random sequence.
-        let lot = self.rng.below(10_000);
+        let random = self.rng.below(10_000);
         let doubled = self.rng.below(10_000) < weather.doubled;
         let late = self.rng.below(10_000) < weather.late;
         let delays = [0, 1].map(|_| self.rng.between(weather.delay_least_ms, weather.delay_most_ms));
         let far = self.rng.between(500, 8_000);
-        if self.is_cut(from, to) || lot < weather.lost && !self.healed {
+        if self.is_cut(from, to) || random < weather.lost && !self.healed {
             return Vec::new();
         }
         let slow = self.slow.get(&way).copied().unwrap_or(0);

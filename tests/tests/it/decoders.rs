@@ -10,23 +10,23 @@ use tests::random::Random;
 const CHANGES: u64 = 600;
 
 /// Returns a random seed input with a few mutations: insertion, removal, truncation, splicing or a changed byte.
-fn changed(seeds: &[Vec<u8>], lots: &mut Random) -> Vec<u8> {
-    let mut bytes = lots.pick(seeds).clone();
-    for _ in 0..lots.between(1, 4) {
-        let at = lots.below(bytes.len() as u64 + 1) as usize;
-        match lots.below(6) {
-            0 => bytes.insert(at, lots.number() as u8),
+fn changed(seeds: &[Vec<u8>], rng: &mut Random) -> Vec<u8> {
+    let mut bytes = rng.pick(seeds).clone();
+    for _ in 0..rng.between(1, 4) {
+        let at = rng.below(bytes.len() as u64 + 1) as usize;
+        match rng.below(6) {
+            0 => bytes.insert(at, rng.number() as u8),
             1 => bytes.truncate(at),
             2 => {
-                let other = lots.pick(seeds);
-                let from = lots.below(other.len() as u64 + 1) as usize;
+                let other = rng.pick(seeds);
+                let from = rng.below(other.len() as u64 + 1) as usize;
                 bytes.truncate(at);
                 bytes.extend_from_slice(&other[from..]);
             }
             3 if at < bytes.len() => drop(bytes.remove(at)),
             // Boundary bytes produce overlong varints and lengths that exceed the input.
-            4 if at < bytes.len() => bytes[at] = *lots.pick(&[0, 1, 0x7f, 0x80, 0xff]),
-            _ if at < bytes.len() => bytes[at] ^= 1 << lots.below(8),
+            4 if at < bytes.len() => bytes[at] = *rng.pick(&[0, 1, 0x7f, 0x80, 0xff]),
+            _ if at < bytes.len() => bytes[at] ^= 1 << rng.below(8),
             _ => {}
         }
     }

@@ -87,7 +87,7 @@ impl Server {
             if let Some(status) = self.child.try_wait().context("waiting for the server")? {
                 bail!("{system:?} ended with {status}:\n{}", text());
             }
-            ensure!(began.elapsed() < limit, "{system:?} does not {what}:\n{}", text());
+            ensure!(began.elapsed() < limit, "timed out waiting for {system:?} to {what}:\n{}", text());
             std::thread::park_timeout(pause);
         }
         Ok(())

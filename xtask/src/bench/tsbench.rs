@@ -34,7 +34,7 @@ impl Report {
     /// Returns the number at a JSON pointer.
     pub fn figure(&self, pointer: &str) -> Result<f64> {
         let figure = self.0.pointer(pointer).and_then(Value::as_f64);
-        figure.with_context(|| format!("tsbench gives no {pointer}: {}", self.0))
+        figure.with_context(|| format!("the output of tsbench lacks {pointer}: {}", self.0))
     }
 
     /// Returns the server's resident memory after a write.
@@ -78,5 +78,5 @@ impl Tsbench<'_> {
 }
 
 fn report(command: &mut Command) -> Result<Report> {
-    Ok(Report(serde_json::from_str(&output(command)?).context("reading what tsbench says")?))
+    Ok(Report(serde_json::from_str(&output(command)?).context("parsing the output of tsbench")?))
 }

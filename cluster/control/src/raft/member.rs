@@ -188,7 +188,7 @@ pub struct Member {
     node: RawNode<History>,
     /// Cache of the library's configuration, which is slow to read.
     membership: Membership,
-    lots: u64,
+    rng: disk::Rng,
     ticks: usize,
     /// Number of ticks per tick of the library's clock.
     slowdown: usize,
@@ -271,7 +271,7 @@ impl Member {
             options,
             membership: Membership::of(&node),
             node,
-            lots: options.seed ^ identity.incarnation,
+            rng: disk::Rng(options.seed ^ identity.incarnation),
             ticks: 0,
             slowdown: 1,
             sequence: 0,
@@ -347,7 +347,8 @@ impl Member {
     pub fn tick(&mut self) -> Vec<Effect> {
         if self.node.raft.election_elapsed == 0 {
             // Override the library's random timeout, which is not reproducible.
-            let timeout = self.options.election_ticks + self.draw() as usize % self.options.election_ticks;
+            let timeout =
+                self.options.election_ticks + self.rng.next_u64() as usize % self.options.election_ticks;
             self.node.raft.set_randomized_election_timeout(timeout);
         }
         self.ticks += 1;
@@ -448,7 +449,7 @@ impl Member {
                 _ if member == 0 || incarnation == 0 => Err("a member's id and incarnation must not be zero"),
                 _ if member == own => Err("the leader cannot give up its vote; hand over leadership first"),
                 Some(known) if *known != incarnation => Err(
-                    "this number belongs to a member with another log; a node that lost its log gets a new number",
+                    "this member id belongs to another Raft log; a node that lost its log must join under a new id",
                 ),
                 _ => Ok(()),
             },
@@ -755,14 +756,6 @@ impl Member {
             }
             self.effects.push(Effect::Leader { term, leader });
         }
-    }
-
-    /// Returns the next SplitMix64 random number (Steele, Lea and Flood 2014).
-    fn draw(&mut self) -> u64 {
-        self.lots = self.lots.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.lots ^ (self.lots >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
     }
 }
 

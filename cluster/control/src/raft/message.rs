@@ -25,17 +25,17 @@ pub enum Refused {
     Malformed(#[from] Malformed),
     /// The message is from another cluster.
     #[error(
-        "a message of cluster {0:032x}; this node belongs to another, take one of them out of the other's --join"
+        "received a message from cluster {0:032x}, but this node belongs to another cluster; correct --join on both nodes"
     )]
     Cluster(u128),
     /// The message is for another member, or for another incarnation of this one.
     #[error(
-        "a message for member {member} with incarnation {incarnation:016x}, which this node is not; if its Raft log was lost, it must join again as a new member"
+        "received a message for another member ({member}, incarnation {incarnation:016x}); if this node lost its Raft log, it must join again as a new member"
     )]
     Addressee { member: u64, incarnation: u64 },
     /// The sender uses a known member id with a different incarnation, so it does not have that member's log.
     #[error(
-        "a message from member {member} with incarnation {got:016x}, which is known as {known:016x}; its Raft log was lost or copied, and it must join again as a new member"
+        "member {member} sent incarnation {got:016x}, but {known:016x} was expected; its Raft log was lost or copied, and it must join again as a new member"
     )]
     Impostor {
         member: u64,
@@ -46,7 +46,7 @@ pub enum Refused {
     },
     /// The message is impossible, for example because this member or the sender has lost acknowledged entries.
     #[error(
-        "an inconsistent message from member {member} ({what}); one of the two has lost part of its Raft log and must \
+        "member {member} sent an inconsistent message ({what}); that member or this node has lost part of its Raft log and must \
          join again as a new member"
     )]
     Contradiction {

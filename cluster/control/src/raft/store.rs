@@ -24,7 +24,7 @@ pub enum Error {
     Damaged { dir: PathBuf, what: String },
     /// The log belongs to another member or is missing.
     #[error(
-        "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",
+        "the Raft log in {} belongs to {found:?} and this node is {expected:?}; restore this node's original folder, or let this node join again as a new member",
         dir.display()
     )]
     Foreign {

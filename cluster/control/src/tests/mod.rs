@@ -30,12 +30,12 @@ pub const MAKE: ClusterParams = ClusterParams { shards: 8, replication_factor: 3
 
 #[test]
 fn a_cluster_of_one_leads_and_takes_commands_without_a_tick() {
-    let mut lots = 7;
-    let mut dice = || {
-        lots += 1;
-        lots
+    let mut rng = 7;
+    let mut random_u128 = || {
+        rng += 1;
+        rng
     };
-    let start = decide(&Flags::default(), None, None, &Durable::default(), &mut dice).unwrap();
+    let start = decide(&Flags::default(), None, None, &Durable::default(), &mut random_u128).unwrap();
     assert_eq!((start.how, start.file.phase, start.file.starts), (StartMode::Create, Phase::Creating, 1));
     let mut out = Vec::new();
     let mut controller =
@@ -441,7 +441,7 @@ fn who_joins_waits_until_somebody_answers() {
 /// Asks machine `n` to create a cluster.
 fn create(network: &mut Network, n: u16) -> Result<Outcome, ControlError> {
     network.tokens += 1;
-    let (token, cluster) = (network.tokens, u128::from(network.lots.next()));
+    let (token, cluster) = (network.tokens, u128::from(network.rng.next_u64()));
     network.step(n, Event::Create { token, cluster });
     network.machines[&n].done[&token].clone()
 }
@@ -698,7 +698,7 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn a_start_without_an_identity_or_with_two_halves_is_refused() {
-    let mut dice = || 5;
+    let mut random_u128 = || 5;
     let log = Durable::default();
     let file = NodeFile {
         phase: Phase::Member,
@@ -715,7 +715,7 @@ fn a_start_without_an_identity_or_with_two_halves_is_refused() {
     let joins = Flags { join: vec!["a:1".into(), "b:1".into()], own: vec!["a:1".into()], rejoin: false };
     let alone = Flags { join: vec!["a:1".into()], ..joins.clone() };
     let mut ask = |flags: &Flags, directory: Option<&Directory>, file: Option<&NodeFile>| {
-        decide(flags, directory, file, &log, &mut dice)
+        decide(flags, directory, file, &log, &mut random_u128)
             .map(|start| (start.how, start.file.phase, start.file.starts))
     };
     let has = |result: Result<(StartMode, Phase, u64), Stop>, reason: Reason, words: &str| {

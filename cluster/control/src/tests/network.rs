@@ -12,7 +12,7 @@ use cluster_core::state::{Command, Outcome};
 use cluster_core::stop::Stop;
 use cluster_core::view::{Health, View};
 use disk::crash::Survivors;
-use disk::{CrashVfs, OpenMode, Vfs};
+use disk::{CrashVfs, OpenMode, Rng, Vfs};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -21,24 +21,6 @@ use std::sync::Arc;
 pub const DIR: &str = "/data";
 const TICK: u64 = 100;
 pub const LOSS_GRACE_MS: u64 = 90_000;
-
-/// The SplitMix64 random number generator.
-pub struct Lots(pub u64);
-
-impl Lots {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-    pub fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-    pub fn percent(&mut self, share: u64) -> bool {
-        self.below(100) < share
-    }
-}
 
 enum Happening {
     Tick(u16),
@@ -66,7 +48,7 @@ pub struct Machine {
 }
 
 pub struct Network {
-    pub lots: Lots,
+    pub rng: Rng,
     pub now: u64,
     count: u64,
     queue: BTreeMap<(u64, u64), Happening>,
@@ -100,7 +82,7 @@ pub fn address(n: u16) -> String {
 impl Network {
     pub fn new(seed: u64) -> Network {
         Network {
-            lots: Lots(seed),
+            rng: Rng(seed),
             now: 0,
             count: 0,
             queue: BTreeMap::new(),
@@ -189,9 +171,9 @@ impl Network {
         let file = NodeFile::read(&vfs, dir).unwrap();
         let (store, log) = Store::open(Arc::new(vfs.clone()), &raft_dir(dir), None).unwrap();
         let directory = read_identity(&vfs);
-        let lots = &mut self.lots;
-        let mut dice = || u128::from(lots.next()) << 64 | u128::from(lots.next());
-        let start = match decide(&machine.flags, directory.as_ref(), file.as_ref(), &log, &mut dice) {
+        let rng = &mut self.rng;
+        let mut random_u128 = || u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        let start = match decide(&machine.flags, directory.as_ref(), file.as_ref(), &log, &mut random_u128) {
             Ok(start) => start,
             Err(stop) => {
                 machine.fatal = Some(stop);
@@ -201,7 +183,7 @@ impl Network {
         if !self.write_file(n, &start.file) {
             return;
         }
-        let boot = u128::from(run) << 64 | u128::from(self.lots.next());
+        let boot = u128::from(run) << 64 | u128::from(self.rng.next_u64());
         self.open(n, store, log, start, boot);
     }
 
@@ -230,15 +212,15 @@ impl Network {
     }
 
     fn write(&mut self, n: u16, act: &dyn Fn(&CrashVfs)) -> bool {
-        let (tear, lot, survivors) =
-            (self.lots.percent(self.tear), self.lots.next(), Survivors::Random(self.lots.next()));
+        let (tear, random, survivors) =
+            (self.rng.percent(self.tear), self.rng.next_u64(), Survivors::Random(self.rng.next_u64()));
         let machine = self.machines.get_mut(&n).unwrap();
         let before = machine.vfs.operations();
         act(&machine.vfs);
         if !tear {
             return true;
         }
-        let after = before + (lot % (machine.vfs.operations() - before + 1) as u64) as usize;
+        let after = before + (random % (machine.vfs.operations() - before + 1) as u64) as usize;
         machine.vfs = machine.vfs.journal().crash(after, survivors).vfs;
         self.forget(n);
         false
@@ -255,8 +237,8 @@ impl Network {
 
     /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, n: u16) {
-        let (survivors, writes, lot) =
-            (Survivors::Random(self.lots.next()), self.lots.percent(50), self.lots.next());
+        let (survivors, writes, random) =
+            (Survivors::Random(self.rng.next_u64()), self.rng.percent(50), self.rng.next_u64());
         let machine = self.machines.get_mut(&n).unwrap();
         let Some((store, controller)) = machine.running.take() else { return };
         drop(controller);
@@ -264,7 +246,7 @@ impl Network {
         if let Some(batch) = machine.disk.pop_front().filter(|_| writes) {
             store.persist(&batch).unwrap();
         }
-        let after = before + (lot % (machine.vfs.operations() - before + 1) as u64) as usize;
+        let after = before + (random % (machine.vfs.operations() - before + 1) as u64) as usize;
         machine.vfs = machine.vfs.journal().crash(after, survivors).vfs;
         self.forget(n);
     }
@@ -291,7 +273,7 @@ impl Network {
             match effect {
                 Effect::Persist(batch) => {
                     machine.disk.push_back(batch);
-                    let delay = self.lots.below(8);
+                    let delay = self.rng.below(8);
                     self.schedule(delay, Happening::Disk { at: n, run });
                 }
                 Effect::Send { to, bytes } => {
@@ -390,11 +372,11 @@ impl Network {
     }
 
     fn transmit(&mut self, from: u16, to: u16, make: impl Fn(u64) -> Happening) {
-        let copies = if self.lots.percent(3) { 2 } else { 1 };
+        let copies = if self.rng.percent(3) { 2 } else { 1 };
         for copy in 0..copies {
-            if !self.lots.percent(self.loss) && !self.cut.contains(&(from, to)) {
-                let far = if self.lots.percent(2) { 30 * TICK } else { 0 };
-                let delay = 1 + self.lots.below(self.delay) + self.lots.below(far + 1);
+            if !self.rng.percent(self.loss) && !self.cut.contains(&(from, to)) {
+                let far = if self.rng.percent(2) { 30 * TICK } else { 0 };
+                let delay = 1 + self.rng.below(self.delay) + self.rng.below(far + 1);
                 self.schedule(delay, make(copy));
             }
         }
@@ -424,7 +406,7 @@ impl Network {
             self.now = entry.key().0;
             match entry.remove() {
                 Happening::Tick(n) => {
-                    let after = TICK - 5 + self.lots.below(11);
+                    let after = TICK - 5 + self.rng.below(11);
                     self.schedule(after, Happening::Tick(n));
                     self.step(n, Event::Tick);
                     self.probe(n);
@@ -571,27 +553,27 @@ impl Network {
     pub fn storm(seed: u64) -> Network {
         let mut network = Network::new(seed);
         network.tear = 10;
-        let size = 3 + network.lots.below(3) as u16;
+        let size = 3 + network.rng.below(3) as u16;
         let all: Vec<u16> = (1..=size).collect();
         network.add(1, &[]);
         all[1..].iter().for_each(|n| network.add(*n, &all));
         for _ in 0..40 {
-            let n = 1 + network.lots.below(u64::from(size)) as u16;
-            let wait = network.lots.below(3 * TICK * 10);
+            let n = 1 + network.rng.below(u64::from(size)) as u16;
+            let wait = network.rng.below(3 * TICK * 10);
             network.run(wait);
-            match network.lots.below(13) {
+            match network.rng.below(13) {
                 0 | 1 => network.crash(n),
                 2..=4 => all.iter().for_each(|n| network.start(*n)),
                 5 => {
-                    let other = 1 + network.lots.below(u64::from(size)) as u16;
+                    let other = 1 + network.rng.below(u64::from(size)) as u16;
                     network.cut.insert((n, other));
                 }
                 6 => network.cut = all.iter().flat_map(|other| [(n, *other), (*other, n)]).collect(),
                 7 => network.cut.clear(),
-                8 => network.loss = network.lots.below(30),
-                9 => network.delay = 1 + network.lots.below(4 * TICK),
+                8 => network.loss = network.rng.below(30),
+                9 => network.delay = 1 + network.rng.below(4 * TICK),
                 10 => all.iter().for_each(|n| network.crash(*n)),
-                11 if network.lots.percent(20) => drop(network.propose(n, Command::NoteData)),
+                11 if network.rng.percent(20) => drop(network.propose(n, Command::NoteData)),
                 _ => drop(network.name(n)),
             }
         }

@@ -52,7 +52,7 @@ impl Placement {
         let count = reader.varint("a number of nodes")?;
         // Each id takes 16 bytes. This check bounds the allocation by the input length.
         if count > (reader.rest.len() / 16) as u64 {
-            return Err(reader.malformed("as many node ids as announced"));
+            return Err(reader.malformed("as many node ids as the header declares"));
         }
         let mut nodes = Vec::with_capacity(count as usize);
         for _ in 0..count {
@@ -64,7 +64,7 @@ impl Placement {
         }
         let bits = reader.byte("a number of shards")?;
         if bits > 16 || reader.rest.len() < 2 << bits {
-            return Err(reader.malformed("as many shards as announced, at most 2^16"));
+            return Err(reader.malformed("as many shards as the header declares, at most 2^16"));
         }
         let mut used = vec![false; nodes.len()];
         let mut shards = Vec::with_capacity(1 << bits);
@@ -78,10 +78,10 @@ impl Placement {
             shards.push(reader.shard(&nodes, &mut used)?);
         }
         if !reader.rest.is_empty() {
-            return Err(reader.malformed("the end"));
+            return Err(reader.malformed("the end of the input"));
         }
         if used.contains(&false) {
-            return Err(reader.malformed("no node without a replica"));
+            return Err(reader.malformed("every listed node to hold a replica"));
         }
         Ok(Self::from_parts(epoch, shards, changed))
     }
@@ -128,7 +128,7 @@ impl Reader<'_> {
             let value = self.varint("a replica")?;
             let index = usize::try_from(value / 4).unwrap_or(usize::MAX);
             let (Some(&node), Some(used)) = (nodes.get(index), used.get_mut(index)) else {
-                return Err(self.malformed("a replica on a node of the table"));
+                return Err(self.malformed("a replica on a listed node"));
             };
             if replicas.last().is_some_and(|last| last.node >= node) {
                 return Err(self.malformed("replicas in ascending order"));

@@ -38,7 +38,7 @@ pub enum Error {
     #[error("the move of shard {} does not fit the placement: {why}; make a new plan", shard.0)]
     Unfit { shard: Shard, why: &'static str },
     /// The bytes are not a valid placement.
-    #[error("malformed placement at byte {offset}: {what}")]
+    #[error("malformed placement at byte {offset}: expected {what}")]
     Malformed {
         offset: usize,
         /// Description of the expected input.

@@ -379,7 +379,7 @@ impl State {
         }
         if placement.shards().len() != self.placement.shards().len() {
             return Err(Refusal::invalid(format!(
-                "a placement of {} shards; this cluster has {}",
+                "the placement has {} shards, but this cluster has {}",
                 placement.shards().len(),
                 self.placement.shards().len()
             )));

@@ -198,11 +198,11 @@ impl State {
     fn take_in(&mut self, id: NodeId) -> Result<(), Refusal> {
         match self.node_state(id)? {
             NodeState::Up | NodeState::Away => Err(conflict(format!(
-                "node {id} takes its share of the copies already; `sarsen cluster rebalance` shows whether any copies \
+                "node {id} already accepts shard copies; `sarsen cluster rebalance` shows whether any copies \
                  need to move"
             ))),
             NodeState::Lost => Err(conflict(format!(
-                "node {id} is lost: it has been unreachable for too long, and gets its share again automatically when \
+                "node {id} is lost: it has been unreachable for too long, and receives shard copies again automatically when \
                  it returns"
             ))),
             _ => self.set_node_state(id, NodeState::Up).map(drop),
@@ -221,7 +221,7 @@ impl State {
         let others = self.nodes.iter().filter(|(other, node)| **other != id && node.state.has_share());
         if others.count() == 0 {
             return Err(conflict(format!(
-                "no other node is there to take the copies of node {id}: add one first (`sarsen server --join`)"
+                "there is no other node to take the copies of node {id}: add one first (`sarsen server --join`)"
             )));
         }
         if state == NodeState::Joining && matches!(kind, Kind::Drain(_)) {
@@ -333,7 +333,7 @@ impl State {
         {
             return Err(conflict(format!(
                 "node {node} was permanently removed, and its copies are rebuilt with or without job {id}; `sarsen \
-                 jobs pause {id}` holds them back"
+                 jobs pause {id}` pauses the rebuild"
             )));
         }
         if let Kind::Heal(node) = kind
@@ -341,7 +341,7 @@ impl State {
         {
             return Err(conflict(format!(
                 "node {node} is lost, and its copies are rebuilt with or without job {id}; `sarsen jobs pause {id}` \
-                 holds them back"
+                 pauses the rebuild"
             )));
         }
         if let Kind::ReplicationFactor { from, .. } = kind {

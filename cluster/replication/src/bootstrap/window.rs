@@ -53,7 +53,7 @@ impl Window {
     pub fn choose(&self, shard: Shard) -> Option<(NodeId, &[SealedBlock])> {
         let rank = |(peer, blocks): &(&NodeId, &Vec<SealedBlock>)| {
             let samples: u64 = blocks.iter().map(|block| block.samples).sum();
-            (Reverse(samples), lot(self.range.min.0, shard, **peer), **peer)
+            (Reverse(samples), tie_breaker(self.range.min.0, shard, **peer), **peer)
         };
         self.offers.iter().min_by_key(rank).map(|(peer, blocks)| (*peer, &blocks[..]))
     }
@@ -67,7 +67,7 @@ impl Window {
 }
 
 /// Returns the rendezvous hash of a peer for the window that starts at `at`.
-fn lot(at: i64, shard: Shard, peer: NodeId) -> u64 {
+fn tie_breaker(at: i64, shard: Shard, peer: NodeId) -> u64 {
     let mut mixed = at as u64 ^ u64::from(shard.0) << 48 ^ peer.0 as u64 ^ (peer.0 >> 64) as u64;
     for _ in 0..2 {
         mixed = (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);

@@ -5,6 +5,7 @@ use cluster_core::machine::{Level, Machine as _, Now};
 use cluster_core::placement::{Change, NodeId};
 use cluster_core::view::{Health, View};
 use cluster_testing::{self as testing, Memory};
+use disk::Rng;
 use model::{Damage, Digest, Labels, Replica, SeriesId, Shard, TimeRange, Timestamp};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,25 +19,8 @@ fn options() -> Options {
     Options { recent_interval_ms: 60_000, old_interval_ms: 300_000, timeout_ms: 5_000, ..Options::default() }
 }
 
-/// SplitMix64, a small random generator that drives the simulated network.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
-    }
-
-    fn percent(&mut self, percent: u64) -> bool {
-        self.roll() % 100 < percent
-    }
-}
-
 /// Replaces a node's correct reply with a false one.
-type Lie = fn(&mut Dice, RepairRequest, Reply) -> Reply;
+type Lie = fn(&mut Rng, RepairRequest, Reply) -> Reply;
 
 enum Message {
     Question { from: usize, to: usize, token: u64, request: Vec<u8> },
@@ -58,7 +42,7 @@ struct Node {
 /// Simulated nodes and an unreliable network.
 struct Net {
     nodes: Vec<Node>,
-    dice: Dice,
+    rng: Rng,
     ms: u64,
     order: u64,
     queue: BTreeMap<(u64, u64), Message>,
@@ -81,7 +65,7 @@ impl Net {
         });
         let mut net = Net {
             nodes: nodes.collect(),
-            dice: Dice(seed),
+            rng: Rng(seed),
             ms: 0,
             order: 0,
             queue: BTreeMap::new(),
@@ -97,7 +81,7 @@ impl Net {
     }
 
     fn start(&mut self, node: usize) {
-        let tokens_from = self.dice.roll();
+        let tokens_from = self.rng.next_u64();
         let this = &mut self.nodes[node];
         (this.up, this.life) = (true, this.life + 1);
         this.repair = Repair::new(options(), tokens_from);
@@ -115,7 +99,7 @@ impl Net {
     }
 
     fn send(&mut self, message: Message) {
-        let at = self.ms + 1 + self.dice.roll() % self.delay_ms;
+        let at = self.ms + 1 + self.rng.next_u64() % self.delay_ms;
         self.order += 1;
         self.queue.insert((at, self.order), message);
     }
@@ -131,13 +115,13 @@ impl Net {
                     let to = (peer.0 - 1) as usize;
                     *self.questions.entry((node, to)).or_default() += 1;
                     // The transport reports only some losses.
-                    if self.dice.percent(self.loss) {
-                        if self.dice.percent(50) {
+                    if self.rng.percent(self.loss) {
+                        if self.rng.percent(50) {
                             self.send(Message::Fails { to: node, token });
                         }
                         continue;
                     }
-                    if self.dice.percent(self.twice) {
+                    if self.rng.percent(self.twice) {
                         self.send(Message::Question { from: node, to, token, request: request.clone() });
                     }
                     self.send(Message::Question { from: node, to, token, request });
@@ -170,12 +154,12 @@ impl Net {
                 assert!(replies.is_empty());
                 if let Some((_, lie)) = self.lie.filter(|(liar, _)| *liar == to) {
                     let honest = Reply::decode(&reply).unwrap();
-                    reply = lie(&mut self.dice, RepairRequest::decode(&request).unwrap(), honest).encode();
+                    reply = lie(&mut self.rng, RepairRequest::decode(&request).unwrap(), honest).encode();
                 }
-                if self.dice.percent(self.twice) {
+                if self.rng.percent(self.twice) {
                     self.send(Message::Answer { to: from, token, reply: reply.clone() });
                 }
-                if !self.dice.percent(self.loss) {
+                if !self.rng.percent(self.loss) {
                     self.send(Message::Answer { to: from, token, reply });
                 }
             }
@@ -515,12 +499,12 @@ fn rows_that_were_not_asked_for_are_refused_with_the_address() {
 
 #[test]
 fn a_peer_whose_digests_are_invented_is_asked_less_and_less_often_and_reported() {
-    let (net, all) = lied_to(|dice, _, reply| match reply {
+    let (net, all) = lied_to(|rng, _, reply| match reply {
         Reply::Digests(seen) => Reply::Digests(
-            seen.into_iter().map(|s| Seen { digest: Digest(dice.roll().into()), ..s }).collect(),
+            seen.into_iter().map(|s| Seen { digest: Digest(rng.next_u64().into()), ..s }).collect(),
         ),
         Reply::Series { series, next } => Reply::Series {
-            series: series.into_iter().map(|(id, _)| (id, Digest(dice.roll().into()))).collect(),
+            series: series.into_iter().map(|(id, _)| (id, Digest(rng.next_u64().into()))).collect(),
             next,
         },
         honest => honest,

@@ -3,7 +3,8 @@
 mod network;
 
 use super::*;
-use network::{CLUSTER, Lots, Network, identity};
+use disk::Rng;
+use network::{CLUSTER, Network, identity};
 
 fn three() -> Network {
     let mut network = Network::new(7);
@@ -179,7 +180,7 @@ fn what_a_crash_leaves_of_segments_that_are_removed_is_read_over() {
 
 #[test]
 fn bytes_that_no_member_sent_change_nothing() {
-    let mut lots = Lots(1);
+    let mut rng = Rng(1);
     let (mut member, _) = Member::create(identity(1), Vec::new(), Options::default());
     member.persisted(1);
     let mut valid = vec![1];
@@ -188,13 +189,13 @@ fn bytes_that_no_member_sent_change_nothing() {
         valid.extend_from_slice(&word.to_le_bytes());
     }
     for _ in 0..20_000 {
-        let mut bytes = if lots.percent(80) { valid.clone() } else { Vec::new() };
+        let mut bytes = if rng.percent(80) { valid.clone() } else { Vec::new() };
         // A valid type, recipient and sender before the noise, to reach deep into the decoder.
-        if lots.percent(70) {
-            bytes.extend_from_slice(&[8, lots.below(20) as u8, 16, 1, 24, 2]);
+        if rng.percent(70) {
+            bytes.extend_from_slice(&[8, rng.below(20) as u8, 16, 1, 24, 2]);
         }
-        for _ in 0..lots.below(24) {
-            bytes.push(lots.next() as u8 & if lots.percent(70) { 0x7f } else { 0xff });
+        for _ in 0..rng.below(24) {
+            bytes.push(rng.next_u64() as u8 & if rng.percent(70) { 0x7f } else { 0xff });
         }
         let _ = member.receive(2, &bytes);
     }

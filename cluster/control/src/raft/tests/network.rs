@@ -2,8 +2,8 @@
 //! partitions. Safety invariants are checked at every step.
 
 use super::super::*;
-use disk::CrashVfs;
 use disk::crash::Survivors;
+use disk::{CrashVfs, Rng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
@@ -11,27 +11,6 @@ use std::sync::Arc;
 pub const CLUSTER: u128 = 0xc1;
 const DIR: &str = "/raft";
 const TICK: u64 = 10;
-
-/// The SplitMix64 random number generator.
-pub struct Lots(pub u64);
-
-impl Lots {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-    pub fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-    pub fn percent(&mut self, share: u64) -> bool {
-        self.below(100) < share
-    }
-    fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
-        (!from.is_empty()).then(|| from[self.below(from.len() as u64) as usize])
-    }
-}
 
 enum Event {
     Deliver { from: u64, to: u64, bytes: Vec<u8> },
@@ -57,7 +36,7 @@ impl Node {
 }
 
 pub struct Network {
-    pub lots: Lots,
+    pub rng: Rng,
     now: u64,
     count: u64,
     queue: BTreeMap<(u64, u64), Event>,
@@ -101,7 +80,7 @@ fn decode(bytes: &[u8]) -> Vec<u64> {
 impl Network {
     pub fn new(seed: u64) -> Network {
         let mut network = Network {
-            lots: Lots(seed),
+            rng: Rng(seed),
             now: 0,
             count: 0,
             queue: BTreeMap::new(),
@@ -125,7 +104,7 @@ impl Network {
 
     fn note(&mut self, what: &[u64]) {
         for word in [self.now].iter().chain(what) {
-            self.trace = Lots(self.trace ^ word).next();
+            self.trace = Rng(self.trace ^ word).next_u64();
         }
     }
 
@@ -196,18 +175,18 @@ impl Network {
         for effect in effects {
             match effect {
                 Effect::Persist(batch) => {
-                    let (node, delay) = (self.nodes.get_mut(&id).unwrap(), self.lots.below(8));
+                    let (node, delay) = (self.nodes.get_mut(&id).unwrap(), self.rng.below(8));
                     node.disk.push_back(batch);
                     let run = node.run;
                     self.schedule(delay, Event::Disk { node: id, run });
                 }
                 Effect::Send { to, bytes } => {
                     self.note(&[id, to, bytes.len() as u64]);
-                    let copies = if self.lots.percent(3) { 2 } else { 1 };
+                    let copies = if self.rng.percent(3) { 2 } else { 1 };
                     for _ in 0..copies {
-                        if !self.lots.percent(self.loss) {
-                            let far = if self.lots.percent(2) { 50 * TICK } else { 0 };
-                            let delay = 1 + self.lots.below(self.delay) + self.lots.below(far + 1);
+                        if !self.rng.percent(self.loss) {
+                            let far = if self.rng.percent(2) { 50 * TICK } else { 0 };
+                            let delay = 1 + self.rng.below(self.delay) + self.rng.below(far + 1);
                             self.schedule(delay, Event::Deliver { from: id, to, bytes: bytes.clone() });
                         }
                     }
@@ -266,9 +245,9 @@ impl Network {
 
     /// Simulates a power loss, possibly in the middle of a write.
     pub fn crash(&mut self, id: u64) {
-        let survivors = Survivors::Random(self.lots.next());
-        let writes = self.lots.percent(50);
-        let lot = self.lots.next();
+        let survivors = Survivors::Random(self.rng.next_u64());
+        let writes = self.rng.percent(50);
+        let random = self.rng.next_u64();
         let node = self.nodes.get_mut(&id).unwrap();
         let Some((store, member)) = node.running.take() else { return };
         drop(member);
@@ -276,7 +255,7 @@ impl Network {
         if let Some(batch) = node.disk.pop_front().filter(|_| writes) {
             store.persist(&batch).unwrap();
         }
-        let after = before + (lot % (node.vfs.operations() - before + 1) as u64) as usize;
+        let after = before + (random % (node.vfs.operations() - before + 1) as u64) as usize;
         node.vfs = node.vfs.journal().crash(after, survivors).vfs;
         node.disk.clear();
         node.run += 1;
@@ -310,7 +289,7 @@ impl Network {
             self.now = entry.key().0;
             match entry.remove() {
                 Event::Tick(id) => {
-                    let after = TICK - 1 + self.lots.below(3);
+                    let after = TICK - 1 + self.rng.below(3);
                     self.schedule(after, Event::Tick(id));
                     self.at(id, |member| ((), member.tick()));
                 }
@@ -408,26 +387,26 @@ impl Network {
     /// Runs a random sequence of faults and membership changes, then heals and checks the group.
     pub fn storm(seed: u64) -> Network {
         let mut network = Network::new(seed);
-        let size = 3 + network.lots.below(3);
+        let size = 3 + network.rng.below(3);
         for id in 2..=size {
             network.admit(id);
         }
         let mut next = size + 1;
         for _ in 0..40 {
             let ids: Vec<u64> = network.nodes.keys().copied().collect();
-            let id = network.lots.pick(&ids).unwrap();
-            match network.lots.below(12) {
+            let id = network.rng.pick(&ids).unwrap();
+            match network.rng.below(12) {
                 0 | 1 => network.crash(id),
                 2 | 3 => ids.iter().for_each(|id| network.start(*id)),
                 4 => {
                     // Block one link in one direction.
-                    let other = network.lots.pick(&ids).unwrap();
+                    let other = network.rng.pick(&ids).unwrap();
                     network.cut.insert((id, other));
                 }
                 5 => network.cut = ids.iter().flat_map(|other| [(id, *other), (*other, id)]).collect(),
                 6 => network.cut.clear(),
-                7 => network.loss = network.lots.below(30),
-                8 => network.delay = 1 + network.lots.below(6 * TICK),
+                7 => network.loss = network.rng.below(30),
+                8 => network.delay = 1 + network.rng.below(6 * TICK),
                 9 => network
                     .nodes
                     .keys()
@@ -442,7 +421,7 @@ impl Network {
                 }
                 _ => {
                     let Some(leader) = network.leader() else { continue };
-                    match network.lots.below(3) {
+                    match network.rng.below(3) {
                         0 if network.nodes.len() < 8 => {
                             network.add(identity(next), false);
                             let incarnation = identity(next).incarnation;
@@ -459,14 +438,14 @@ impl Network {
                     }
                 }
             }
-            for _ in 0..network.lots.below(12) {
+            for _ in 0..network.rng.below(12) {
                 let up: Vec<u64> = ids.iter().copied().filter(|id| network.is_up(*id)).collect();
                 let leader = network.leader();
-                if let Some(at) = network.lots.pick(&up) {
+                if let Some(at) = network.rng.pick(&up) {
                     network.propose(leader.unwrap_or(at));
                     network.read(at);
                 }
-                let ticks = 1 + network.lots.below(4);
+                let ticks = 1 + network.rng.below(4);
                 network.run(ticks);
             }
         }

@@ -4,8 +4,9 @@ mod network;
 use super::*;
 use cluster_core::placement::{Change, NodeId};
 use cluster_core::view::Health;
+use disk::Rng;
 use model::{Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
-use network::{ALL, Dice, Net, SHARDS};
+use network::{ALL, Net, SHARDS};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -77,10 +78,10 @@ proptest! {
         net.populate(6, 150 << 10);
         (net.loss, net.twice, net.delay_ms) = (loss, twice, delay_ms);
         // Flip one bit in 10 % of the responses.
-        let lie: network::Lie = |dice: &mut Dice, mut reply: Vec<u8>| {
-            if dice.percent(10) {
-                let at = dice.roll() as usize % reply.len();
-                reply[at] ^= 1 << (dice.roll() % 8);
+        let lie: network::Lie = |rng: &mut Rng, mut reply: Vec<u8>| {
+            if rng.percent(10) {
+                let at = rng.next_u64() as usize % reply.len();
+                reply[at] ^= 1 << (rng.next_u64() % 8);
             }
             reply
         };

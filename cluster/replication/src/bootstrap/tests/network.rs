@@ -6,6 +6,7 @@ use cluster_core::machine::{Machine as _, Now};
 use cluster_core::placement::{Change, NodeId, Phase};
 use cluster_core::view::View;
 use cluster_testing::{self as testing, Memory};
+use disk::Rng;
 use model::{Replica, SealedBlocks, Shard, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,23 +30,6 @@ pub fn options() -> Options {
     }
 }
 
-/// A splitmix64 generator, which drives the network's random behaviour.
-pub struct Dice(pub u64);
-
-impl Dice {
-    pub fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
-    }
-
-    pub fn percent(&mut self, percent: u64) -> bool {
-        self.roll() % 100 < percent
-    }
-}
-
 enum Message {
     Question { peer: NodeId, token: u64, request: Vec<u8> },
     Answer { token: u64, reply: Bytes },
@@ -54,7 +38,7 @@ enum Message {
 }
 
 /// A function that corrupts a response.
-pub type Lie = fn(&mut Dice, Vec<u8>) -> Vec<u8>;
+pub type Lie = fn(&mut Rng, Vec<u8>) -> Vec<u8>;
 
 pub struct Net {
     pub me: Memory,
@@ -64,7 +48,7 @@ pub struct Net {
     /// Peers that never respond, without the transport reporting a failure.
     pub silent: Vec<NodeId>,
     pub bootstrap: Bootstrap,
-    pub dice: Dice,
+    pub rng: Rng,
     pub ms: u64,
     order: u64,
     life: u32,
@@ -106,7 +90,7 @@ impl Net {
             away: Vec::new(),
             silent: Vec::new(),
             bootstrap: Bootstrap::new(options(), 0),
-            dice: Dice(seed),
+            rng: Rng(seed),
             ms: 1_000,
             order: 0,
             life: 0,
@@ -187,7 +171,7 @@ impl Net {
     pub fn start(&mut self) {
         self.me.crash();
         (self.life, self.open) = (self.life + 1, BTreeMap::new());
-        self.bootstrap = Bootstrap::new(self.options, self.dice.roll() >> 1);
+        self.bootstrap = Bootstrap::new(self.options, self.rng.next_u64() >> 1);
         self.step(Event::View(self.view.clone()));
     }
 
@@ -202,7 +186,7 @@ impl Net {
     }
 
     fn send(&mut self, message: Message) {
-        let at = self.ms + 1 + self.dice.roll() % self.delay_ms;
+        let at = self.ms + 1 + self.rng.next_u64() % self.delay_ms;
         self.order += 1;
         self.queue.insert((at, self.order), message);
     }
@@ -228,13 +212,13 @@ impl Net {
                     }
                     self.open.insert(token, peer);
                     // The transport reports only some losses.
-                    if self.dice.percent(self.loss) || self.away.contains(&peer) {
-                        if self.dice.percent(50) {
+                    if self.rng.percent(self.loss) || self.away.contains(&peer) {
+                        if self.rng.percent(50) {
                             self.send(Message::Fails { token });
                         }
                         continue;
                     }
-                    if self.dice.percent(self.twice) {
+                    if self.rng.percent(self.twice) {
                         self.send(Message::Question { peer, token, request: request.clone() });
                     }
                     self.send(Message::Question { peer, token, request });
@@ -272,13 +256,13 @@ impl Net {
                 let (memory, view) = &self.peers[&peer];
                 let mut reply = serve(view, memory, &request).unwrap();
                 if let Some((_, lie)) = self.lie.filter(|(liar, _)| *liar == peer) {
-                    reply = lie(&mut self.dice, reply);
+                    reply = lie(&mut self.rng, reply);
                 }
                 let reply = Bytes::from(reply);
-                if self.dice.percent(self.twice) {
+                if self.rng.percent(self.twice) {
                     self.send(Message::Answer { token, reply: reply.clone() });
                 }
-                if !self.dice.percent(self.loss) {
+                if !self.rng.percent(self.loss) {
                     self.send(Message::Answer { token, reply });
                 }
             }
